@@ -1,6 +1,6 @@
-//! Benchmark of the coordinator for consumer groups (KIP-848) of different sizes: `cargo bench -p ottla-coordinator`.
-//! It only prints the results and does not check them. It is not part of the coordinator, because that crate must not
-//! read the clock.
+//! Benchmark of the coordinator for consumer groups (KIP-848) of different sizes:
+//! `cargo bench -p ottla-coordinator`. It only prints the results and does not check them. It is
+//! not part of the coordinator, because that crate must not read the clock.
 
 // The benchmark panics on unexpected results.
 #![allow(clippy::expect_used, clippy::panic)]
@@ -30,7 +30,8 @@ fn main() {
         large.beat(0, 1_000, 0, Some(topics[0]));
         let last = from.elapsed();
         println!(
-            "1 group of 1,000, {what}: a join {:?}, one that assigns {last:?}, a heartbeat {beat:?}",
+            "1 group of 1,000, {what}: a join {:?}, one that assigns {last:?}, a heartbeat \
+             {beat:?}",
             joins / 1_000
         );
     }
@@ -74,7 +75,10 @@ impl Bench {
             responses.extend(self.shard.resume(resume, Ok(0), self.now).responses);
         }
         responses.extend(delayed_responses);
-        responses.pop().map(|(_, response)| response).expect("an answer")
+        responses
+            .pop()
+            .map(|(_, response)| response)
+            .expect("an answer")
     }
 
     fn beat(&mut self, group: usize, member: usize, epoch: i32, joins: Option<usize>) -> i32 {
@@ -87,7 +91,11 @@ impl Bench {
             client_id: "client".to_owned(),
             client_host: "/127.0.0.1".to_owned(),
             rebalance_timeout_ms: if joins.is_some() { 60_000 } else { -1 },
-            topic_names: joins.map(|topics| (0..topics).map(|number| format!("topic-{number}")).collect()),
+            topic_names: joins.map(|topics| {
+                (0..topics)
+                    .map(|number| format!("topic-{number}"))
+                    .collect()
+            }),
             topic_regex: None,
             server_assignor: None,
             owned: joins.map(|_| Default::default()),
@@ -99,8 +107,8 @@ impl Bench {
         }
     }
 
-    /// Lets all members join one after another, then sends heartbeats until the groups are stable. Returns the total
-    /// time of the joins.
+    /// Lets all members join one after another, then sends heartbeats until the groups are stable.
+    /// Returns the total time of the joins.
     fn fill(&mut self, groups: usize, members: usize, topics: impl Fn(usize) -> usize) -> Duration {
         let mut joins = Duration::ZERO;
         for group in 0..groups {

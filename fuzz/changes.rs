@@ -1,4 +1,5 @@
-//! Turns the input of a fuzzer into changes of a valid message, so that most inputs pass the first checks of a parser.
+//! Turns the input of a fuzzer into changes of a valid message, so that most inputs pass the first
+//! checks of a parser.
 
 /// Input for one change: two bytes for the position, one for the kind, and three as a value.
 pub const CHANGE_BYTES: usize = 6;
@@ -75,7 +76,8 @@ fn change_bytes(bytes: &mut Vec<u8>, at: usize, kind: u8, value: [u8; 3]) {
     bytes.splice(range, replacement);
 }
 
-/// Returns DER with elements changed, repeated and removed. The lengths of the enclosing elements stay correct.
+/// Returns DER with elements changed, repeated and removed. The lengths of the enclosing elements
+/// stay correct.
 pub fn changed_der(der: &[u8], input: &[u8]) -> Vec<u8> {
     let mut der = der.to_vec();
     for change in read_changes(input).take(16) {
@@ -86,7 +88,8 @@ pub fn changed_der(der: &[u8], input: &[u8]) -> Vec<u8> {
     der
 }
 
-/// Changes the element with the number `target`, in depth-first order. `next` is the number of the first one.
+/// Changes the element with the number `target`, in depth-first order. `next` is the number of the
+/// first one.
 fn change_element(der: &[u8], next: &mut usize, target: usize, change: &Change) -> Vec<u8> {
     let Some(elements) = split(der) else {
         return der.to_vec();
@@ -99,7 +102,9 @@ fn change_element(der: &[u8], next: &mut usize, target: usize, change: &Change) 
 
         // Keys and extensions are DER inside a string.
         let mut content = match (tag, content) {
-            (BIT_STRING, [0, inner @ ..]) => [vec![0], change_element(inner, next, target, change)].concat(),
+            (BIT_STRING, [0, inner @ ..]) => {
+                [vec![0], change_element(inner, next, target, change)].concat()
+            }
             _ if tag == OCTET_STRING || tag & CONSTRUCTED != 0 => {
                 change_element(content, next, target, change)
             }
@@ -131,7 +136,9 @@ fn split(mut der: &[u8]) -> Option<Vec<(u8, &[u8])>> {
             [tag, len @ ..=0x7f, rest @ ..] | [tag, 0x81, len @ 0x80..=0xff, rest @ ..] => {
                 (tag, (*len).into(), rest)
             }
-            [tag, 0x82, high @ 1..=0xff, low, rest @ ..] => (tag, u16::from_be_bytes([*high, *low]), rest),
+            [tag, 0x82, high @ 1..=0xff, low, rest @ ..] => {
+                (tag, u16::from_be_bytes([*high, *low]), rest)
+            }
             _ => return None,
         };
         let (content, rest) = rest.split_at_checked(len.into())?;

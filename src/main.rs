@@ -1,4 +1,5 @@
-//! The `ottla` binary. Each folder next to this file is a crate; `docs/architecture.md` describes them.
+//! The `ottla` binary. Each folder next to this file is a crate; `docs/architecture.md` describes
+//! them.
 
 use std::process::ExitCode;
 

@@ -1,6 +1,8 @@
-//! Compares `docs/using/compatibility.md` with the API table, and the tests named in tables of the documentation with the existing tests.
+//! Compares `docs/using/compatibility.md` with the API table, and the tests named in tables of the
+//! documentation with the existing tests.
 //!
-//! `OTTLA_WRITE_DOCS=1 cargo test -p ottla --test coverage` updates the API table in `docs/using/compatibility.md`.
+//! `OTTLA_WRITE_DOCS=1 cargo test -p ottla --test
+//! coverage` updates the API table in `docs/using/compatibility.md`.
 
 // This whole file is test code, so helper functions may panic too.
 #![allow(clippy::expect_used)]
@@ -20,7 +22,9 @@ fn compatibility_page_matches_the_api_table() {
     let (head, rest) = page
         .split_once(BEGIN)
         .expect("the page marks the start of the table");
-    let (old, tail) = rest.split_once(END).expect("the page marks the end of the table");
+    let (old, tail) = rest
+        .split_once(END)
+        .expect("the page marks the end of the table");
     let new = coverage();
     if std::env::var_os("OTTLA_WRITE_DOCS").is_some() {
         fs::write(&path, format!("{head}{BEGIN}{new}{END}{tail}"))
@@ -107,7 +111,10 @@ fn coverage() -> String {
         let ottla = row
             .supported_versions()
             .map_or_else(|| absence(row), |works| range(*works.start(), *works.end()));
-        text.push_str(&format!("| {} | {} | {kafka} | {ottla} |\n", row.key, row.name));
+        text.push_str(&format!(
+            "| {} | {} | {kafka} | {ottla} |\n",
+            row.key, row.name
+        ));
     }
     text
 }

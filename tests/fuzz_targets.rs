@@ -1,10 +1,11 @@
-//! Compiles the targets of `fuzz/` with a stable compiler and with the crates that the other tests have already built.
+//! Compiles the targets of `fuzz/` with a stable compiler and with the crates that the other tests
+//! have already built.
 //!
-//! It also runs the targets for everything that is parsed before a login, with the same inputs in every run.
-//! `OTTLA_FUZZ_RUNS` sets their number.
+//! It also runs the targets for everything that is parsed before a login, with the same inputs in
+//! every run. `OTTLA_FUZZ_RUNS` sets their number.
 
-// The targets have the attribute `no_main`, define an allocator, and report faults with panics.  Several include the same
-// module.
+// The targets have the attribute `no_main`, define an allocator, and report faults with panics.
+// Several include the same module.
 #![allow(unused_attributes, unsafe_code, clippy::panic, dead_code)]
 #![allow(clippy::unwrap_used, clippy::duplicate_mod)]
 
@@ -50,7 +51,10 @@ fn every_target_is_compiled_here_and_declared_with_its_dependencies() {
         let entry = entry.unwrap();
         let path = format!("fuzz_targets/{}", entry.file_name().display());
         assert!(THIS_FILE.contains(&path), "{path} is missing in this file");
-        assert!(MANIFEST.contains(&path), "{path} is missing in fuzz/Cargo.toml");
+        assert!(
+            MANIFEST.contains(&path),
+            "{path} is missing in fuzz/Cargo.toml"
+        );
         let source = fs::read_to_string(entry.path()).unwrap();
         let imports = source
             .lines()

@@ -1,7 +1,9 @@
-//! Tests for the rules of the source tree: maximum length of functions and files, documentation at the start of every
-//! file, the order of the crates, and the texts that `compat/protocol/test_deliberate_bugs.py` replaces.
+//! Tests for the rules of the source tree: maximum length of functions and files, documentation at
+//! the start of every file, the order of the crates, and the texts that
+//! `compat/protocol/test_deliberate_bugs.py` replaces.
 //!
-//! A violation prints the rule, the file and the line. The `Cargo.toml` of each crate lists the crates that it may use.
+//! A violation prints the rule, the file and the line. The `Cargo.toml` of each crate lists the
+//! crates that it may use.
 
 // This whole file is test code, so helper functions may panic too.
 #![allow(clippy::expect_used)]
@@ -63,7 +65,9 @@ fn sources() -> Vec<Source> {
 }
 
 fn collect(folder: &Path, extension: &str, into: &mut Vec<PathBuf>) {
-    let Ok(entries) = fs::read_dir(folder) else { return };
+    let Ok(entries) = fs::read_dir(folder) else {
+        return;
+    };
     for entry in entries.flatten() {
         let path = entry.path();
         if path.is_dir() {
@@ -82,7 +86,8 @@ fn read(root: &Path, path: PathBuf) -> Source {
         .expect("below the root")
         .to_string_lossy()
         .into_owned();
-    let is_test_file = name.starts_with("tests/") || name.contains("/tests") || name.ends_with("_tests.rs");
+    let is_test_file =
+        name.starts_with("tests/") || name.contains("/tests") || name.ends_with("_tests.rs");
     let is_test = if is_test_file {
         vec![true; lines.len()]
     } else {
@@ -96,8 +101,8 @@ fn read(root: &Path, path: PathBuf) -> Source {
     }
 }
 
-/// Marks the lines of the items with `#[cfg(test)]`. The code is formatted by rustfmt, so an item ends at the first line
-/// with its own indentation that ends a statement, a field or a block.
+/// Marks the lines of the items with `#[cfg(test)]`. The code is formatted by rustfmt, so an item
+/// ends at the first line with its own indentation that ends a statement, a field or a block.
 fn test_lines(text: &str) -> Vec<bool> {
     let mut item_indent = None;
     let is_test = |line: &str| {
@@ -107,7 +112,8 @@ fn test_lines(text: &str) -> Vec<bool> {
             item_indent.get_or_insert(indent);
         }
         let is_test = item_indent.is_some();
-        if item_indent == Some(indent) && !code.starts_with("//") && code.ends_with([';', ',', '}']) {
+        if item_indent == Some(indent) && !code.starts_with("//") && code.ends_with([';', ',', '}'])
+        {
             item_indent = None;
         }
         is_test
@@ -117,7 +123,8 @@ fn test_lines(text: &str) -> Vec<bool> {
 
 #[test]
 fn code_after_a_test_item_is_production_code() {
-    let text = "#[cfg(test)]\nmod tests;\nimpl A {\n    #[cfg(test)]\n    fn a() {\n        b();\n    }\n    fn c() {}\n}";
+    let text = "#[cfg(test)]\nmod tests;\nimpl A {\n    #[cfg(test)]\n    fn a() {\n        \
+                b();\n    }\n    fn c() {}\n}";
     let marks: String = test_lines(text)
         .iter()
         .map(|is_test| if *is_test { 't' } else { '-' })
@@ -147,7 +154,13 @@ fn files_are_not_too_long() {
     let offences: Vec<String> = sources()
         .iter()
         .filter(|s| s.lines.len() > FILE_LINES_MAX)
-        .map(|s| format!("{}: {} lines, at most {FILE_LINES_MAX}", s.name, s.lines.len()))
+        .map(|s| {
+            format!(
+                "{}: {} lines, at most {FILE_LINES_MAX}",
+                s.name,
+                s.lines.len()
+            )
+        })
         .collect();
     report("Split the file.", &offences);
 }
@@ -168,8 +181,8 @@ fn functions_are_not_too_long() {
     report("Split the function.", &offences);
 }
 
-/// Returns the name, first line and length of each function. The code is formatted by rustfmt, so a function ends at
-/// the first line that consists of its own indentation and a closing brace.
+/// Returns the name, first line and length of each function. The code is formatted by rustfmt, so a
+/// function ends at the first line that consists of its own indentation and a closing brace.
 fn functions(lines: &[String]) -> Vec<(String, usize, usize)> {
     let mut found = Vec::new();
     for (start, line) in lines.iter().enumerate() {
@@ -256,8 +269,9 @@ fn unsafe_blocks_have_a_safety_comment() {
     for source in sources() {
         for (number, line) in source.production() {
             let code = line.split("//").next().unwrap_or("");
-            let is_unsafe =
-                code.contains("unsafe {") || code.contains("unsafe impl") || code.contains("unsafe fn");
+            let is_unsafe = code.contains("unsafe {")
+                || code.contains("unsafe impl")
+                || code.contains("unsafe fn");
             let before = source.lines[number.saturating_sub(6)..number].iter();
             if is_unsafe && !before.into_iter().any(|l| l.contains("SAFETY")) {
                 offences.push(format!("{}:{number}: {}", source.name, line.trim()));
@@ -270,7 +284,8 @@ fn unsafe_blocks_have_a_safety_comment() {
     );
 }
 
-/// Files with unsafe code: system calls and memory maps that no dependency offers as a safe function.
+/// Files with unsafe code: system calls and memory maps that no dependency offers as a safe
+/// function.
 const UNSAFE_FILES: &[&str] = &[
     "src/apps/broker/machine.rs",
     "src/apps/program/write_errors.rs",
@@ -299,27 +314,37 @@ fn unsafe_code_is_limited_to_few_files() {
     );
 }
 
-/// Words that turn processes into people, or replace a technical term. CONTRIBUTING.md has the rules for texts.
+/// Words that turn processes into people, or replace a technical term. CONTRIBUTING.md has the
+/// rules for texts.
 const UNCLEAR_WORDS: &[&str] = &["whoever", "whomever", "nobody", "somebody", "anybody"];
 
 #[test]
 fn comments_use_plain_english() {
     let mut offences = Vec::new();
-    for source in sources().iter().filter(|source| source.name != "tests/tidy.rs") {
+    for source in sources()
+        .iter()
+        .filter(|source| source.name != "tests/tidy.rs")
+    {
         for (i, line) in source.lines.iter().enumerate() {
             let Some((_, comment)) = line.split_once("//") else {
                 continue;
             };
             let mut words = comment.split(|c: char| !c.is_alphanumeric());
-            if let Some(word) = words.find(|word| UNCLEAR_WORDS.contains(&word.to_lowercase().as_str())) {
+            if let Some(word) =
+                words.find(|word| UNCLEAR_WORDS.contains(&word.to_lowercase().as_str()))
+            {
                 offences.push(format!("{}:{}: {word}", source.name, i + 1));
             }
         }
     }
-    report("Name the component: client, broker, thread, request.", &offences);
+    report(
+        "Name the component: client, broker, thread, request.",
+        &offences,
+    );
 }
 
-/// Words that users must not see, and their replacements. The JSON fields `verdict` and `driver` keep their names.
+/// Words that users must not see, and their replacements. The JSON fields `verdict` and `driver`
+/// keep their names.
 const RETIRED_WORDS: &[(&str, &str)] = &[
     ("verdicts?", "status"),
     ("driver", "the broker that runs the balancer"),
@@ -337,7 +362,8 @@ const RETIRED_WORDS: &[(&str, &str)] = &[
 fn users_see_one_vocabulary() {
     let regex = |pattern: &str| Regex::new(pattern).expect("a valid pattern");
     let texts = regex(r#""[^"]*"|<p>[^<]*"#);
-    // Names in code: quoted by the documentation, inserted into a text, or a string of one lower-case word.
+    // Names in code: quoted by the documentation, inserted into a text, or a string of one
+    // lower-case word.
     let names = regex(r#"`[\w.]+`|\{[^}]*\}|^"[a-z_]+"$"#);
     let retired = RETIRED_WORDS
         .iter()
@@ -358,8 +384,8 @@ fn users_see_one_vocabulary() {
     let sources = paths.into_iter().map(|path| read(root, path));
     let mut offences = Vec::new();
     // Decimal units remain valid as input.
-    for source in
-        sources.filter(|source| !source.name.contains("/vendor/") && !source.name.ends_with("/units.rs"))
+    for source in sources
+        .filter(|source| !source.name.contains("/vendor/") && !source.name.ends_with("/units.rs"))
     {
         for (number, line) in source.production() {
             let shown = if source.name.ends_with(".md") {
@@ -371,9 +397,9 @@ fn users_see_one_vocabulary() {
                 let found = retired
                     .iter()
                     .filter_map(|(words, better)| Some((words.find(&text)?.as_str(), better)));
-                offences.extend(
-                    found.map(|(word, better)| format!("{}:{number}: {word}; use {better}", source.name)),
-                );
+                offences.extend(found.map(|(word, better)| {
+                    format!("{}:{number}: {word}; use {better}", source.name)
+                }));
             }
         }
     }
@@ -450,7 +476,9 @@ fn crates_use_only_the_groups_below_them() {
     let mut offences = Vec::new();
     for package in packages() {
         let manifest = relative(&package["manifest_path"]).unwrap();
-        let Some(group) = group_of(manifest) else { continue };
+        let Some(group) = group_of(manifest) else {
+            continue;
+        };
         let (_, below) = GROUPS
             .iter()
             .find(|(name, _)| *name == group)
@@ -487,7 +515,8 @@ fn cargo_run_and_cargo_test_share_one_build() {
             .collect::<BTreeSet<_>>()
     });
     report(
-        "The tests enable more features of these crates. Enable them in tests/features/Cargo.toml too.",
+        "The tests enable more features of these crates. Enable them in tests/features/Cargo.toml \
+         too.",
         &run.difference(&test).cloned().collect::<Vec<_>>(),
     );
 }

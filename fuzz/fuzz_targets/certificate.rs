@@ -1,4 +1,5 @@
-//! Fuzzes the certificate chains of unauthenticated peers: a changed certificate is never accepted, and nothing panics.
+//! Fuzzes the certificate chains of unauthenticated peers: a changed certificate is never accepted,
+//! and nothing panics.
 #![no_main]
 
 use std::fs;
@@ -51,7 +52,8 @@ static FIXTURE: LazyLock<Fixture> = LazyLock::new(|| {
 
     Fixture {
         trust: Trust::new(&Store::trusted_from_pem(&read("roots.pem")).unwrap(), true).unwrap(),
-        rules: Rules::parse("RULE:^CN=(.*?),(.*)$/$1@$2/L,RULE:^CN=(.)(.*)$/$2$1/U,DEFAULT").unwrap(),
+        rules: Rules::parse("RULE:^CN=(.*?),(.*)$/$1@$2/L,RULE:^CN=(.)(.*)$/$2$1/U,DEFAULT")
+            .unwrap(),
         chains: chains.collect(),
     }
 });
@@ -78,7 +80,10 @@ fuzz_target!(|data: &[u8]| {
         .is_ok()
     {
         // The signature does not cover the outer tags, or bytes after the certificate.
-        assert_eq!(Certificate::read(&chain[0]), Certificate::read(&original[0]));
+        assert_eq!(
+            Certificate::read(&chain[0]),
+            Certificate::read(&original[0])
+        );
         assert!(
             FIXTURE
                 .trust

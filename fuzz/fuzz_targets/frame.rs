@@ -1,5 +1,5 @@
-//! Fuzzes the splitting of received bytes into frames and the parsing of their headers: no bytes are lost, no frame
-//! exceeds the limit, and nothing panics.
+//! Fuzzes the splitting of received bytes into frames and the parsing of their headers: no bytes
+//! are lost, no frame exceeds the limit, and nothing panics.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

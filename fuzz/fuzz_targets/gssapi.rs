@@ -1,5 +1,5 @@
-//! Fuzzes GSSAPI tokens from clients: without a ticket, with an invalidly encrypted ticket, and with a valid session
-//! key.
+//! Fuzzes GSSAPI tokens from clients: without a ticket, with an invalidly encrypted ticket, and
+//! with a valid session key.
 #![no_main]
 
 use std::sync::LazyLock;
@@ -12,7 +12,8 @@ use ottla_security::kerberos::ap_exchange::ApReplyRandom;
 use ottla_security::kerberos::cipher::{Cipher, Key};
 use ottla_security::kerberos::keytab::Keytab;
 use ottla_security::kerberos::messages::{
-    ApRequest, Application, EncryptedData, PrincipalName, REQUEST, Text, Ticket, unwrap_token, wrap_token,
+    ApRequest, Application, EncryptedData, PrincipalName, REQUEST, Text, Ticket, unwrap_token,
+    wrap_token,
 };
 use ottla_security::kerberos::replay_cache::ReplayCache;
 use ottla_security::kerberos::rules::Rules;
@@ -44,7 +45,12 @@ static RULES: LazyLock<Rules> = LazyLock::new(|| {
 fn keytab() -> Vec<u8> {
     let mut entry = b"\0\x01\0\x01R\0\x01k\0\0\0\x01\0\0\0\0\x01\0\x12\0\x20".to_vec();
     entry.extend([7; 32]);
-    [&b"\x05\x02"[..], &(entry.len() as i32).to_be_bytes(), &entry].concat()
+    [
+        &b"\x05\x02"[..],
+        &(entry.len() as i32).to_be_bytes(),
+        &entry,
+    ]
+    .concat()
 }
 
 /// Encodes a sequence whose fields have these context tags.

@@ -1,4 +1,5 @@
-//! Fuzzes OAUTHBEARER messages and their tokens: a changed token is never accepted as signed, and nothing panics.
+//! Fuzzes OAUTHBEARER messages and their tokens: a changed token is never accepted as signed, and
+//! nothing panics.
 #![no_main]
 
 use std::sync::LazyLock;

@@ -1,12 +1,12 @@
-//! Fuzzes record batches from clients: validation and iteration do not panic, and the records of every valid batch can
-//! be read.
+//! Fuzzes record batches from clients: validation and iteration do not panic, and the records of
+//! every valid batch can be read.
 #![no_main]
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use ottla_storage::batch::{
-    AnyBatch, AtOnce, BatchHeader, CompressionType, HEADER_BYTES, TimestampType, ValidationRules, WorkBudget,
-    records, validate,
+    AnyBatch, AtOnce, BatchHeader, CompressionType, HEADER_BYTES, TimestampType, ValidationRules,
+    WorkBudget, records, validate,
 };
 
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 20;
@@ -35,7 +35,8 @@ fuzz_target!(|data: &[u8]| {
         &mut WorkBudget::new(quick_bytes, AtOnce),
     ) {
         let stored = [&valid.header_bytes()[..], &valid.body].concat();
-        let count = records(&stored, DECOMPRESSED_BYTES_MAX).map(|all| all.filter(Result::is_ok).count());
+        let count =
+            records(&stored, DECOMPRESSED_BYTES_MAX).map(|all| all.filter(Result::is_ok).count());
         assert_eq!(count.ok(), usize::try_from(valid.header.record_count).ok());
     }
 });
@@ -50,7 +51,8 @@ fn read_all(batch: &[u8]) {
     }
 }
 
-/// Sets a valid base offset, length, magic, last offset delta and checksum, so that the fuzzer gets past these checks.
+/// Sets a valid base offset, length, magic, last offset delta and checksum, so that the fuzzer gets
+/// past these checks.
 fn with_right_frame(mut data: Vec<u8>) -> Vec<u8> {
     if data.len() < HEADER_BYTES {
         return data;

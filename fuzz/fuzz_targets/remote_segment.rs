@@ -1,4 +1,5 @@
-//! Fuzzes the formats of tiered storage: metadata records, manifests, chunks and indexes. Nothing panics.
+//! Fuzzes the formats of tiered storage: metadata records, manifests, chunks and indexes. Nothing
+//! panics.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -9,11 +10,13 @@ use ottla_tier::format::manifest::{ChunkIndex, Manifest};
 use ottla_tier::format::records::ObjectName;
 
 fuzz_target!(|data: &[u8]| {
-    // The size of a chunk and of the file, and then the encoded sizes of the chunks and the objects, separated by the byte 0xfe.
+    // The size of a chunk and of the file, and then the encoded sizes of the chunks and the
+    // objects, separated by the byte 0xfe.
     let Some((&[a, b, c, d, e, f, g, h], rest)) = data.split_first_chunk() else {
         return;
     };
-    let [original_chunk_size, original_file_size] = [[a, b, c, d], [e, f, g, h]].map(u32::from_be_bytes);
+    let [original_chunk_size, original_file_size] =
+        [[a, b, c, d], [e, f, g, h]].map(u32::from_be_bytes);
     let mut objects = rest.split(|byte| *byte == 0xfe);
     let sizes = objects.next().filter(|sizes| !sizes.is_empty());
     let sizes = sizes.map(|sizes| String::from_utf8_lossy(sizes).into_owned());
@@ -46,7 +49,10 @@ fuzz_target!(|data: &[u8]| {
         let _ = (decode_epochs(bytes), decode_aborted(bytes, 0..i64::MAX));
         if let Ok(decoder) = &decoder {
             let all = 0..decoder.file_bytes;
-            let _ = (decoder.stored_range(&all), decoder.decode(&all, bytes, |_| {}));
+            let _ = (
+                decoder.stored_range(&all),
+                decoder.decode(&all, bytes, |_| {}),
+            );
         }
     }
 });

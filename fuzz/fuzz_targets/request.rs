@@ -1,5 +1,5 @@
-//! Fuzzes every request by API key and version: a request that passes the check decodes without a panic and within the
-//! memory limit of the check.
+//! Fuzzes every request by API key and version: a request that passes the check decodes without a
+//! panic and within the memory limit of the check.
 #![no_main]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -56,7 +56,8 @@ fuzz_target!(|data: &[u8]| {
     if through_kafka_protocol(key, version, &body).is_none() {
         return;
     }
-    // `through_kafka_protocol` copies the body once, and encodes it again into a buffer that doubles as it grows.
+    // `through_kafka_protocol` copies the body once, and encodes it again into a buffer that
+    // doubles as it grows.
     let copies = 8 * body.len() + 1024;
     let allocated = ALLOCATED.load(Ordering::Relaxed) - before;
     assert!(
@@ -66,8 +67,8 @@ fuzz_target!(|data: &[u8]| {
     );
 });
 
-/// Returns the sample with bytes overwritten and inserted. Three bytes of input determine the position, the kind and
-/// the value of each change.
+/// Returns the sample with bytes overwritten and inserted. Three bytes of input determine the
+/// position, the kind and the value of each change.
 fn changed(mut body: Vec<u8>, changes: &[u8]) -> Vec<u8> {
     for change in changes.chunks_exact(3) {
         let (at, how, what) = (usize::from(change[0]), change[1], change[2]);

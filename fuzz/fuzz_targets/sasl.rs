@@ -24,9 +24,13 @@ fuzz_target!(|data: &[u8]| {
     let users: Users = [("alice", "0a8f3e5c2b7d4961")].into_iter().collect();
     assert!(users.check(&changed(PLAIN)).is_err());
 
-    for (first, last) in [(changed(FIRST), LAST.to_vec()), (FIRST.to_vec(), changed(LAST))] {
+    for (first, last) in [
+        (changed(FIRST), LAST.to_vec()),
+        (FIRST.to_vec(), changed(LAST)),
+    ] {
         if let Ok(first) = ClientFirst::read(&first) {
-            let credential = Credential::unknown_user_credential(first.user(), Mechanism::Sha256, b"secret");
+            let credential =
+                Credential::unknown_user_credential(first.user(), Mechanism::Sha256, b"secret");
             let (exchange, _) = first.challenge(credential, "def");
             assert!(exchange.finish(&last).is_err());
         }

@@ -45,7 +45,8 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-/// Runs `code` and returns its result and the number of bytes that it allocated on this thread, including freed ones.
+/// Runs `code` and returns its result and the number of bytes that it allocated on this thread,
+/// including freed ones.
 pub fn allocated<R>(code: impl FnOnce() -> R) -> (R, usize) {
     let before = ALLOCATED_BYTES.get();
     let result = code();
@@ -61,7 +62,8 @@ pub struct Allocations {
     pub peak_bytes: usize,
 }
 
-/// Runs `code` and returns its result and the allocations of the process. No other test may run at the same time.
+/// Runs `code` and returns its result and the allocations of the process. No other test may run at
+/// the same time.
 pub fn allocated_by_process<R>(code: impl FnOnce() -> R) -> (R, Allocations) {
     let total_before = TOTAL_BYTES.load(Relaxed);
     let live_before = LIVE_BYTES.load(Relaxed);

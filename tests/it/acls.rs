@@ -1,14 +1,14 @@
-//! Tests for ACLs. Without an authorizer, every ACL request fails with SECURITY_DISABLED, as in Apache Kafka 4.3.1.
-//! With one, ACLs are created, found, deleted, kept across restarts, and enforced. `compat/protocol/test_acls.py`
-//! compares every request with Apache Kafka.
+//! Tests for ACLs. Without an authorizer, every ACL request fails with SECURITY_DISABLED, as in
+//! Apache Kafka 4.3.1. With one, ACLs are created, found, deleted, kept across restarts, and
+//! enforced. `compat/protocol/test_acls.py` compares every request with Apache Kafka.
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{
-    CreateAclsRequest, CreateTopicsRequest, DeleteAclsRequest, DescribeAclsRequest, InitProducerIdRequest,
-    MetadataRequest, TopicName,
+    CreateAclsRequest, CreateTopicsRequest, DeleteAclsRequest, DescribeAclsRequest,
+    InitProducerIdRequest, MetadataRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_broker::Environment;
@@ -67,7 +67,11 @@ pub fn filter(name: Option<&str>) -> DeleteAclsFilter {
 
 pub fn create(client: &mut Client, acls: Vec<AclCreation>) -> Vec<i16> {
     let created = client.call(3, &CreateAclsRequest::default().with_creations(acls));
-    created.results.iter().map(|result| result.error_code).collect()
+    created
+        .results
+        .iter()
+        .map(|result| result.error_code)
+        .collect()
 }
 
 /// Returns the number of ACLs, or the error code.
@@ -108,7 +112,10 @@ fn without_an_authorizer_there_are_no_acls_to_see_or_change() {
         for version in 1..=3 {
             let filters = vec![filter(None); 3];
             let deleted = client.call(version, &DeleteAclsRequest::default().with_filters(filters));
-            let codes = deleted.filter_results.iter().map(|result| result.error_code);
+            let codes = deleted
+                .filter_results
+                .iter()
+                .map(|result| result.error_code);
             assert!(codes.eq([SECURITY_DISABLED; 3]));
         }
     }
@@ -136,12 +143,15 @@ fn acls_are_made_found_and_deleted() {
     assert_eq!(describe(&mut client), Ok(0));
     // A request with an invalid resource type closes the connection, as in Kafka.
     let unknown = acl(TOPIC, "t", LITERAL, 0, ALLOW);
-    client.send(3, &CreateAclsRequest::default().with_creations(vec![unknown]));
+    client.send(
+        3,
+        &CreateAclsRequest::default().with_creations(vec![unknown]),
+    );
     assert!(client.is_closed());
 }
 
-/// The ACLs must be loaded from the metadata log before the first client connects, so the test uses a node that has
-/// just started.
+/// The ACLs must be loaded from the metadata log before the first client connects, so the test uses
+/// a node that has just started.
 #[test]
 fn acls_decide_from_the_first_request_on() {
     let mut first = Node::start_with(&[AUTHORIZER, ("super.users", "User:ANONYMOUS")]);
@@ -171,12 +181,18 @@ fn acls_decide_from_the_first_request_on() {
     });
     assert_eq!(returned, expected);
     assert_eq!(create_topic(&mut client, "made"), 0);
-    assert_eq!(create_topic(&mut client, "other"), TOPIC_AUTHORIZATION_FAILED);
+    assert_eq!(
+        create_topic(&mut client, "other"),
+        TOPIC_AUTHORIZATION_FAILED
+    );
     assert_eq!(describe(&mut client), Err(CLUSTER_AUTHORIZATION_FAILED));
     let acls = vec![acl(TOPIC, "*", LITERAL, READ, ALLOW)];
     assert_eq!(create(&mut client, acls), [CLUSTER_AUTHORIZATION_FAILED]);
     // A client without write permission on any topic cannot get a producer id.
-    let id = client.call(5, &InitProducerIdRequest::default().with_transactional_id(None));
+    let id = client.call(
+        5,
+        &InitProducerIdRequest::default().with_transactional_id(None),
+    );
     assert_eq!(id.error_code, CLUSTER_AUTHORIZATION_FAILED);
 }
 
@@ -203,10 +219,12 @@ fn create_topic(client: &mut Client, name: &str) -> i16 {
     created.topics[0].error_code
 }
 
-/// Returns the names and error codes of the requested topics, or of all topics if `names` is `None`.
+/// Returns the names and error codes of the requested topics, or of all topics if `names` is
+/// `None`.
 fn topics(client: &mut Client, names: Option<&[&str]>) -> Vec<(String, i16)> {
     let named = names.map(|names| {
-        let topic = |name: &&str| MetadataRequestTopic::default().with_name(Some(TopicName(text(name))));
+        let topic =
+            |name: &&str| MetadataRequestTopic::default().with_name(Some(TopicName(text(name))));
         names.iter().map(topic).collect()
     });
     let metadata = client.call(12, &MetadataRequest::default().with_topics(named));

@@ -1,12 +1,13 @@
-//! Tests of client monitoring: the table of applications, the refusals, and the private request that returns them.
+//! Tests of client monitoring: the table of applications, the refusals, and the private request
+//! that returns them.
 
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::{
-    ApiVersionsRequest, BrokerId, FindCoordinatorRequest, GetTelemetrySubscriptionsRequest, GroupId,
-    JoinGroupRequest, MetadataRequest, PushTelemetryRequest,
+    ApiVersionsRequest, BrokerId, FindCoordinatorRequest, GetTelemetrySubscriptionsRequest,
+    GroupId, JoinGroupRequest, MetadataRequest, PushTelemetryRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_activity::{Application, Cause, Metric, Query, Report, ResourceKind, SeriesName};
@@ -100,7 +101,10 @@ fn producers_and_consumers_are_listed_but_followers_are_not() {
         ErrorCode::MessageTooLarge.code()
     );
     connect(&node, "billing").call(12, &fetch_request(&topic, 12, 0, 0));
-    connect(&node, "follower").call(12, &fetch_request(&topic, 12, 0, 0).with_replica_id(BrokerId(7)));
+    connect(&node, "follower").call(
+        12,
+        &fetch_request(&topic, 12, 0, 0).with_replica_id(BrokerId(7)),
+    );
 
     let report = report(&node);
     let shop = application(&report, "shop").unwrap();
@@ -118,7 +122,11 @@ fn producers_and_consumers_are_listed_but_followers_are_not() {
         (Some("orders"), Some(1))
     );
     assert_eq!(
-        (writes.batches, writes.records, writes.errors["MESSAGE_TOO_LARGE"]),
+        (
+            writes.batches,
+            writes.records,
+            writes.errors["MESSAGE_TOO_LARGE"]
+        ),
         (2, 3, 1)
     );
     assert!(writes.acks.contains(&1) && writes.compression.contains("none"));
@@ -151,7 +159,11 @@ fn traffic_is_reported_for_the_partitions_that_have_any() {
     assert_eq!(produce(&mut client, &small, &[&"x".repeat(10_000)]), 0);
     assert_eq!(produce(&mut client, &large, &[&"x".repeat(900_000)]), 0);
     let report = report(&node);
-    let topics: Vec<&str> = report.traffic.iter().map(|row| row.topic.as_str()).collect();
+    let topics: Vec<&str> = report
+        .traffic
+        .iter()
+        .map(|row| row.topic.as_str())
+        .collect();
     assert_eq!((report.has_traffic, topics), (true, vec!["large", "small"]));
     assert!(!query(&mut client, &Query::default()).unwrap().has_traffic);
 }
@@ -164,7 +176,8 @@ fn rebalances_have_a_reason() {
     ]);
     let mut member = connect(&node, "billing");
     let group = StrBytes::from_static_str("g");
-    let protocol = JoinGroupRequestProtocol::default().with_name(StrBytes::from_static_str("range"));
+    let protocol =
+        JoinGroupRequestProtocol::default().with_name(StrBytes::from_static_str("range"));
     let join = JoinGroupRequest::default()
         .with_group_id(GroupId(group.clone()))
         .with_session_timeout_ms(60_000)
@@ -178,7 +191,12 @@ fn rebalances_have_a_reason() {
     });
     // The sampler may be moving the rebalance from the coordinator to the table.
     let report = eventually(|| Some(report(&node)).filter(|report| !report.rebalances.is_empty()));
-    assert!(application(&report, "billing").unwrap().groups.contains("g"));
+    assert!(
+        application(&report, "billing")
+            .unwrap()
+            .groups
+            .contains("g")
+    );
     assert_eq!(report.rebalances[0].group, "g");
     assert!(
         report.rebalances[0].reason.contains("member"),
@@ -225,14 +243,28 @@ fn reports_name_only_topics_that_the_client_may_describe() {
     assert_eq!(acls::create(&mut alice, describe), [0, 0]);
     let filtered = eventually(|| query(&mut guest, &all).ok());
     let text = serde_json::to_string(&filtered).unwrap();
-    assert!(text.contains("public") && !text.contains("hidden"), "{text}");
+    assert!(
+        text.contains("public") && !text.contains("hidden"),
+        "{text}"
+    );
     let of_hidden = Query {
         topic: Some("hidden".to_owned()),
         ..everything()
     };
-    assert!(query(&mut guest, &of_hidden).unwrap().applications.is_empty());
+    assert!(
+        query(&mut guest, &of_hidden)
+            .unwrap()
+            .applications
+            .is_empty()
+    );
 
-    let as_node = vec![acl(CLUSTER, "kafka-cluster", LITERAL, CLUSTER_ACTION, ALLOW)];
+    let as_node = vec![acl(
+        CLUSTER,
+        "kafka-cluster",
+        LITERAL,
+        CLUSTER_ACTION,
+        ALLOW,
+    )];
     assert_eq!(acls::create(&mut alice, as_node), [0]);
     let complete = eventually(|| {
         query(&mut guest, &of_hidden)
@@ -260,7 +292,10 @@ fn failed_logins_and_wrong_protocols_are_refusals() {
         );
     }
     let refusals = report(&node).refusals;
-    assert!(matches!(refusals[0].cause, Cause::Sasl { .. }), "{refusals:?}");
+    assert!(
+        matches!(refusals[0].cause, Cause::Sasl { .. }),
+        "{refusals:?}"
+    );
     assert_eq!(
         (
             refusals.len(),
@@ -293,7 +328,10 @@ fn hostile_client_ids_and_queries_are_bounded() {
     }
     let applications = report(&node).applications;
     assert_eq!(applications.len(), 1001);
-    assert_eq!(applications.iter().map(|one| one.connections).sum::<u64>(), 1100);
+    assert_eq!(
+        applications.iter().map(|one| one.connections).sum::<u64>(),
+        1100
+    );
     let mut instances = applications.iter().flat_map(|one| &one.instances);
     assert!(instances.all(|instance| instance.client_id.len() <= 256));
 
@@ -318,7 +356,10 @@ fn only_ottla_learns_of_the_private_request() {
             .with_client_software_name(StrBytes::from_static_str(software))
             .with_client_software_version(StrBytes::from_static_str("1"));
         let response = node.client().call(3, &request);
-        assert_eq!(response.unknown_tagged_fields.contains_key(&TAG), is_announced);
+        assert_eq!(
+            response.unknown_tagged_fields.contains_key(&TAG),
+            is_announced
+        );
         assert!(response.api_keys.iter().all(|api| api.api_key != KEY));
     }
 }
@@ -326,7 +367,10 @@ fn only_ottla_learns_of_the_private_request() {
 #[test]
 fn pushed_metrics_are_kept_only_if_telemetry_is_enabled() {
     for is_enabled in [false, true] {
-        let node = Node::start_with(&[("ottla.client.telemetry.enable", is_enabled.to_string().as_str())]);
+        let node = Node::start_with(&[(
+            "ottla.client.telemetry.enable",
+            is_enabled.to_string().as_str(),
+        )]);
         let mut client = connect(&node, "shop");
         let apis = client.call(0, &ApiVersionsRequest::default()).api_keys;
         assert_eq!(apis.iter().any(|api| api.api_key == 72), is_enabled);

@@ -8,9 +8,18 @@ use crate::node::Node;
 /// Returns the hosts of the brokers in a Metadata response, if DescribeCluster returns the same.
 fn hosts(node: &Node) -> Option<Vec<String>> {
     let metadata = node.client().call(12, &MetadataRequest::default()).brokers;
-    let described = node.client().call(1, &DescribeClusterRequest::default()).brokers;
-    let hosts: Vec<_> = metadata.iter().map(|broker| broker.host.to_string()).collect();
-    let is_equal = described.iter().map(|broker| broker.host.as_str()).eq(&hosts);
+    let described = node
+        .client()
+        .call(1, &DescribeClusterRequest::default())
+        .brokers;
+    let hosts: Vec<_> = metadata
+        .iter()
+        .map(|broker| broker.host.to_string())
+        .collect();
+    let is_equal = described
+        .iter()
+        .map(|broker| broker.host.as_str())
+        .eq(&hosts);
     is_equal.then_some(hosts)
 }
 

@@ -31,7 +31,9 @@ fn every_version_advertises_the_implemented_apis() {
         ];
         let works: Vec<(i16, i16)> = rows()
             .iter()
-            .filter(|row| matches!(row.scope, Scope::Broker | Scope::Both) && !telemetry.contains(&row.key))
+            .filter(|row| {
+                matches!(row.scope, Scope::Broker | Scope::Both) && !telemetry.contains(&row.key)
+            })
             .filter_map(|row| {
                 row.supported_versions()
                     .map(|versions| (row.key, *versions.end()))

@@ -1,5 +1,5 @@
-//! Tests with decompression bombs: batches within the size limits that decompress to hundreds of times their size.
-//! Validating them takes long, but must not delay other requests.
+//! Tests with decompression bombs: batches within the size limits that decompress to hundreds of
+//! times their size. Validating them takes long, but must not delay other requests.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
@@ -9,7 +9,8 @@ use bytes::Bytes;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{ListOffsetsRequest, MetadataRequest, ProduceRequest};
 use ottla_storage::batch::{
-    BatchBuilder, BatchOptions, Codec, CompressionType, TimestampType, ValidationRules, WorkBudget, validate,
+    BatchBuilder, BatchOptions, Codec, CompressionType, TimestampType, ValidationRules, WorkBudget,
+    validate,
 };
 
 use crate::node::Node;
@@ -26,11 +27,12 @@ const VALUE_BYTES: usize = 100_000;
 const RECORDS_ABOVE_QUOTA: usize = 1000;
 /// Number of requests that another client sends in sequence while the bomb is validated.
 const QUESTIONS: usize = 3;
-/// Size of the pool for blocking tasks. A broker has hundreds of these threads; a smaller pool can be filled with fewer
-/// bombs.
+/// Size of the pool for blocking tasks. A broker has hundreds of these threads; a smaller pool can
+/// be filled with fewer bombs.
 const BLOCKING_THREADS: usize = 30;
 const CROWD: usize = BLOCKING_THREADS + 20;
-/// Number of attempts, because on a busy machine the bomb may be validated before the other requests are sent.
+/// Number of attempts, because on a busy machine the bomb may be validated before the other
+/// requests are sent.
 const ATTEMPTS: usize = 10;
 
 #[test]
@@ -51,10 +53,14 @@ fn many_decompression_bombs_do_not_use_all_threads() {
     let topic = create_topic(&mut node.client(), "bombs");
     let request = produce_request(&topic, VERSION, 1, long_bomb());
     let is_beside = (0..ATTEMPTS).any(|_| get_responses_beside(&node, &request));
-    assert!(is_beside, "nobody was answered before threads were free again");
+    assert!(
+        is_beside,
+        "nobody was answered before threads were free again"
+    );
 }
 
-/// There are more clients than CPU permits, so some bombs wait for one and are validated in another task.
+/// There are more clients than CPU permits, so some bombs wait for one and are validated in another
+/// task.
 #[test]
 fn decompression_counts_towards_the_request_quota() {
     let node = Node::start();
@@ -114,7 +120,8 @@ fn set_request_quota(node: &Node) {
     assert_eq!(code, 0);
 }
 
-/// Returns whether other requests are answered while more bombs are being validated than the pool has threads.
+/// Returns whether other requests are answered while more bombs are being validated than the pool
+/// has threads.
 fn get_responses_beside(node: &Node, bomb: &ProduceRequest) -> bool {
     let mut other = node.client();
     other.call(VERSION, &MetadataRequest::default());

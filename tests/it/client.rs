@@ -1,5 +1,6 @@
-//! Test client without a client library: one socket, frames, headers as in the protocol guide, and bodies encoded by
-//! kafka-protocol. The test controls every byte, so the client can also be slow, incorrect or hostile.
+//! Test client without a client library: one socket, frames, headers as in the protocol guide, and
+//! bodies encoded by kafka-protocol. The test controls every byte, so the client can also be slow,
+//! incorrect or hostile.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -58,7 +59,9 @@ impl Client {
     /// Sends a request and returns its correlation id.
     pub fn send<Q: Request>(&mut self, version: i16, request: &Q) -> i32 {
         let mut body = BytesMut::new();
-        request.encode(&mut body, version).expect("the request encodes");
+        request
+            .encode(&mut body, version)
+            .expect("the request encodes");
         let header_version = Q::header_version(version);
         self.send_body(Q::KEY, version, header_version, &body)
     }
@@ -66,15 +69,19 @@ impl Client {
     /// Receives the next response, which must belong to this request.
     pub fn receive<Q: Request>(&mut self, version: i16, correlation_id: i32) -> Q::Response {
         let mut frame = self.receive_frame().expect("the broker answers");
-        let header = ResponseHeader::decode(&mut frame, Q::Response::header_version(version)).unwrap();
-        assert_eq!(header.correlation_id, correlation_id, "answers come in order");
+        let header =
+            ResponseHeader::decode(&mut frame, Q::Response::header_version(version)).unwrap();
+        assert_eq!(
+            header.correlation_id, correlation_id,
+            "answers come in order"
+        );
         let response = Q::Response::decode(&mut frame, version).expect("the answer decodes");
         assert_eq!(frame.len(), 0, "nothing follows the answer");
         response
     }
 
-    /// Sends all requests of `sends` in one write, so that the broker has received all of them before it starts the
-    /// first.
+    /// Sends all requests of `sends` in one write, so that the broker has received all of them
+    /// before it starts the first.
     pub fn together<R>(&mut self, sends: impl FnOnce(&mut Self) -> R) -> R {
         self.held_back = Some(Vec::new());
         let result = sends(self);

@@ -1,5 +1,5 @@
-//! Tests with several nodes: one is the controller, the others join through its controller listener, and replicated
-//! data survives the restart of each node.
+//! Tests with several nodes: one is the controller, the others join through its controller
+//! listener, and replicated data survives the restart of each node.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,9 +13,10 @@ use kafka_protocol::messages::describe_quorum_request as quorum;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{
-    ApiVersionsRequest, BeginQuorumEpochRequest, BrokerId, BrokerRegistrationRequest, CreateTopicsRequest,
-    CreateTopicsResponse, DescribeQuorumRequest, EnvelopeRequest, FetchRequest, MetadataRequest,
-    RequestHeader, ResponseHeader, TopicName, VoteRequest, begin_quorum_epoch_request, vote_request,
+    ApiVersionsRequest, BeginQuorumEpochRequest, BrokerId, BrokerRegistrationRequest,
+    CreateTopicsRequest, CreateTopicsResponse, DescribeQuorumRequest, EnvelopeRequest,
+    FetchRequest, MetadataRequest, RequestHeader, ResponseHeader, TopicName, VoteRequest,
+    begin_quorum_epoch_request, vote_request,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, Request, StrBytes};
 use ottla_base::ids::METADATA_TOPIC_ID;
@@ -35,8 +36,8 @@ pub const INTERNAL: [(&str, &str); 2] = [
     ("broker.heartbeat.interval.ms", "200"),
 ];
 
-/// Returns an address for a controller that stays the same after a restart. The port is reserved until the process ends,
-/// so that the system gives it to no other test while the node is down.
+/// Returns an address for a controller that stays the same after a restart. The port is reserved
+/// until the process ends, so that the system gives it to no other test while the node is down.
 pub fn free_address() -> String {
     std::mem::ManuallyDrop::new(ReservedPort::new().unwrap())
         .address
@@ -79,8 +80,8 @@ pub fn until(what: &str, mut done: impl FnMut() -> bool) {
     }
 }
 
-/// Creates a topic with one partition on these brokers, the first of which is the leader. Writes require all of them to
-/// be in sync.
+/// Creates a topic with one partition on these brokers, the first of which is the leader. Writes
+/// require all of them to be in sync.
 pub fn create(client: &mut Client, name: &str, replicas: &[i32]) -> Topic {
     create_with(client, name, replicas, replicas.len())
 }
@@ -133,7 +134,8 @@ pub fn wait_until_led(nodes: &[&Node], topic: &Topic, leader: i32, isr: &[i32]) 
             }
             assert!(
                 Instant::now() < deadline,
-                "not in time: leader and ISR of {:?} are {found:?} on the node at index {at}, not {wanted:?}",
+                "not in time: leader and ISR of {:?} are {found:?} on the node at index {at}, not \
+                 {wanted:?}",
                 topic.name
             );
             std::thread::sleep(Duration::from_millis(50));
@@ -141,7 +143,8 @@ pub fn wait_until_led(nodes: &[&Node], topic: &Topic, leader: i32, isr: &[i32]) 
     }
 }
 
-/// The records of [`write`] have old timestamps. Retention would delete them if a test takes more than 30 s.
+/// The records of [`write`] have old timestamps. Retention would delete them if a test takes more
+/// than 30 s.
 pub const NO_RETENTION: (&str, &str) = ("log.retention.ms", "-1");
 
 /// Writes a record with acks=all.
@@ -166,7 +169,8 @@ fn replicated_records_survive_the_loss_of_either_broker() {
     let at = free_address();
     let mut first = controller(&at, "broker,controller");
     let mut second = join(&at, "2");
-    // Create one topic through a broker that forwards the request, and one through the node with the active controller.
+    // Create one topic through a broker that forwards the request, and one through the node with
+    // the active controller.
     let ours = create(&mut second.client(), "ours", &[1, 2]);
     let theirs = create(&mut first.client(), "theirs", &[2, 1]);
     for round in 0..3 {
@@ -226,7 +230,11 @@ fn prefer(node: &Node) {
 /// Returns the brokers in a Metadata response.
 pub fn listed(client: &mut Client, request: &MetadataRequest) -> Vec<i32> {
     let response = client.call(12, request);
-    let mut brokers: Vec<i32> = response.brokers.iter().map(|broker| broker.node_id.0).collect();
+    let mut brokers: Vec<i32> = response
+        .brokers
+        .iter()
+        .map(|broker| broker.node_id.0)
+        .collect();
     brokers.sort_unstable();
     brokers
 }
@@ -323,7 +331,10 @@ fn observers(client: &mut Client) -> Vec<i32> {
     let topic = quorum::TopicData::default()
         .with_topic_name(METADATA)
         .with_partitions(vec![partition]);
-    let response = client.call(2, &DescribeQuorumRequest::default().with_topics(vec![topic]));
+    let response = client.call(
+        2,
+        &DescribeQuorumRequest::default().with_topics(vec![topic]),
+    );
     let partition = &response.topics[0].partitions[0];
     partition
         .observers
@@ -332,7 +343,8 @@ fn observers(client: &mut Client) -> Vec<i32> {
         .collect()
 }
 
-/// Returns the first Fetch request that a new follower of the metadata log sends, when it has no records yet.
+/// Returns the first Fetch request that a new follower of the metadata log sends, when it has no
+/// records yet.
 fn follow(epoch: i32, max_wait_ms: i32) -> FetchRequest {
     let partition = FetchPartition::default()
         .with_current_leader_epoch(epoch)
@@ -407,10 +419,19 @@ fn foreign_claims_of_leadership_are_rejected() {
     let topic = begin_quorum_epoch_request::TopicData::default()
         .with_topic_name(METADATA)
         .with_partitions(vec![partition]);
-    let response = client.call(1, &BeginQuorumEpochRequest::default().with_topics(vec![topic]));
+    let response = client.call(
+        1,
+        &BeginQuorumEpochRequest::default().with_topics(vec![topic]),
+    );
     let code = response.topics[0].partitions[0].error_code;
     assert_eq!(code, ErrorCode::InconsistentVoterSet.code());
-    assert!(node.client().call(12, &MetadataRequest::default()).brokers.len() == 1);
+    assert!(
+        node.client()
+            .call(12, &MetadataRequest::default())
+            .brokers
+            .len()
+            == 1
+    );
 }
 
 #[test]
@@ -437,7 +458,8 @@ fn registrations_that_cannot_be() {
     }
 }
 
-/// Another process can replace a registration before its first heartbeat, even before the broker has read it from the log.
+/// Another process can replace a registration before its first heartbeat, even before the broker
+/// has read it from the log.
 #[test]
 fn a_broker_that_is_replaced_during_its_start_does_not_hang() {
     let at = free_address();
@@ -466,7 +488,10 @@ fn a_broker_that_is_replaced_during_its_start_does_not_hang() {
         let start = std::thread::spawn(move || (broker.try_start(), broker));
         let deadline = Instant::now() + TIMEOUT * 3;
         while !start.is_finished() {
-            assert!(Instant::now() < deadline, "the start neither succeeds nor fails");
+            assert!(
+                Instant::now() < deadline,
+                "the start neither succeeds nor fails"
+            );
             register();
         }
         let result;
@@ -485,7 +510,8 @@ fn envelopes_that_cannot_be_opened() {
     let node = Node::start();
     let mut client = Client::connect(node.controller_address());
     // Returns the header of a request that is forwarded in the envelope.
-    let inner = |key: u8, version: u8| Bytes::from(vec![0, key, 0, version, 0, 0, 0, 1, 0xff, 0xff, 0]);
+    let inner =
+        |key: u8, version: u8| Bytes::from(vec![0, key, 0, version, 0, 0, 0, 1, 0xff, 0xff, 0]);
     let anonymous = Bytes::from_static(b"\0\0\x05User\x0aANONYMOUS\0\0");
     let localhost = Bytes::from_static(&[127, 0, 0, 1]);
     for (request, principal, address, expected) in [
@@ -495,14 +521,24 @@ fn envelopes_that_cannot_be_opened() {
             &localhost,
             ErrorCode::UnsupportedVersion,
         ),
-        (inner(18, 3), &anonymous, &localhost, ErrorCode::InvalidRequest),
+        (
+            inner(18, 3),
+            &anonymous,
+            &localhost,
+            ErrorCode::InvalidRequest,
+        ),
         (
             inner(55, 0),
             &localhost,
             &localhost,
             ErrorCode::PrincipalDeserializationFailure,
         ),
-        (inner(55, 0), &anonymous, &anonymous, ErrorCode::InvalidRequest),
+        (
+            inner(55, 0),
+            &anonymous,
+            &anonymous,
+            ErrorCode::InvalidRequest,
+        ),
         (
             Bytes::new(),
             &anonymous,
@@ -520,8 +556,8 @@ fn envelopes_that_cannot_be_opened() {
     assert_eq!(client.call(3, &versions()).error_code, 0);
 }
 
-/// Sends a forwarded CreateTopics request for a broker's client to the controller, and returns the error code of the
-/// topic.
+/// Sends a forwarded CreateTopics request for a broker's client to the controller, and returns the
+/// error code of the topic.
 fn create_for(client: &mut Client, principal: &'static [u8], name: &'static str) -> i16 {
     const VERSION: i16 = 7;
     let topic = CreatableTopic::default()
@@ -546,7 +582,9 @@ fn create_for(client: &mut Client, principal: &'static [u8], name: &'static str)
     assert_eq!(sealed.error_code, 0);
     let mut response = sealed.response_data.unwrap();
     assert_eq!(
-        ResponseHeader::decode(&mut response, 1).unwrap().correlation_id,
+        ResponseHeader::decode(&mut response, 1)
+            .unwrap()
+            .correlation_id,
         77
     );
     CreateTopicsResponse::decode(&mut response, VERSION)

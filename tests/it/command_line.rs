@@ -6,7 +6,9 @@ use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
 use std::time::Duration;
 
-use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, MetadataRequest};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -48,7 +50,10 @@ impl Running {
     }
 
     fn begin(mut command: Command) -> Self {
-        let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+        let child = command
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn();
         let mut child = child.expect("the binary runs");
         let stdout = BufReader::new(child.stdout.take().expect("a pipe"));
         let mut running = Self {
@@ -84,11 +89,16 @@ impl Running {
 
     /// Returns the largest resident size of the process so far.
     pub fn peak_memory_bytes(&self) -> usize {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).expect("it runs");
+        let status =
+            std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).expect("it runs");
         let peak = status
             .lines()
             .find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
-        peak.expect("a peak").trim().parse::<usize>().expect("a number") << 10
+        peak.expect("a peak")
+            .trim()
+            .parse::<usize>()
+            .expect("a number")
+            << 10
     }
 
     pub fn client(&self) -> Client {
@@ -169,7 +179,11 @@ fn only_a_debug_build_calls_itself_one() {
     let running = Running::start(folder.path(), &FREE_PORTS);
     let version = text(&run(folder.path(), &["version"]).stdout);
     for output in [running.banner.join("\n"), version] {
-        assert_eq!(output.contains("debug build"), cfg!(debug_assertions), "{output}");
+        assert_eq!(
+            output.contains("debug build"),
+            cfg!(debug_assertions),
+            "{output}"
+        );
     }
     // The packaging scripts parse this line.
     let plain = text(&run(folder.path(), &["--version"]).stdout);
@@ -198,13 +212,19 @@ fn a_node_that_was_started_with_nohup_ignores_sighup() {
 fn duplicate_signals_are_ignored() {
     let folder = folder();
     let running = Running::start(folder.path(), &FREE_PORTS);
-    // Send the signal several times: a supervisor may send it to the process and then to its process group.
+    // Send the signal several times: a supervisor may send it to the process and then to its
+    // process group.
     for _ in 0..3 {
         running.signal(Signal::SIGTERM);
         std::thread::sleep(Duration::from_millis(5));
     }
     assert_eq!(running.wait().0, Some(0));
-    assert!(folder.path().join("ottla-data/.kafka_cleanshutdown").exists());
+    assert!(
+        folder
+            .path()
+            .join("ottla-data/.kafka_cleanshutdown")
+            .exists()
+    );
 }
 
 #[test]
@@ -212,11 +232,14 @@ fn a_node_starts_although_its_output_is_on_a_full_disk() {
     let folder = folder();
     let mut command = ottla(folder.path(), &FREE_PORTS);
     let full = std::fs::File::options().write(true).open("/dev/full");
-    command.stdout(full.expect("a device")).stderr(Stdio::piped());
+    command
+        .stdout(full.expect("a device"))
+        .stderr(Stdio::piped());
     let mut child = command.spawn().expect("the binary runs");
     let mut log = BufReader::new(child.stderr.take().expect("a pipe")).lines();
-    let is_warning =
-        |line: std::io::Result<String>| line.is_ok_and(|line| line.contains("failed to print the addresses"));
+    let is_warning = |line: std::io::Result<String>| {
+        line.is_ok_and(|line| line.contains("failed to print the addresses"))
+    };
     assert!(log.any(is_warning), "the node ended");
     let pid = Pid::from_raw(i32::try_from(child.id()).expect("a pid"));
     kill(pid, Signal::SIGTERM).expect("it runs");
@@ -287,10 +310,17 @@ fn container_variables_configure_the_node() {
 #[test]
 fn the_variable_of_the_image_implies_container_unless_a_file_is_given() {
     let folder = folder();
-    std::fs::write(folder.path().join("server.properties"), "num.partitions=file\n").expect("written");
+    std::fs::write(
+        folder.path().join("server.properties"),
+        "num.partitions=file\n",
+    )
+    .expect("written");
     let in_image = |arguments: &[&str]| {
         let mut command = ottla(folder.path(), arguments);
-        command.envs([("OTTLA_CONTAINER", "true"), ("KAFKA_NUM_PARTITIONS", "variable")]);
+        command.envs([
+            ("OTTLA_CONTAINER", "true"),
+            ("KAFKA_NUM_PARTITIONS", "variable"),
+        ]);
         command.output().expect("the binary runs")
     };
     let why = text(&in_image(&["--override", "num.io.threads=none"]).stderr);
@@ -324,7 +354,14 @@ fn a_directory_with_foreign_content_is_formatted_by_its_operator() {
     let id = text(&run(folder.path(), &["random-uuid"]).stdout)
         .trim()
         .to_owned();
-    let format = ["format", "-c", "server.properties", "-t", &id, "--standalone"];
+    let format = [
+        "format",
+        "-c",
+        "server.properties",
+        "-t",
+        &id,
+        "--standalone",
+    ];
     let formatted = run(folder.path(), &format);
     assert!(text(&formatted.stdout).contains(&format!(
         "Formatting dynamic metadata voter directory {} with metadata.version 4.4-IV2.",
@@ -376,7 +413,10 @@ fn a_port_in_use_is_refused_before_anything_is_written() {
     let refused = run(folder.path(), &["--override", &listeners]);
     assert_eq!(refused.status.code(), Some(1));
     let why = text(&refused.stderr);
-    assert!(why.contains(&format!("process {} ", std::process::id())), "{why}");
+    assert!(
+        why.contains(&format!("process {} ", std::process::id())),
+        "{why}"
+    );
     assert!(!folder.path().join("ottla-data").exists());
 }
 
@@ -403,7 +443,10 @@ fn a_directory_belongs_to_one_process() {
     let second = run(folder.path(), &FREE_PORTS);
     assert_eq!(second.status.code(), Some(1));
     assert!(
-        text(&second.stderr).contains(&format!("is in use: process {} (ottla)", running.child.id())),
+        text(&second.stderr).contains(&format!(
+            "is in use: process {} (ottla)",
+            running.child.id()
+        )),
         "{}",
         text(&second.stderr)
     );
@@ -430,7 +473,10 @@ fn nodes_can_be_stopped_during_startup() {
     ];
     assert!(run(folder.path(), &format).status.success());
     let mut command = ottla(folder.path(), &["serve", "server.properties"]);
-    let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+    let child = command
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn();
     let child = child.expect("the binary runs");
     controller.set_nonblocking(true).expect("a socket");
     until("the node connects to the controller", || {

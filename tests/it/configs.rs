@@ -1,5 +1,5 @@
-//! Tests for configurations over the protocol: changed by key or as a whole, described with their sources, and kept
-//! across restarts.
+//! Tests for configurations over the protocol: changed by key or as a whole, described with their
+//! sources, and kept across restarts.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -12,10 +12,12 @@ use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult,
 };
-use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use kafka_protocol::messages::{
-    AlterConfigsRequest, CreateTopicsRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest,
-    ListConfigResourcesRequest, TopicName,
+    AlterConfigsRequest, CreateTopicsRequest, DescribeConfigsRequest,
+    IncrementalAlterConfigsRequest, ListConfigResourcesRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 
@@ -156,7 +158,10 @@ fn lists_are_edited_and_validating_changes_nothing() {
         .collect();
     assert_eq!(
         levels,
-        [(DYNAMIC_TOPIC, "cleanup.policy"), (DEFAULT, "log.cleanup.policy")]
+        [
+            (DYNAMIC_TOPIC, "cleanup.policy"),
+            (DEFAULT, "log.cleanup.policy")
+        ]
     );
     let subtract = ("cleanup.policy", SUBTRACT, "delete");
     assert_eq!(alter(&mut client, TOPIC, "t", &[subtract], true).0, 0);
@@ -166,7 +171,10 @@ fn lists_are_edited_and_validating_changes_nothing() {
 }
 
 fn alter_well(client: &mut Client, topic: &str, change: (&str, i8, &str)) {
-    assert_eq!(alter(client, TOPIC, topic, &[change], false), (0, String::new()));
+    assert_eq!(
+        alter(client, TOPIC, topic, &[change], false),
+        (0, String::new())
+    );
 }
 
 #[test]
@@ -174,7 +182,13 @@ fn the_older_request_replaces_everything() {
     let node = Node::start();
     let mut client = node.client();
     create(&mut client, "t");
-    alter(&mut client, TOPIC, "t", &[("retention.ms", SET, "1000")], false);
+    alter(
+        &mut client,
+        TOPIC,
+        "t",
+        &[("retention.ms", SET, "1000")],
+        false,
+    );
     let key = WholeKey::default()
         .with_name(text("segment.ms"))
         .with_value(Some(text("5000")));
@@ -182,10 +196,15 @@ fn the_older_request_replaces_everything() {
         .with_resource_type(TOPIC)
         .with_resource_name(text("t"))
         .with_configs(vec![key]);
-    let response = client.call(2, &AlterConfigsRequest::default().with_resources(vec![resource]));
+    let response = client.call(
+        2,
+        &AlterConfigsRequest::default().with_resources(vec![resource]),
+    );
     assert_eq!(response.responses[0].error_code, 0);
     assert_eq!(
-        value(&mut client, TOPIC, "t", "segment.ms").value.as_deref(),
+        value(&mut client, TOPIC, "t", "segment.ms")
+            .value
+            .as_deref(),
         Some("5000")
     );
     assert_eq!(
@@ -220,7 +239,10 @@ fn settings_of_other_distributions_are_refused() {
         let request = AlterConfigsRequest::default().with_resources(vec![resource]);
         assert_eq!(client.call(2, &request).responses[0].error_code, code);
     }
-    assert_eq!(alter(client, BROKER, "1", &[(KEY, SET, "false")], false).0, 0);
+    assert_eq!(
+        alter(client, BROKER, "1", &[(KEY, SET, "false")], false).0,
+        0
+    );
 
     let key = CreatableTopicConfig::default()
         .with_name(text(KEY))
@@ -231,7 +253,10 @@ fn settings_of_other_distributions_are_refused() {
         .with_replication_factor(1)
         .with_configs(vec![key]);
     let request = CreateTopicsRequest::default().with_topics(vec![topic]);
-    assert_eq!(client.call(7, &request).topics[0].error_code, INVALID_CONFIG);
+    assert_eq!(
+        client.call(7, &request).topics[0].error_code,
+        INVALID_CONFIG
+    );
 }
 
 /// Resource type, resource name, config key, and the expected error code and message.
@@ -276,12 +301,18 @@ fn refusals_are_kafkas() {
         )
     );
     let unknown = alter(&mut client, TOPIC, "t", &[("retention.ms", 7, "1")], false);
-    assert_eq!(unknown, (INVALID_REQUEST, "Unknown operations type 7".to_owned()));
+    assert_eq!(
+        unknown,
+        (INVALID_REQUEST, "Unknown operations type 7".to_owned())
+    );
     let twice = [("retention.ms", SET, "1"), ("retention.ms", SET, "2")];
     let response = alter(&mut client, TOPIC, "t", &twice, false);
     assert_eq!(
         response,
-        (INVALID_REQUEST, "Error due to duplicate config keys".to_owned())
+        (
+            INVALID_REQUEST,
+            "Error due to duplicate config keys".to_owned()
+        )
     );
     let kept = value(&mut client, TOPIC, "t", "retention.ms");
     assert_eq!(kept.config_source, DEFAULT, "nothing was changed");
@@ -311,7 +342,12 @@ fn topic_configs_override_cluster_defaults() {
         (Some("5000"), DYNAMIC_DEFAULT_BROKER)
     );
     let levels = describe(&mut client, BROKER_LOGGER, "1");
-    assert!(levels.configs.iter().any(|logger| logger.name.as_str() == "root"));
+    assert!(
+        levels
+            .configs
+            .iter()
+            .any(|logger| logger.name.as_str() == "root")
+    );
 }
 
 #[test]
@@ -380,7 +416,10 @@ fn resources_that_have_configurations_are_listed() {
         (CLIENT_METRICS, "m"),
         (GROUP, "g"),
     ] {
-        assert!(all.contains(&(kind, name.to_owned())), "{kind} {name} in {all:?}");
+        assert!(
+            all.contains(&(kind, name.to_owned())),
+            "{kind} {name} in {all:?}"
+        );
     }
     assert_eq!(
         list(&mut client, 0, Vec::new()),
@@ -394,7 +433,14 @@ fn limits_on_connections_change_while_the_node_runs() {
     let mut node = Node::start();
     let mut client = node.client();
     assert_eq!(
-        alter(&mut client, BROKER, "", &[("max.connections", SET, "2")], false).0,
+        alter(
+            &mut client,
+            BROKER,
+            "",
+            &[("max.connections", SET, "2")],
+            false
+        )
+        .0,
         0
     );
     let mut second = node.client();
@@ -404,13 +450,27 @@ fn limits_on_connections_change_while_the_node_runs() {
     thread::sleep(Duration::from_millis(300));
     assert!(!third.is_finished(), "a third waits for a place");
     assert_eq!(
-        alter(&mut client, BROKER, "", &[("max.connections", SET, "3")], false).0,
+        alter(
+            &mut client,
+            BROKER,
+            "",
+            &[("max.connections", SET, "3")],
+            false
+        )
+        .0,
         0
     );
     let (code, third) = third.join().unwrap();
     assert_eq!(code, 0);
     assert_eq!(
-        alter(&mut client, BROKER, "", &[("max.connections", SET, "2")], false).0,
+        alter(
+            &mut client,
+            BROKER,
+            "",
+            &[("max.connections", SET, "2")],
+            false
+        )
+        .0,
         0
     );
     assert!(second.is_closed(), "it has been silent longest");
@@ -424,7 +484,8 @@ fn limits_on_connections_change_while_the_node_runs() {
     );
 }
 
-/// KIP-1066: a change of `cordoned.log.dirs` applies to the broker at once, and causes an additional heartbeat.
+/// KIP-1066: a change of `cordoned.log.dirs` applies to the broker at once, and causes an
+/// additional heartbeat.
 #[test]
 fn cordoned_log_dirs_get_no_new_partitions() {
     let folder = tempfile::tempdir().unwrap();
@@ -437,7 +498,13 @@ fn cordoned_log_dirs_get_no_new_partitions() {
     ]);
     let mut client = node.client();
     let cordon = |client: &mut Client, op, dirs: &str| {
-        let response = alter(client, BROKER, "1", &[("cordoned.log.dirs", op, dirs)], false);
+        let response = alter(
+            client,
+            BROKER,
+            "1",
+            &[("cordoned.log.dirs", op, dirs)],
+            false,
+        );
         assert_eq!(response, (0, String::new()));
     };
     cordon(&mut client, SET, &names[0]);
@@ -511,7 +578,10 @@ fn keys_of_the_balancer_are_validated_and_shown_on_request() {
             );
         }
         // The balancer would delete this directive at once, because the broker has no cordon.
-        assert_eq!(alter(&mut client, BROKER, "1", &[(OWNS, SET, "true")], true).0, 0);
+        assert_eq!(
+            alter(&mut client, BROKER, "1", &[(OWNS, SET, "true")], true).0,
+            0
+        );
         for name in ["", "1"] {
             assert_eq!(named_rate(&mut client, name), Some(("5".to_owned(), 3)));
             let listed = describe(&mut client, BROKER, name).configs;
@@ -536,7 +606,8 @@ fn alter_configs_changes_no_key_of_the_balancer() {
     let node = Node::start();
     let client = &mut node.client();
     assert_eq!(alter(client, BROKER, "", &[(RATE, SET, "5")], false).0, 0);
-    let codes = [&[][..], &[(RATE, "5")], &[(RATE, "6")]].map(|values| replace_defaults(client, values));
+    let codes =
+        [&[][..], &[(RATE, "5")], &[(RATE, "6")]].map(|values| replace_defaults(client, values));
     assert_eq!(codes, [0, 0, INVALID_CONFIG]);
     assert_eq!(named_rate(client, ""), Some(("5".to_owned(), 3)));
 }
@@ -571,13 +642,18 @@ fn keys_of_the_balancer_need_alter_on_the_cluster() {
         0
     );
     let rules = [(ALL, acls::ALLOW), (ALTER, DENY)];
-    let rules =
-        rules.map(|(operation, permission)| acl(CLUSTER, "kafka-cluster", LITERAL, operation, permission));
+    let rules = rules.map(|(operation, permission)| {
+        acl(CLUSTER, "kafka-cluster", LITERAL, operation, permission)
+    });
     assert_eq!(acls::create(&mut first.client(), rules.into()), [0, 0]);
     until("the second broker has the key", || {
         named_rate(&mut second.client(), "").is_some()
     });
-    for address in [first.address(), first.controller_address(), second.address()] {
+    for address in [
+        first.address(),
+        first.controller_address(),
+        second.address(),
+    ] {
         let client = &mut Client::connect(address);
         let codes = [
             alter(client, BROKER, "", &[(RATE, SET, "6")], false).0,

@@ -1,7 +1,9 @@
-//! Tests with requests that contain as many names as possible. Their time and memory must be proportional to the
-//! request size.
+//! Tests with requests that contain as many names as possible. Their time and memory must be
+//! proportional to the request size.
 
-use kafka_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
+use kafka_protocol::messages::alter_replica_log_dirs_request::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic,
+};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{
@@ -12,7 +14,8 @@ use ottla_base::ErrorCode;
 
 use crate::node::Node;
 
-/// Number of names in a request. Processing them in quadratic time would exceed any client's timeout.
+/// Number of names in a request. Processing them in quadratic time would exceed any client's
+/// timeout.
 const CROWD: usize = 300_000;
 
 fn names() -> impl Iterator<Item = TopicName> {
@@ -35,8 +38,8 @@ fn topics_that_cannot_be_made_are_refused_one_by_one() {
 #[test]
 fn replicas_are_moved_topic_by_topic() {
     let node = Node::start();
-    // Use only half of the names, because the request contains each topic twice and is limited to half a million
-    // partitions.
+    // Use only half of the names, because the request contains each topic twice and is limited to
+    // half a million partitions.
     let topics = names().take(CROWD / 2).map(|name| {
         AlterReplicaLogDirTopic::default()
             .with_name(name)
@@ -52,8 +55,8 @@ fn replicas_are_moved_topic_by_topic() {
     assert!(results.iter().all(|topic| topic.partitions.len() == 2));
 }
 
-/// A broker has hundreds of configs, but its name takes only five bytes in a request. A small request could therefore
-/// cause a huge response.
+/// A broker has hundreds of configs, but its name takes only five bytes in a request. A small
+/// request could therefore cause a huge response.
 #[test]
 fn described_settings_are_limited() {
     const BROKER: i8 = 4;
@@ -65,7 +68,10 @@ fn described_settings_are_limited() {
         .with_configuration_keys(None);
     let request = DescribeConfigsRequest::default().with_resources(vec![broker; TIMES]);
     let results = node.client().call(4, &request).results;
-    let described = results.iter().take_while(|result| result.error_code == 0).count();
+    let described = results
+        .iter()
+        .take_while(|result| result.error_code == 0)
+        .count();
     assert!(
         results.len() == TIMES && (10..TIMES).contains(&described),
         "{described}"

@@ -1,5 +1,5 @@
-//! Tests for a cluster in which a broker loses a log directory: other brokers take over the leadership of its
-//! partitions at once, and those in other directories continue.
+//! Tests for a cluster in which a broker loses a log directory: other brokers take over the
+//! leadership of its partitions at once, and those in other directories continue.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -62,8 +62,12 @@ impl Story {
     fn begin_with(settings: &[(&str, &str)], features: &[(&str, i16)]) -> Self {
         let at = free_address();
         let listeners = format!("PLAINTEXT://127.0.0.1:0,CONTROLLER://{at}");
-        let own = [("process.roles", "broker,controller"), ("listeners", &listeners)];
-        let first = Node::start_formatted(&[&own[..], &INTERNAL[1..], &CALM[..1]].concat(), features);
+        let own = [
+            ("process.roles", "broker,controller"),
+            ("listeners", &listeners),
+        ];
+        let first =
+            Node::start_formatted(&[&own[..], &INTERNAL[1..], &CALM[..1]].concat(), features);
         let folder = tempfile::tempdir().unwrap();
         let dirs = ["a", "b"].map(|name| folder.path().join(name).to_string_lossy().into_owned());
         let own = [("log.dirs", &*dirs.join(","))];
@@ -100,7 +104,9 @@ impl Story {
 }
 
 fn lies_in(node: &Node, dir: usize, topic: &Topic) -> bool {
-    node.log_dirs()[dir].join(format!("{}-0", &*topic.name)).exists()
+    node.log_dirs()[dir]
+        .join(format!("{}-0", &*topic.name))
+        .exists()
 }
 
 #[test]
@@ -108,9 +114,10 @@ fn partitions_of_a_failed_directory_get_new_leaders() {
     let mut story = Story::begin();
     let (first, second) = (&story.first, &story.second);
     *story.disks.0.lock() = Some(second.log_dirs()[1].clone());
-    let response = second
-        .client()
-        .call(12, &produce_request(&story.lost, 12, -1, batch(&["nowhere"])));
+    let response = second.client().call(
+        12,
+        &produce_request(&story.lost, 12, -1, batch(&["nowhere"])),
+    );
     let code = response.responses[0].partition_responses[0].error_code;
     assert_eq!(code, ErrorCode::KafkaStorageError.code());
     write(first, &story.lost, "after");
@@ -126,8 +133,8 @@ fn partitions_of_a_failed_directory_get_new_leaders() {
     assert_eq!(read(first, &story.lost), ["before", "after"]);
 }
 
-/// Broker registrations contain log directories since `metadata.version` 3.7-IV2 (17). A running broker registers its
-/// directories when the cluster is upgraded to it.
+/// Broker registrations contain log directories since `metadata.version` 3.7-IV2 (17). A running
+/// broker registers its directories when the cluster is upgraded to it.
 #[test]
 fn a_dir_that_fails_after_an_upgrade_is_noticed_without_a_restart() {
     let calm = [CALM[0], ("broker.heartbeat.interval.ms", "200")];
@@ -155,7 +162,8 @@ fn a_broker_starts_without_a_dir_that_has_failed() {
     let aside = dir.with_file_name("aside");
     story.second.restart_after(|_| {
         std::fs::rename(&dir, &aside).unwrap();
-        // Replace the log directory by a regular file, so that the node cannot create anything in it.
+        // Replace the log directory by a regular file, so that the node cannot create anything in
+        // it.
         std::fs::write(&dir, "").unwrap();
     });
     let (first, second) = (&story.first, &story.second);
@@ -202,7 +210,9 @@ fn partitions_without_other_replicas_wait_for_their_disk() {
         ..Environment::default()
     });
     let topics = ["one", "two", "three"].map(|name| create_with(&mut node.client(), name, &[1], 1));
-    topics.iter().for_each(|topic| write(&node, topic, "before"));
+    topics
+        .iter()
+        .for_each(|topic| write(&node, topic, "before"));
     let (kept, lost): (Vec<_>, Vec<_>) = topics.iter().partition(|topic| lies_in(&node, 0, topic));
     assert!(!kept.is_empty() && !lost.is_empty());
     *disks.0.lock() = Some(node.log_dirs()[1].clone());

@@ -1,5 +1,5 @@
-//! Tests for fetch sessions with many partitions. A Fetch request takes only 45 bytes, so a session may have only one
-//! waiting fetch at a time.
+//! Tests for fetch sessions with many partitions. A Fetch request takes only 45 bytes, so a session
+//! may have only one waiting fetch at a time.
 
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -60,8 +60,8 @@ fn pipelined_fetches_wait_one_after_the_other() {
         let send = |epoch| client.send(VERSION, &poll(session_id, epoch, 1));
         (1..=POLLS).map(send).collect()
     });
-    // The broker must process the fetches one after another; otherwise the earlier ones would fail with an old session
-    // epoch.
+    // The broker must process the fetches one after another; otherwise the earlier ones would fail
+    // with an old session epoch.
     for correlation_id in sent {
         let response = client.receive::<FetchRequest>(VERSION, correlation_id);
         assert_eq!((response.error_code, response.session_id), (0, session_id));

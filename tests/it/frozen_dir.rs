@@ -1,8 +1,9 @@
 //! Tests that a log directory whose disk hangs blocks only the partitions in it.
 //!
-//! The node has two log directories. In the second one, all or some kinds of disk operations hang, while more producers
-//! than the node has threads write to it. Clients of the first directory must not be affected. When the disk responds
-//! again, all pending requests are answered, and their records are written once and in order.
+//! The node has two log directories. In the second one, all or some kinds of disk operations hang,
+//! while more producers than the node has threads write to it. Clients of the first directory must
+//! not be affected. When the disk responds again, all pending requests are answered, and their
+//! records are written once and in order.
 
 use std::collections::HashMap;
 use std::io;
@@ -12,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::{
-    DeleteTopicsRequest, DescribeLogDirsRequest, DescribeProducersRequest, FetchRequest, MetadataRequest,
-    ProduceRequest,
+    DeleteTopicsRequest, DescribeLogDirsRequest, DescribeProducersRequest, FetchRequest,
+    MetadataRequest, ProduceRequest,
 };
 use ottla_broker::Environment;
 use ottla_storage::disk::{DiskOp, Faults};
@@ -27,8 +28,9 @@ use crate::records::{Topic, batch, create_topic, fetch_request, produce_request,
 const PRODUCERS: usize = 40;
 const REQUESTS_EACH: usize = 5;
 const TOPICS_EACH: usize = 3;
-/// Maximum time of a request that does not wait for the frozen disk. A request that does wait takes longer on any
-/// machine, because the disk thaws only after the response, and a fetch waits for 15 s.
+/// Maximum time of a request that does not wait for the frozen disk. A request that does wait takes
+/// longer on any machine, because the disk thaws only after the response, and a fetch waits for 15
+/// s.
 const SOON: Duration = Duration::from_secs(10);
 const VERSION: i16 = 12;
 
@@ -60,7 +62,8 @@ impl Faults for Freezer {
     fn before(&self, op: DiskOp, path: &Path) -> io::Result<()> {
         let mut frozen = self.frozen.lock();
         let hangs = |frozen: &Option<(PathBuf, &[DiskOp])>| {
-            let hit = |(dir, ops): &(PathBuf, &[DiskOp])| path.starts_with(dir) && ops.contains(&op);
+            let hit =
+                |(dir, ops): &(PathBuf, &[DiskOp])| path.starts_with(dir) && ops.contains(&op);
             frozen.as_ref().is_some_and(hit)
         };
         if hangs(&frozen) {
@@ -99,7 +102,8 @@ fn a_disk_that_hangs_holds_up_no_other() {
 
 #[test]
 fn a_disk_on_which_no_file_can_be_made_holds_up_no_other() {
-    // With this interval, the second batch adds the first index entry, which creates the index file.
+    // With this interval, the second batch adds the first index entry, which creates the index
+    // file.
     check(&[DiskOp::Create], &[("log.index.interval.bytes", "0")]);
 }
 
@@ -204,7 +208,8 @@ impl Topics {
                 break;
             }
         }
-        // Write to each topic once, so that its files and leader epochs exist before the disk hangs.
+        // Write to each topic once, so that its files and leader epochs exist before the disk
+        // hangs.
         for topic in running.iter().chain(&frozen) {
             timed(&mut client, |client| produce(client, topic, "first"));
         }
@@ -224,7 +229,9 @@ impl Hanging {
     fn start(node: &Node, number: usize, topics: &[Topic]) -> Self {
         let mut client = node.client();
         let topic = number % topics.len();
-        let sent: Vec<_> = (0..REQUESTS_EACH).map(|i| format!("{number}-{i}")).collect();
+        let sent: Vec<_> = (0..REQUESTS_EACH)
+            .map(|i| format!("{number}-{i}"))
+            .collect();
         let ids = sent.iter().map(|value| {
             let request = produce_request(&topics[topic], VERSION, -1, batch(&[value]));
             client.send(VERSION, &request)
@@ -262,14 +269,18 @@ fn ask_for_everything(node: &Node, topic: &Topic) -> Vec<Client> {
                 let topic = TopicRequest::default()
                     .with_name(topic.name.clone())
                     .with_partition_indexes(vec![0]);
-                client.send(0, &DescribeProducersRequest::default().with_topics(vec![topic]))
+                client.send(
+                    0,
+                    &DescribeProducersRequest::default().with_topics(vec![topic]),
+                )
             }
         };
     }
     clients
 }
 
-/// Produces to and fetches from topics on the working disk, and returns the longest time of any request.
+/// Produces to and fetches from topics on the working disk, and returns the longest time of any
+/// request.
 fn notice_nothing(node: &Node, topics: &Topics) -> Duration {
     let mut slowest = Duration::ZERO;
     let mut client = node.client();
@@ -282,13 +293,16 @@ fn notice_nothing(node: &Node, topics: &Topics) -> Duration {
         let produced = timed(&mut client, |client| produce(client, topic, &value));
         let heard = timed(&mut consumer, |consumer| {
             let response = consumer.receive::<FetchRequest>(VERSION, waiting);
-            assert_eq!(values(&response.responses[0].partitions[0]), [value.as_str()]);
+            assert_eq!(
+                values(&response.responses[0].partitions[0]),
+                [value.as_str()]
+            );
         });
         let asked = timed(&mut client, |client| {
             client.call(9, &MetadataRequest::default().with_topics(None));
         });
-        // On a new connection, send a fetch for the working disk, then a produce request for the frozen one. The fetch
-        // must still be answered in time.
+        // On a new connection, send a fetch for the working disk, then a produce request for the
+        // frozen one. The fetch must still be answered in time.
         let connected = timed(&mut node.client(), |client| {
             let first = client.send(VERSION, &fetch_request(topic, VERSION, offset, 0));
             client.send(
@@ -305,7 +319,10 @@ fn notice_nothing(node: &Node, topics: &Topics) -> Duration {
 }
 
 fn produce(client: &mut Client, topic: &Topic, value: &str) {
-    let response = client.call(VERSION, &produce_request(topic, VERSION, -1, batch(&[value])));
+    let response = client.call(
+        VERSION,
+        &produce_request(topic, VERSION, -1, batch(&[value])),
+    );
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
 }
 

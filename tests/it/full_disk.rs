@@ -1,11 +1,13 @@
-//! Tests for a cluster in which one broker cannot write records: other replicas take over, and the broker catches up
-//! without a restart when it can write again.
+//! Tests for a cluster in which one broker cannot write records: other replicas take over, and the
+//! broker catches up without a restart when it can write again.
 
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
 use kafka_protocol::messages::{DeleteRecordsRequest, TopicName};
 use nix::errno::Errno;
 use ottla_base::ErrorCode;
@@ -33,7 +35,9 @@ struct Failure(Mutex<Option<(DiskOp, Errno)>>);
 impl Faults for Failure {
     fn before(&self, op: DiskOp, path: &Path) -> io::Result<()> {
         match *self.0.lock() {
-            Some((failing, errno)) if failing == op && path.to_string_lossy().contains("/orders") => {
+            Some((failing, errno))
+                if failing == op && path.to_string_lossy().contains("/orders") =>
+            {
                 Err(errno.into())
             }
             _ => Ok(()),
@@ -104,7 +108,10 @@ const FULL: Option<(DiskOp, Errno)> = Some((DiskOp::Write, Errno::ENOSPC));
 #[test]
 fn a_leader_with_a_full_disk_is_replaced_unless_it_is_the_last_replica() {
     let pair = Pair::start();
-    let (alone, topic) = (pair.topic("orders-alone", &[2]), pair.topic("orders", &[2, 1]));
+    let (alone, topic) = (
+        pair.topic("orders-alone", &[2]),
+        pair.topic("orders", &[2, 1]),
+    );
     pair.fail(FULL);
     pair.assert_second_rejects(&alone);
     pair.assert_second_rejects(&topic);

@@ -1,5 +1,5 @@
-//! Tests with invalid input: the broker closes the connection or returns an error, and continues to serve other
-//! clients.
+//! Tests with invalid input: the broker closes the connection or returns an error, and continues to
+//! serve other clients.
 
 use std::fs;
 
@@ -45,7 +45,8 @@ fn bodies_of_rubbish_are_refused_by_every_version_of_every_api() {
             ] {
                 let mut client = node.client();
                 client.send_body(key, version, ottla_header_version(key, version), &body);
-                // The broker must send a response or close the connection within the client's timeout.
+                // The broker must send a response or close the connection within the client's
+                // timeout.
                 let _ = client.receive_frame();
             }
         }
@@ -102,8 +103,8 @@ fn announced_sizes_allocate_no_memory() {
     }
     assert_alive(&node);
     let grown = resident_bytes().saturating_sub(before);
-    // The announced frame sizes add up to 20 GB, but the broker must not allocate this memory in advance. The limit has
-    // a margin for other tests in the same process.
+    // The announced frame sizes add up to 20 GB, but the broker must not allocate this memory in
+    // advance. The limit has a margin for other tests in the same process.
     assert!(grown < 200 << 20, "{} MiB for 200 KiB", grown >> 20);
 }
 
@@ -113,7 +114,11 @@ fn resident_bytes() -> usize {
         .lines()
         .find_map(|line| line.strip_prefix("VmRSS:"))
         .unwrap();
-    line.trim().trim_end_matches(" kB").parse::<usize>().unwrap() << 10
+    line.trim()
+        .trim_end_matches(" kB")
+        .parse::<usize>()
+        .unwrap()
+        << 10
 }
 
 #[test]
@@ -124,8 +129,8 @@ fn noise_on_many_connections_leaves_the_broker_unharmed() {
         let len = 50 + (seed as usize * 37) % 2000;
         let mut bytes = noise(seed + 1, len);
         if seed % 2 == 0 {
-            // Set a valid frame size and API key, so that the broker decodes the random bytes instead of rejecting the
-            // frame at once.
+            // Set a valid frame size and API key, so that the broker decodes the random bytes
+            // instead of rejecting the frame at once.
             let size = u32::try_from(len - 4).unwrap().to_be_bytes();
             bytes[..4].copy_from_slice(&size);
             bytes[4..8].copy_from_slice(&[0, (seed % 76) as u8, 0, (seed % 5) as u8]);

@@ -1,7 +1,8 @@
-//! Retries of idempotent and transactional producers after the producer state was loaded from a snapshot.
+//! Retries of idempotent and transactional producers after the producer state was loaded from a
+//! snapshot.
 //!
-//! A snapshot has only the last batch of each producer, so a log must never have two batches of a producer without a
-//! response (decision 3).
+//! A snapshot has only the last batch of each producer, so a log must never have two batches of a
+//! producer without a response (decision 3).
 
 use std::ops::Range;
 
@@ -10,9 +11,13 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_broker::Environment;
 
 use crate::client::Client;
-use crate::cluster::{NO_RETENTION, controller_with, create, free_address, join_with, until, wait_until_led};
+use crate::cluster::{
+    NO_RETENTION, controller_with, create, free_address, join_with, until, wait_until_led,
+};
 use crate::node::Node;
-use crate::records::{Topic, batch, batch_of, create_topic, end_offset, fetch_request, produce_request};
+use crate::records::{
+    Topic, batch, batch_of, create_topic, end_offset, fetch_request, produce_request,
+};
 
 const VERSION: i16 = 9;
 const NEVER_MS: i32 = 600_000;
@@ -46,7 +51,8 @@ impl Producer {
             .with_timeout_ms(NEVER_MS)
     }
 
-    /// Writes one batch, and sends more behind a Fetch that delays their responses. Returns the open connection.
+    /// Writes one batch, and sends more behind a Fetch that delays their responses. Returns the
+    /// open connection.
     fn leave_batches_unanswered(self, node: &Node, topic: &Topic) -> Client {
         let mut client = node.client();
         let empty = create_topic(&mut client, "empty");
@@ -115,7 +121,8 @@ fn retries_succeed_after_a_roll_and_a_crash() {
     }
 }
 
-/// The log of a follower, which may be Apache Kafka, has the same batches. So the rule covers its snapshots as well.
+/// The log of a follower, which may be Apache Kafka, has the same batches. So the rule covers its
+/// snapshots as well.
 #[test]
 fn a_producer_appends_one_batch_while_a_follower_is_stalled() {
     let at = free_address();

@@ -1,7 +1,9 @@
 //! Tests for records in the internal topics that the coordinators cannot decode.
 
 use bytes::Bytes;
-use kafka_protocol::messages::read_share_group_state_summary_request::{PartitionData, ReadStateSummaryData};
+use kafka_protocol::messages::read_share_group_state_summary_request::{
+    PartitionData, ReadStateSummaryData,
+};
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::Uuid;

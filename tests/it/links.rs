@@ -1,5 +1,5 @@
-//! Tests of this node as a client of other nodes, using its own listeners: trusted and untrusted TLS, every SASL
-//! mechanism, failed logins and expired sessions.
+//! Tests of this node as a client of other nodes, using its own listeners: trusted and untrusted
+//! TLS, every SASL mechanism, failed logins and expired sessions.
 
 use std::fs;
 use std::path::Path;
@@ -29,7 +29,13 @@ pub struct Caller {
 }
 
 impl Caller {
-    pub fn new(node: &Node, listener: &str, host: &str, protocol: &str, given: &[(&str, &str)]) -> Self {
+    pub fn new(
+        node: &Node,
+        listener: &str,
+        host: &str,
+        protocol: &str,
+        given: &[(&str, &str)],
+    ) -> Self {
         let map = format!("PLAINTEXT:PLAINTEXT,LINK:{protocol}");
         let own = [
             ("process.roles", "broker"),
@@ -92,7 +98,8 @@ fn tls_needs_trust_on_both_sides() {
     let node = Node::start_with(&[
         (
             "listeners",
-            "PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0,MUTUAL://127.0.0.1:0,CONTROLLER://127.0.0.1:0",
+            "PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0,MUTUAL://127.0.0.1:0,CONTROLLER://127.0.0.\
+             1:0",
         ),
         (
             "listener.security.protocol.map",
@@ -144,7 +151,8 @@ fn tls_needs_trust_on_both_sides() {
     assert_refused(ask("MUTUAL", "localhost", &trusted, &[]), "fatal alert");
 }
 
-/// Starts a node with the certificate of `broker`. Returns it with a caller whose trust store and revocation list are these files.
+/// Starts a node with the certificate of `broker`. Returns it with a caller whose trust store and
+/// revocation list are these files.
 fn with_revocation(authority: &Authority, trusted: &Path, list: &Path) -> (Node, Caller) {
     let keystore = trusted.with_file_name("broker.pem");
     fs::write(&keystore, authority.sign("broker").pem).unwrap();
@@ -214,7 +222,10 @@ fn safe(more: &[(&str, &str)]) -> Node {
             "listener.security.protocol.map",
             "PLAINTEXT:PLAINTEXT,SAFE:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
         ),
-        ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512"),
+        (
+            "sasl.enabled.mechanisms",
+            "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
+        ),
         ("listener.name.safe.plain.sasl.jaas.config", &users),
     ];
     let node = Node::start_with(&[&own, more].concat());
@@ -228,7 +239,10 @@ fn safe(more: &[(&str, &str)]) -> Node {
 fn caller(node: &Node, mechanism: &str, password: &str) -> Caller {
     let module = if mechanism == "PLAIN" { PLAIN } else { SCRAM };
     let login = format!("{module} username=\"ottla\" password=\"{password}\";");
-    let key = format!("listener.name.link.{}.sasl.jaas.config", mechanism.to_lowercase());
+    let key = format!(
+        "listener.name.link.{}.sasl.jaas.config",
+        mechanism.to_lowercase()
+    );
     let given = [
         ("sasl.mechanism.controller.protocol", mechanism),
         (key.as_str(), &login),
@@ -249,7 +263,9 @@ fn nodes_log_in_with_every_mechanism() {
         let known = caller(&node, mechanism, password);
         assert_eq!((known.ask(), known.ask()), (Ok(()), Ok(())), "{mechanism}");
         let wrong = caller(&node, mechanism, "a guess");
-        let said = format!("rejected {mechanism} authentication (listener LINK): SASL_AUTHENTICATION_FAILED");
+        let said = format!(
+            "rejected {mechanism} authentication (listener LINK): SASL_AUTHENTICATION_FAILED"
+        );
         let began = Instant::now();
         for _ in 0..4 {
             assert_refused(wrong.ask(), &said);

@@ -1,5 +1,5 @@
-//! Integration tests: a real broker in the test process, real sockets, and as clients librdkafka and one that implements only
-//! the protocol.
+//! Integration tests: a real broker in the test process, real sockets, and as clients librdkafka
+//! and one that implements only the protocol.
 
 // This whole crate is test code, so helper functions may panic too.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]

@@ -31,7 +31,8 @@ pub fn damage(path: &Path, text: &str) {
     let position = position.unwrap();
     fs::set_permissions(path, fs::Permissions::from_mode(0o600)).unwrap();
     let file = fs::OpenOptions::new().write(true).open(path).unwrap();
-    std::os::unix::fs::FileExt::write_all_at(&file, &[bytes[position] ^ 1], position as u64).unwrap();
+    std::os::unix::fs::FileExt::write_all_at(&file, &[bytes[position] ^ 1], position as u64)
+        .unwrap();
 }
 
 fn create_with_record(node: &Node, name: &str, id: i32) -> Topic {
@@ -52,7 +53,9 @@ fn each_node_restores_its_files_in_a_rolling_restart() {
             damage(&dir.join(SEGMENT), "damaged-record");
             damage(&dir.join("quorum-state"), "leaderEpoch");
         });
-        until("the repair is complete", || !dir.join("lost-offset").exists());
+        until("the repair is complete", || {
+            !dir.join("lost-offset").exists()
+        });
         wait_until_all_keep_up(node);
     }
     wait_until_led(&[&nodes[0], &nodes[1], &nodes[2]], &topic, 1, &[1]);
@@ -61,7 +64,10 @@ fn each_node_restores_its_files_in_a_rolling_restart() {
 
 /// Returns three stopped nodes. Only the first two have the records of the topic.
 fn commit_without_the_third() -> (Vec<Node>, Topic) {
-    let mut nodes = start_three_with(&[("controller.quorum.election.timeout.ms", "300"), NO_AUTO_CREATION]);
+    let mut nodes = start_three_with(&[
+        ("controller.quorum.election.timeout.ms", "300"),
+        NO_AUTO_CREATION,
+    ]);
     nodes[2].close();
     until("a leader is elected", || {
         (1..=2).contains(&quorum(&nodes[0]).leader_id.0)

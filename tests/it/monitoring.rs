@@ -3,8 +3,8 @@
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::{
-    ApiVersionsRequest, DeleteGroupsRequest, GroupId, HeartbeatRequest, MetadataRequest, OffsetFetchRequest,
-    SaslAuthenticateRequest, WriteTxnMarkersRequest,
+    ApiVersionsRequest, DeleteGroupsRequest, GroupId, HeartbeatRequest, MetadataRequest,
+    OffsetFetchRequest, SaslAuthenticateRequest, WriteTxnMarkersRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::Uuid;
@@ -13,7 +13,8 @@ use ottla_storage::batch::{BatchHeader, HEADER_BYTES};
 use crate::acls::AUTHORIZER;
 use crate::client::Client;
 use crate::cluster::{
-    NO_RETENTION, controller_with, create_with, free_address, join_with, until, wait_until_led, write,
+    NO_RETENTION, controller_with, create_with, free_address, join_with, until, wait_until_led,
+    write,
 };
 use crate::console::{HERE, commit, get_as, metrics, metrics_at};
 use crate::node::Node;
@@ -63,7 +64,12 @@ fn the_requests_of_nodes_count_as_exempt_time() {
     let node = Node::start_with(&[HERE, ("quota.window.size.seconds", "60")]);
     let mut client = node.client();
     assert_eq!(
-        quotas::set(&mut client, &[("user", None)], "request_percentage", Some(100.0)),
+        quotas::set(
+            &mut client,
+            &[("user", None)],
+            "request_percentage",
+            Some(100.0)
+        ),
         0
     );
     let exempt_time = || metrics(&node)["kafka_server_request_exempt_request_time"];
@@ -81,7 +87,8 @@ fn a_negative_offset_has_no_lag() {
         commit(&mut client, topic, offset);
     }
     let lag = |topic: &str| {
-        let name = format!(r#"kafka_consumergroup_lag_sum{{consumergroup="readers",topic="{topic}"}}"#);
+        let name =
+            format!(r#"kafka_consumergroup_lag_sum{{consumergroup="readers",topic="{topic}"}}"#);
         metrics(&node).get(&name).copied()
     };
     until("the metrics have the lag", || lag("read") == Some(0.0));
@@ -93,7 +100,8 @@ fn errors_are_counted_by_request_and_code() {
     let node = Node::start_with(&ONE_COORDINATOR);
     let mut client = node.client();
     let topic = create_topic(&mut client, "t");
-    // There is no coordinator yet. Version 1 returns the error for each partition, and version 2 for the group.
+    // There is no coordinator yet. Version 1 returns the error for each partition, and version 2
+    // for the group.
     let partitions = OffsetFetchRequestTopic::default().with_partition_indexes(vec![0, 1]);
     let offsets = OffsetFetchRequest::default()
         .with_group_id(GroupId("readers".into()))
@@ -106,10 +114,17 @@ fn errors_are_counted_by_request_and_code() {
         client.call(12, &produce_request(&topic, 12, acks, batch(&["a"])));
     }
     client.call(13, &fetch_request(&topic, 13, 99, 0));
-    let heartbeat = HeartbeatRequest::default().with_group_id(GroupId(StrBytes::from_static_str("readers")));
-    client.call(4, &heartbeat.with_member_id(StrBytes::from_static_str("unknown")));
+    let heartbeat =
+        HeartbeatRequest::default().with_group_id(GroupId(StrBytes::from_static_str("readers")));
+    client.call(
+        4,
+        &heartbeat.with_member_id(StrBytes::from_static_str("unknown")),
+    );
     let unknown = MetadataRequestTopic::default().with_topic_id(Uuid::from_u128(7));
-    client.call(12, &MetadataRequest::default().with_topics(Some(vec![unknown])));
+    client.call(
+        12,
+        &MetadataRequest::default().with_topics(Some(vec![unknown])),
+    );
     // A response of 100 KB.
     let groups = (0..1000).map(|number| GroupId(format!("{number:0100}").into()));
     client.call(
@@ -118,8 +133,9 @@ fn errors_are_counted_by_request_and_code() {
     );
     let samples = metrics(&node);
     let count = |request: &str, error: &str| {
-        let name =
-            format!(r#"kafka_network_requestmetrics_errors_total{{request="{request}",error="{error}"}}"#);
+        let name = format!(
+            r#"kafka_network_requestmetrics_errors_total{{request="{request}",error="{error}"}}"#
+        );
         samples.get(&name).copied()
     };
     assert_eq!(count("Produce", "INVALID_REQUIRED_ACKS"), Some(2.0));
@@ -141,7 +157,12 @@ fn throttled_requests_are_counted() {
     let mut client = node.client();
     let topic = create_topic(&mut client, "t");
     assert_eq!(
-        quotas::set(&mut client, &[("user", None)], "producer_byte_rate", Some(1000.0)),
+        quotas::set(
+            &mut client,
+            &[("user", None)],
+            "producer_byte_rate",
+            Some(1000.0)
+        ),
         0
     );
     let throttle_ms = quotas::produce(&mut client, &topic, 100_000);
@@ -237,7 +258,11 @@ fn producer_ids_and_late_transactions_are_counted() {
     for (name, timestamp_ms) in [("late", 1), ("without-timestamp", -1)] {
         const TRANSACTIONAL: i16 = 0x10;
         let records = changed_batch(|header| {
-            (header.producer_id, header.producer_epoch, header.base_sequence) = (7, 0, 0);
+            (
+                header.producer_id,
+                header.producer_epoch,
+                header.base_sequence,
+            ) = (7, 0, 0);
             header.base_timestamp = timestamp_ms;
             header.attributes |= TRANSACTIONAL;
         });
@@ -263,7 +288,9 @@ fn changed_batch(change: impl FnOnce(&mut BatchHeader)) -> bytes::Bytes {
     let mut header = BatchHeader::parse(&original).unwrap();
     change(&mut header);
     header.crc = header.compute_crc(&original[HEADER_BYTES..]);
-    [&header.encode(), &original[HEADER_BYTES..]].concat().into()
+    [&header.encode(), &original[HEADER_BYTES..]]
+        .concat()
+        .into()
 }
 
 fn failed_authentications(address: &str, listener: &str) -> f64 {
@@ -293,7 +320,13 @@ fn tls_listeners_report_failed_handshakes_and_the_expiry_of_certificates() {
 fn the_metrics_listener_serves_nothing_else() {
     let address = free_address();
     let _node = Node::start_with(&[("ottla.metrics.listeners", &address)]);
-    let get = |path| get_as(address.parse().unwrap(), "node-1.kafka.svc.example.com", path);
+    let get = |path| {
+        get_as(
+            address.parse().unwrap(),
+            "node-1.kafka.svc.example.com",
+            path,
+        )
+    };
     assert!(
         get("/metrics")
             .body
@@ -314,7 +347,11 @@ fn the_console_port_of_a_secured_cluster_serves_no_metrics() {
     for node in [
         sasl::start(&[HERE]),
         Node::start_with(&[HERE, AUTHORIZER]),
-        Node::start_with(&[HERE, AUTHORIZER, ("ottla.console.principal", "User:console")]),
+        Node::start_with(&[
+            HERE,
+            AUTHORIZER,
+            ("ottla.console.principal", "User:console"),
+        ]),
     ] {
         let response = get_as(node.console_address(), "localhost", "/metrics");
         assert_eq!(response.status, 403);
@@ -336,11 +373,22 @@ fn a_rule_file_is_reloaded_and_rejected_if_it_requires_authentication() {
     ]);
     let get = |path| get_as(address.parse().unwrap(), "localhost", path);
     assert_eq!(
-        [get("/metrics").status, get("/metrics?names=confluent").status],
+        [
+            get("/metrics").status,
+            get("/metrics?names=confluent").status
+        ],
         [500, 500]
     );
-    for (name, served) in [("first", "first"), ("second", "second"), ("[invalid", "second")] {
-        std::fs::write(&file, format!("rules: [{{pattern: BrokerState, name: {name}}}]")).unwrap();
+    for (name, served) in [
+        ("first", "first"),
+        ("second", "second"),
+        ("[invalid", "second"),
+    ] {
+        std::fs::write(
+            &file,
+            format!("rules: [{{pattern: BrokerState, name: {name}}}]"),
+        )
+        .unwrap();
         let page = get("/").body;
         assert!(
             page.contains(&format!("\n{served} 3\n")) && !page.contains("\nkafka_"),
@@ -355,8 +403,10 @@ fn waiting_fetches_and_closed_connections_are_counted() {
     let mut client = node.client();
     let topic = create_topic(&mut client, "t");
     client.send(12, &fetch_request(&topic, 12, 0, 600_000).with_min_bytes(1));
-    let waiting = r#"kafka_server_delayedoperationpurgatory_numdelayedoperations{delayedOperation="Fetch"}"#;
-    let closed = r#"kafka_server_socket_server_metrics_connection_close_total{listener="PLAINTEXT"}"#;
+    let waiting =
+        r#"kafka_server_delayedoperationpurgatory_numdelayedoperations{delayedOperation="Fetch"}"#;
+    let closed =
+        r#"kafka_server_socket_server_metrics_connection_close_total{listener="PLAINTEXT"}"#;
     until("the fetch waits", || metrics(&node)[waiting] == 1.0);
     let before = metrics(&node)[closed];
     write(&node, &topic, "a");

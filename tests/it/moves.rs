@@ -1,11 +1,14 @@
-//! Tests of the throttle for the moves of the balancer. They write its directives and reassignments themselves.
+//! Tests of the throttle for the moves of the balancer. They write its directives and reassignments
+//! themselves.
 
 use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, BrokerId, IncrementalAlterConfigsRequest,
 };
@@ -14,7 +17,8 @@ use ottla_base::TopicIdPartition;
 use ottla_config::balancer::{Directive, MoveDirective};
 
 use crate::cluster::{
-    NO_RETENTION, controller_with, create_with, free_address, join_with, until, wait_until_led, write,
+    NO_RETENTION, controller_with, create_with, free_address, join_with, until, wait_until_led,
+    write,
 };
 use crate::node::Node;
 use crate::records::{Topic, fetch_request};
@@ -100,7 +104,13 @@ fn the_source_responds_as_soon_as_the_rate_permits() {
     start_move(&source, &topic, 2 * BATCH_BYTES);
     until("broker 2 is a replica", || {
         let request = fetch_request(&topic, 12, 0, 0).with_replica_id(BrokerId(2));
-        source.client().call(12, &request.with_max_bytes(1)).responses[0].partitions[0].error_code == 0
+        source
+            .client()
+            .call(12, &request.with_max_bytes(1))
+            .responses[0]
+            .partitions[0]
+            .error_code
+            == 0
     });
     let (mut client, started_at) = (source.client(), Instant::now());
     // The throttle permits a burst of two batches.

@@ -47,7 +47,8 @@ impl Node {
     }
 
     fn start_among(settings: &[(&str, &str)], features: &[(&str, i16)], may_vote: bool) -> Self {
-        // The nodes of parallel tests share this process, and can exceed the common soft limit of 1,024 open files.
+        // The nodes of parallel tests share this process, and can exceed the common soft limit of
+        // 1,024 open files.
         ottla_base::platform::raise_open_file_limit().unwrap();
         let folder = tempfile::tempdir().unwrap();
         let config = config(folder.path(), settings);
@@ -63,8 +64,8 @@ impl Node {
         node
     }
 
-    /// Starts another node on a copy of the data of this one, which must be closed. The node may fail to start if its
-    /// disk fails.
+    /// Starts another node on a copy of the data of this one, which must be closed. The node may
+    /// fail to start if its disk fails.
     pub fn copy(&self, settings: &[(&str, &str)], surroundings: Environment) -> Self {
         let folder = tempfile::tempdir().unwrap();
         copy_dir(&self.folder.path().join(DATA), &folder.path().join(DATA));
@@ -79,7 +80,8 @@ impl Node {
         node
     }
 
-    /// Starts a node on log directories that are already formatted. The settings must contain `log.dirs`.
+    /// Starts a node on log directories that are already formatted. The settings must contain
+    /// `log.dirs`.
     pub fn start_on_existing(settings: &[(&str, &str)]) -> Result<Self, BrokerError> {
         let folder = tempfile::tempdir().unwrap();
         let mut node = Self {
@@ -165,7 +167,8 @@ impl Node {
         self.open();
     }
 
-    /// Like [`Self::restart`], and calls `change` with the data directory while the node is stopped.
+    /// Like [`Self::restart`], and calls `change` with the data directory while the node is
+    /// stopped.
     pub fn restart_after(&mut self, change: impl FnOnce(&Path)) {
         self.close();
         change(&self.config.log_dirs[0]);
@@ -194,7 +197,8 @@ impl Node {
 
     fn open(&mut self) {
         let opened = self.try_open();
-        self.broker = Some(opened.unwrap_or_else(|error| panic!("the node does not start: {error}")));
+        self.broker =
+            Some(opened.unwrap_or_else(|error| panic!("the node does not start: {error}")));
     }
 
     fn try_open(&self) -> Result<Broker, BrokerError> {
@@ -202,8 +206,8 @@ impl Node {
         self.runtime.block_on(opening)
     }
 
-    /// Ends the node as if its process had been killed: closes all connections and ports without a controlled shutdown.
-    /// It cannot be restarted.
+    /// Ends the node as if its process had been killed: closes all connections and ports without a
+    /// controlled shutdown. It cannot be restarted.
     pub fn kill(&mut self) {
         let runtime = std::mem::replace(&mut self.runtime, threads().unwrap());
         // Its destructors may need the runtime.
@@ -227,7 +231,10 @@ impl Drop for Node {
 fn config(folder: &Path, settings: &[(&str, &str)]) -> Arc<BrokerConfig> {
     let data = folder.join(DATA).to_string_lossy().into_owned();
     let own = [
-        ("listeners", "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
+        (
+            "listeners",
+            "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0",
+        ),
         ("log.dirs", &data),
         ("ottla.console.listeners", ""),
         ("ottla.auto.create.topics.wait.enable", "false"),
@@ -235,12 +242,13 @@ fn config(folder: &Path, settings: &[(&str, &str)]) -> Arc<BrokerConfig> {
     Arc::new(load(&[&own, settings].concat()))
 }
 
-/// Returns the configuration for these keys of `server.properties`. The key `KAFKA_OPTS` sets the environment variable
-/// of this name.
+/// Returns the configuration for these keys of `server.properties`. The key `KAFKA_OPTS` sets the
+/// environment variable of this name.
 pub fn load(settings: &[(&str, &str)]) -> BrokerConfig {
     let settings = settings.iter();
     let settings = settings.map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
-    let (variables, overrides): (Vec<_>, Vec<_>) = settings.partition(|(key, _)| key == "KAFKA_OPTS");
+    let (variables, overrides): (Vec<_>, Vec<_>) =
+        settings.partition(|(key, _)| key == "KAFKA_OPTS");
     let variable = |name: &str| {
         let found = variables.iter().find(|(key, _)| key == name);
         found.map(|(_, value)| value.clone())
@@ -268,8 +276,8 @@ fn copy_dir(from: &Path, to: &Path) {
     }
 }
 
-/// Formats the log directories. A controller is the only voter of its quorum unless the settings contain several; a
-/// broker is formatted without voters.
+/// Formats the log directories. A controller is the only voter of its quorum unless the settings
+/// contain several; a broker is formatted without voters.
 fn format_dirs(config: &BrokerConfig, features: &[(&str, i16)], may_vote: bool) {
     let is_dynamic_quorum = config.voters.is_empty();
     let voter = (config.is_controller && is_dynamic_quorum && may_vote).then(|| InitialVoter {

@@ -1,9 +1,12 @@
-//! Tests that connections between nodes follow the settings: addresses of voters, fetch limits, and dynamic key stores.
+//! Tests that connections between nodes follow the settings: addresses of voters, fetch limits, and
+//! dynamic key stores.
 
 use std::fs;
 
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use kafka_protocol::messages::{FetchRequest, IncrementalAlterConfigsRequest};
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ids::METADATA_TOPIC_ID;
@@ -19,11 +22,15 @@ fn free_port() -> String {
     free_address().replace("127.0.0.1:", "")
 }
 
-/// With `metadata.version` 3.6, controllers do not register, like a new controller right after its election.
+/// With `metadata.version` 3.6, controllers do not register, like a new controller right after its
+/// election.
 #[test]
 fn an_unregistered_leader_without_a_listener_host_announces_its_address_as_a_voter() {
     let port = free_port();
-    let (listeners, voters) = (format!("CONTROLLER://:{port}"), format!("1@localhost:{port}"));
+    let (listeners, voters) = (
+        format!("CONTROLLER://:{port}"),
+        format!("1@localhost:{port}"),
+    );
     let settings = [
         ("process.roles", "controller"),
         ("listeners", &listeners),
@@ -73,7 +80,8 @@ fn a_follower_catches_up_with_a_response_above_100_mib() {
     wait_until_led(&[&leader], &topic, 1, &[1, 2]);
 }
 
-/// Sets a dynamic setting of the node. A store is rejected until the node has applied the previous change.
+/// Sets a dynamic setting of the node. A store is rejected until the node has applied the previous
+/// change.
 fn alter(node: &Node, id: &'static str, key: String, value: String) {
     let config = AlterableConfig::default()
         .with_name(StrBytes::from_string(key))
@@ -90,7 +98,11 @@ fn alter(node: &Node, id: &'static str, key: String, value: String) {
 
 #[test]
 fn nodes_move_to_another_certificate_authority_with_dynamic_settings() {
-    let (old, new, folder) = (Authority::new(), Authority::new(), tempfile::tempdir().unwrap());
+    let (old, new, folder) = (
+        Authority::new(),
+        Authority::new(),
+        tempfile::tempdir().unwrap(),
+    );
     let file = |name: &str, content: String| {
         let path = folder.path().join(name);
         fs::write(&path, content).unwrap();
@@ -131,7 +143,8 @@ fn nodes_move_to_another_certificate_authority_with_dynamic_settings() {
     let before = create(&mut first.client(), "before", &[1]);
     wait_until_led(&[&first, &second], &before, 1, &[1]);
 
-    // One node connects with the settings that it has applied while running, the other with those in its log.
+    // One node connects with the settings that it has applied while running, the other with those
+    // in its log.
     second.restart();
     for (name, leader, replicas) in [("a", &first, [1, 2]), ("b", &second, [2, 1])] {
         let topic = create(&mut first.client(), name, &replicas);
@@ -179,8 +192,14 @@ fn the_only_broker_starts_without_an_oauth_identity() {
         ("inter.broker.listener.name", "PLAINTEXT"),
         ("sasl.enabled.mechanisms", "OAUTHBEARER"),
         ("sasl.mechanism.inter.broker.protocol", "OAUTHBEARER"),
-        ("listener.name.plaintext.oauthbearer.sasl.jaas.config", module),
+        (
+            "listener.name.plaintext.oauthbearer.sasl.jaas.config",
+            module,
+        ),
     ];
     let broker = join_with(&at, "2", &settings);
-    assert_eq!(crate::sasl::handshake(&mut broker.client(), 1, "OAUTHBEARER"), 0);
+    assert_eq!(
+        crate::sasl::handshake(&mut broker.client(), 1, "OAUTHBEARER"),
+        0
+    );
 }

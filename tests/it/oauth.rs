@@ -1,5 +1,5 @@
-//! Tests for OAUTHBEARER: valid and forged tokens, errors that are reported in two steps, changed keys, and the tokens
-//! that this node itself requests.
+//! Tests for OAUTHBEARER: valid and forged tokens, errors that are reported in two steps, changed
+//! keys, and the tokens that this node itself requests.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -24,7 +24,8 @@ use crate::sasl::{authenticate, handshake, is_served};
 
 const MODULE: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required";
 const SERVER: &str = "listener.name.safe.oauthbearer.sasl.server.callback.handler.class";
-const SIGNED: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler";
+const SIGNED: &str =
+    "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler";
 const INVALID: &str = "{\"status\":\"invalid_token\"}";
 
 /// A key that signs tokens.
@@ -48,9 +49,12 @@ impl Signer {
         json!({ "keys": [key] }).to_string()
     }
 
-    /// Returns a token for this subject, valid for this number of seconds, with `others` replacing the usual claims.
+    /// Returns a token for this subject, valid for this number of seconds, with `others` replacing
+    /// the usual claims.
     pub fn token(&self, subject: &str, lifetime_s: i64, others: &Value) -> String {
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
+        let now = SystemTime::now()
+            .duration_since(SystemTime::UNIX_EPOCH)
+            .unwrap();
         let now_s = i64::try_from(now.as_secs()).unwrap();
         let mut claims =
             json!({"sub": subject, "iat": now_s - 100, "exp": now_s + lifetime_s, "aud": "kafka"});
@@ -63,12 +67,16 @@ impl Signer {
             part(&json!({"alg": "ES256", "kid": self.key_id})),
             part(&claims)
         );
-        let signature = self.pair.sign(&SystemRandom::new(), signed.as_bytes()).unwrap();
+        let signature = self
+            .pair
+            .sign(&SystemRandom::new(), signed.as_bytes())
+            .unwrap();
         format!("{signed}.{}", BASE64.encode(signature.as_ref()))
     }
 }
 
-/// Token provider: `GET /keys` returns the keys, and `POST /token` returns a token if the client secret is correct.
+/// Token provider: `GET /keys` returns the keys, and `POST /token` returns a token if the client
+/// secret is correct.
 struct Provider {
     address: SocketAddr,
     signer: Arc<Mutex<Signer>>,
@@ -101,7 +109,9 @@ impl Provider {
     }
 
     fn java(&self) -> String {
-        let allowed = ["keys", "token", "nowhere"].map(|path| self.url(path)).join(",");
+        let allowed = ["keys", "token", "nowhere"]
+            .map(|path| self.url(path))
+            .join(",");
         format!("-Xmx1g -Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={allowed}")
     }
 
@@ -130,7 +140,9 @@ fn respond(stream: TcpStream, signer: &Signer, tokens_given: &AtomicUsize) {
     let mut form = vec![0; size];
     reader.read_exact(&mut form).unwrap();
     // Base64 of "id:secret", in lower case.
-    let knows_secret = head.to_lowercase().contains("authorization: basic awq6c2vjcmv0");
+    let knows_secret = head
+        .to_lowercase()
+        .contains("authorization: basic awq6c2vjcmv0");
     let (status, body) = match head.split_whitespace().nth(1).unwrap() {
         "/keys" => ("200 OK", signer.keys()),
         "/token" if knows_secret && form == b"grant_type=client_credentials&scope=a b" => {
@@ -164,7 +176,10 @@ fn start(more: &[(&str, &str)]) -> Node {
             "PLAINTEXT:PLAINTEXT,SAFE:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
         ),
         ("sasl.enabled.mechanisms", "OAUTHBEARER"),
-        ("listener.name.safe.oauthbearer.sasl.jaas.config", login.as_str()),
+        (
+            "listener.name.safe.oauthbearer.sasl.jaas.config",
+            login.as_str(),
+        ),
     ];
     Node::start_with(&[&own, more].concat())
 }
@@ -214,7 +229,8 @@ fn connections_end_with_their_token() {
     );
     assert!(is_served(&mut client));
 
-    // The session can be renewed with another token of the same user, but not with one of another user.
+    // The session can be renewed with another token of the same user, but not with one of another
+    // user.
     assert_eq!(handshake(&mut client, 1, "OAUTHBEARER"), 0);
     let later = provider.token("alice", 90, &Value::Null);
     assert_eq!(authenticate(&mut client, 2, message(&later)).error_code, 0);
@@ -247,15 +263,20 @@ fn invalid_tokens_get_no_details() {
         assert_token_refused(&node, &token);
     }
     let alice = provider.token("alice", 60, &Value::Null);
-    let failed = "Authentication failed during authentication due to invalid credentials with SASL mechanism OAUTHBEARER";
-    let other = "Authentication failed: Client requested an authorization id (bob) that is different from the token's principal name (alice)";
+    let failed = "Authentication failed during authentication due to invalid credentials with \
+                  SASL mechanism OAUTHBEARER";
+    let other = "Authentication failed: Client requested an authorization id (bob) that is \
+                 different from the token's principal name (alice)";
     for (message, expected) in [
         ("rubbish".to_owned(), failed),
         (message(&alice).replacen("n,,", "n,a=bob,", 1), other),
     ] {
         let mut client = connect(&node);
         let response = authenticate(&mut client, 2, message);
-        assert_eq!(response.error_code, ErrorCode::SaslAuthenticationFailed.code());
+        assert_eq!(
+            response.error_code,
+            ErrorCode::SaslAuthenticationFailed.code()
+        );
         assert_eq!(response.error_message.as_deref(), Some(expected));
         assert!(client.is_closed());
     }
@@ -307,7 +328,10 @@ fn caller(node: &Node, login: &str, more: &[(&str, &str)]) -> Caller {
     let login = format!("{MODULE} {login};");
     let own = [
         ("sasl.mechanism.controller.protocol", "OAUTHBEARER"),
-        ("listener.name.link.oauthbearer.sasl.jaas.config", login.as_str()),
+        (
+            "listener.name.link.oauthbearer.sasl.jaas.config",
+            login.as_str(),
+        ),
     ];
     Caller::new(
         node,
@@ -335,7 +359,12 @@ fn this_node_gets_a_token_for_its_secret_and_keeps_it() {
             ("sasl.oauthbearer.client.credentials.client.secret", secret),
             ("KAFKA_OPTS", java.as_str()),
         ];
-        caller(&node, "scope=\"a b\" extension_logicalCluster=\"x\"", &given).ask()
+        caller(
+            &node,
+            "scope=\"a b\" extension_logicalCluster=\"x\"",
+            &given,
+        )
+        .ask()
     };
     assert_eq!(ask("token", "secret"), Ok(()));
     assert_eq!(provider.tokens_given.load(Ordering::Relaxed), 1);

@@ -20,7 +20,8 @@ use crate::cluster::{
 use crate::frozen_dir::{Freezer, Thaw};
 use crate::records::{batch, produce_request};
 
-/// The first broker has no replica of the partition, so only the metadata shows it that the leader has stopped.
+/// The first broker has no replica of the partition, so only the metadata shows it that the leader
+/// has stopped.
 #[test]
 fn producers_get_metadata_with_a_broker_that_has_just_stopped() {
     let at = free_address();
@@ -46,7 +47,8 @@ fn producers_get_metadata_with_a_broker_that_has_just_stopped() {
     assert_eq!(listed(&mut client, &producer), [1, 3]);
 }
 
-/// Load can only prolong the stop. `client_redirection.rs` tests the upper limits with a paused clock.
+/// Load can only prolong the stop. `client_redirection.rs` tests the upper limits with a paused
+/// clock.
 #[test]
 fn a_stopping_leader_keeps_its_connections_open_for_its_clients() {
     let at = free_address();
@@ -64,7 +66,8 @@ fn a_stopping_leader_keeps_its_connections_open_for_its_clients() {
     });
 }
 
-/// The deletion of the log hangs, so the former leader has applied only a part of the metadata change.
+/// The deletion of the log hangs, so the former leader has applied only a part of the metadata
+/// change.
 #[test]
 fn the_first_rejection_of_a_former_leader_names_the_new_leader() {
     let at = free_address();

@@ -1,5 +1,5 @@
-//! Tests with several controllers: acknowledged changes outlive the active controller, and a restarted controller
-//! catches up.
+//! Tests with several controllers: acknowledged changes outlive the active controller, and a
+//! restarted controller catches up.
 
 use std::sync::Arc;
 
@@ -39,14 +39,16 @@ fn start(id: i32, at: &str, voters: &str, settings: &[(&str, &str)]) -> Node {
     Node::start_with(&[&INTERNAL[..], &own, settings].concat())
 }
 
-/// Returns the leader and the voters of the quorum, as the active controller reports them through a broker.
+/// Returns the leader and the voters of the quorum, as the active controller reports them through a
+/// broker.
 pub fn quorum(node: &Node) -> describe_quorum_response::PartitionData {
     let topic = TopicData::default()
         .with_topic_name(TopicName(StrBytes::from_static_str("__cluster_metadata")))
         .with_partitions(vec![PartitionData::default()]);
-    let response = node
-        .client()
-        .call(2, &DescribeQuorumRequest::default().with_topics(vec![topic]));
+    let response = node.client().call(
+        2,
+        &DescribeQuorumRequest::default().with_topics(vec![topic]),
+    );
     response.topics[0].partitions[0].clone()
 }
 
@@ -80,7 +82,11 @@ fn start_three() -> Vec<Node> {
 
 pub fn start_three_with(settings: &[(&str, &str)]) -> Vec<Node> {
     let at = IDS.map(|_| free_address());
-    let voters: Vec<String> = IDS.iter().zip(&at).map(|(id, at)| format!("{id}@{at}")).collect();
+    let voters: Vec<String> = IDS
+        .iter()
+        .zip(&at)
+        .map(|(id, at)| format!("{id}@{at}"))
+        .collect();
     let voters = voters.join(",");
     // A start completes only when a majority of the nodes is running, so start them in parallel.
     let nodes: Vec<Node> = std::thread::scope(|scope| {
@@ -89,7 +95,10 @@ pub fn start_three_with(settings: &[(&str, &str)]) -> Vec<Node> {
             .zip(&at)
             .map(|(id, at)| scope.spawn(|| start(*id, at, &voters, settings)));
         let starts: Vec<_> = starts.collect();
-        starts.into_iter().map(|start| start.join().unwrap()).collect()
+        starts
+            .into_iter()
+            .map(|start| start.join().unwrap())
+            .collect()
     });
     wait_until_all_keep_up(&nodes[0]);
     nodes
@@ -110,15 +119,23 @@ fn three_nodes_elect_another_when_the_disk_of_their_leader_hangs() {
     let before = quorum(&nodes[0]);
     let leader = IDS.iter().position(|id| *id == before.leader_id.0).unwrap();
     let others: Vec<usize> = (0..3).filter(|index| *index != leader).collect();
-    // Only fsync hangs: the process still responds to requests, but its writes do not become durable.
+    // Only fsync hangs: the process still responds to requests, but its writes do not become
+    // durable.
     freezer.freeze(&nodes[leader].data(), &[DiskOp::Sync, DiskOp::SyncDir]);
     until("another controller leads", || {
         let now = quorum(&nodes[others[0]]);
-        now.error_code == 0 && now.leader_id != before.leader_id && now.leader_epoch > before.leader_epoch
+        now.error_code == 0
+            && now.leader_id != before.leader_id
+            && now.leader_epoch > before.leader_epoch
     });
     let ids: Vec<i32> = others.iter().map(|index| IDS[*index]).collect();
     let topic = create(&mut nodes[others[0]].client(), "without-the-leader", &ids);
-    wait_until_led(&[&nodes[others[0]], &nodes[others[1]]], &topic, ids[0], &ids);
+    wait_until_led(
+        &[&nodes[others[0]], &nodes[others[1]]],
+        &topic,
+        ids[0],
+        &ids,
+    );
     assert_eq!(pass_on(&nodes[leader]), ErrorCode::NotController.code());
     freezer.thaw();
     // Wait until the old leader follows the new one and has replicated its records.
@@ -133,9 +150,15 @@ fn three_nodes_elect_another_when_their_leader_stops() {
     let mut epoch = 0;
     for round in 0..names.len() {
         let described = quorum(&nodes[round]);
-        assert!(described.leader_epoch > epoch, "another leadership each time");
+        assert!(
+            described.leader_epoch > epoch,
+            "another leadership each time"
+        );
         epoch = described.leader_epoch;
-        let leader = IDS.iter().position(|id| *id == described.leader_id.0).unwrap();
+        let leader = IDS
+            .iter()
+            .position(|id| *id == described.leader_id.0)
+            .unwrap();
         let others: Vec<usize> = (0..3).filter(|index| *index != leader).collect();
         until("who does not lead sends brokers on", || {
             ErrorCode::NotController.code() == pass_on(&nodes[others[0]])
@@ -143,11 +166,17 @@ fn three_nodes_elect_another_when_their_leader_stops() {
         nodes[leader].close();
         let ids: Vec<i32> = others.iter().map(|index| IDS[*index]).collect();
         let topic = create(&mut nodes[others[0]].client(), names[round], &ids);
-        wait_until_led(&[&nodes[others[0]], &nodes[others[1]]], &topic, ids[0], &ids);
+        wait_until_led(
+            &[&nodes[others[0]], &nodes[others[1]]],
+            &topic,
+            ids[0],
+            &ids,
+        );
         write(&nodes[others[0]], &topic, names[round]);
         assert_eq!(read(&nodes[others[0]], &topic), [names[round]]);
         nodes[leader].restart();
-        // Wait until the restarted node has replicated the metadata of the topic that was created while it was down.
+        // Wait until the restarted node has replicated the metadata of the topic that was created
+        // while it was down.
         wait_until_led(&[&nodes[leader]], &topic, ids[0], &ids);
         wait_until_all_keep_up(&nodes[leader]);
     }
@@ -155,10 +184,15 @@ fn three_nodes_elect_another_when_their_leader_stops() {
 
 /// Returns the number of RegisterController records in the metadata log of a node.
 fn registrations(node: &Node) -> usize {
-    let log = std::fs::read(node.data().join("__cluster_metadata-0/00000000000000000000.log")).unwrap();
+    let log = std::fs::read(
+        node.data()
+            .join("__cluster_metadata-0/00000000000000000000.log"),
+    )
+    .unwrap();
     let (mut rest, mut count) = (&log[..], 0);
     while let Ok(Some((header, entries))) = decode_first(rest) {
-        let is_registration = |entry: &&Entry| matches!(entry, Entry::Record(Record::RegisterController(_)));
+        let is_registration =
+            |entry: &&Entry| matches!(entry, Entry::Record(Record::RegisterController(_)));
         count += entries.iter().filter(is_registration).count();
         rest = &rest[header.size_bytes()..];
     }
@@ -168,10 +202,15 @@ fn registrations(node: &Node) -> usize {
 #[test]
 fn each_controller_process_registers_once() {
     let nodes = start_three();
-    until("all controllers are registered", || registrations(&nodes[0]) >= 3);
-    // Standby controllers check their registration every second. The leader appends two NoOpRecords per second.
+    until("all controllers are registered", || {
+        registrations(&nodes[0]) >= 3
+    });
+    // Standby controllers check their registration every second. The leader appends two NoOpRecords
+    // per second.
     let end = quorum(&nodes[0]).high_watermark;
-    until("the log grows", || quorum(&nodes[0]).high_watermark >= end + 6);
+    until("the log grows", || {
+        quorum(&nodes[0]).high_watermark >= end + 6
+    });
     assert_eq!(registrations(&nodes[0]), 3);
 }
 
@@ -195,7 +234,8 @@ fn a_voter_with_a_new_disk_is_described_by_its_latest_fetch() {
     }
 }
 
-/// Each fetch returns one batch, so the first high watermark of the new leader covers only its LeaderChange record.
+/// Each fetch returns one batch, so the first high watermark of the new leader covers only its
+/// LeaderChange record.
 #[test]
 fn a_new_leader_loads_its_logs_with_all_committed_metadata() {
     let mut nodes = start_three_with(&[("controller.quorum.fetch.max.bytes", "1")]);
@@ -212,7 +252,8 @@ fn a_new_leader_loads_its_logs_with_all_committed_metadata() {
     }
 }
 
-/// Writes a record to a topic on the third node, stops all nodes, and replaces the disks of the other two.
+/// Writes a record to a topic on the third node, stops all nodes, and replaces the disks of the
+/// other two.
 fn lose_two_disks(settings: &[(&str, &str)]) -> (Vec<Node>, Topic) {
     let mut nodes = start_three_with(settings);
     let topic = create(&mut nodes[2].client(), "kept", &[3]);
@@ -253,7 +294,8 @@ fn voters_with_new_disks_wait_for_the_voter_that_has_the_metadata() {
 fn a_voter_keeps_its_data_if_the_majority_has_started_a_new_log() {
     let (mut nodes, topic) = lose_two_disks(&[]);
     start_together(&mut nodes[..2]);
-    // The new log must have the higher epoch. Otherwise the third node may win an election, and the others stop.
+    // The new log must have the higher epoch. Otherwise the third node may win an election, and the
+    // others stop.
     let epoch_of = |node: &Node| {
         let state = QuorumState::read(&node.data().join("__cluster_metadata-0"));
         state.unwrap().unwrap().leader_epoch
@@ -275,7 +317,11 @@ fn a_voter_keeps_its_data_if_the_majority_has_started_a_new_log() {
 #[test]
 fn brokers_keep_their_data_if_the_controller_has_a_new_disk() {
     let at = free_address();
-    let mut controller = controller_with(&at, "controller", &[("metadata.max.idle.interval.ms", "20")]);
+    let mut controller = controller_with(
+        &at,
+        "controller",
+        &[("metadata.max.idle.interval.ms", "20")],
+    );
     let (mut stopped, running) = (join_with(&at, "2", &[]), join_with(&at, "3", &[]));
     let topic = create(&mut stopped.client(), "kept", &[2]);
     wait_until_led(&[&stopped], &topic, 2, &[2]);
@@ -284,11 +330,17 @@ fn brokers_keep_their_data_if_the_controller_has_a_new_disk() {
     controller.replace_disk();
     controller.try_start().unwrap();
     until("the running broker stops", || running.has_failed());
-    // The new log has the same epoch and is longer, so the Fetch request of the broker shows no divergence.
+    // The new log has the same epoch and is longer, so the Fetch request of the broker shows no
+    // divergence.
     let new = join_with(&at, "4", &[]);
-    until("the new log is longer", || quorum(&new).high_watermark > end);
+    until("the new log is longer", || {
+        quorum(&new).high_watermark > end
+    });
     let refusal = stopped.try_start().unwrap_err();
-    assert!(refusal.contains("lacks metadata that was committed"), "{refusal}");
+    assert!(
+        refusal.contains("lacks metadata that was committed"),
+        "{refusal}"
+    );
 
     std::fs::remove_dir_all(stopped.data().join("__cluster_metadata-0")).unwrap();
     let refusal = stopped.try_start().unwrap_err();

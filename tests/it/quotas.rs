@@ -1,5 +1,5 @@
-//! Tests for quotas over real sockets: one client sets them, another is throttled, and they are kept across restarts.
-//! `compat/protocol/test_quotas.py` compares the responses with Apache Kafka.
+//! Tests for quotas over real sockets: one client sets them, another is throttled, and they are
+//! kept across restarts. `compat/protocol/test_quotas.py` compares the responses with Apache Kafka.
 
 use std::time::{Duration, Instant};
 
@@ -20,15 +20,24 @@ use crate::records::{Topic, batch, create_topic, fetch_request, produce_request}
 const INVALID_REQUEST: i16 = 42;
 const THROTTLING_QUOTA_EXCEEDED: i16 = 89;
 
-/// With only two quota windows, a burst can use only one second of the quota, so throttle times are short.
-const WINDOWS: [(&str, &str); 2] = [("quota.window.num", "2"), ("controller.quota.window.num", "1")];
+/// With only two quota windows, a burst can use only one second of the quota, so throttle times are
+/// short.
+const WINDOWS: [(&str, &str); 2] = [
+    ("quota.window.num", "2"),
+    ("controller.quota.window.num", "1"),
+];
 
 fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
 /// Sets or removes a quota and returns the error code.
-pub fn set(client: &mut Client, entity: &[(&str, Option<&str>)], key: &str, value: Option<f64>) -> i16 {
+pub fn set(
+    client: &mut Client,
+    entity: &[(&str, Option<&str>)],
+    key: &str,
+    value: Option<f64>,
+) -> i16 {
     let entity = entity.iter().map(|(kind, name)| {
         EntityData::default()
             .with_entity_type(text(kind))
@@ -62,8 +71,8 @@ fn fetch(client: &mut Client, topic: &Topic) -> (Bytes, i32) {
     (records.unwrap_or_default(), response.throttle_time_ms)
 }
 
-/// Returns whether a request that is not throttled itself is answered only after this time, because the connection is
-/// muted.
+/// Returns whether a request that is not throttled itself is answered only after this time, because
+/// the connection is muted.
 fn is_heard_after(client: &mut Client, at_least_ms: u64) -> bool {
     let asked = Instant::now();
     client.call(2, &ApiVersionsRequest::default());
@@ -127,21 +136,29 @@ fn a_consumer_that_had_too_much_is_sent_nothing_until_its_time_is_over() {
         produce(&mut client, &topic, 3000);
     }
     assert_eq!(
-        set(&mut client, &[("user", None)], "consumer_byte_rate", Some(7000.0)),
+        set(
+            &mut client,
+            &[("user", None)],
+            "consumer_byte_rate",
+            Some(7000.0)
+        ),
         0
     );
     // The response is limited to the burst that the quota allows, which is two batches here.
     let (first, throttle_ms) = fetch(&mut client, &topic);
     assert!((6000..=7000).contains(&first.len()), "{}", first.len());
-    assert!(throttle_ms < 20, "only the other fields exceed it: {throttle_ms}");
+    assert!(
+        throttle_ms < 20,
+        "only the other fields exceed it: {throttle_ms}"
+    );
     let (nothing, throttle_ms) = fetch(&mut client, &topic);
     assert!(nothing.is_empty() && throttle_ms > 100, "{throttle_ms}");
     let until = Instant::now() + Duration::from_secs(20);
     while fetch(&mut client, &topic).0.is_empty() {
         assert!(Instant::now() < until, "nothing is ever sent again");
     }
-    // A batch larger than the quota of a whole window must still be returned; otherwise the consumer could never pass
-    // it.
+    // A batch larger than the quota of a whole window must still be returned; otherwise the
+    // consumer could never pass it.
     let large = create_topic(&mut client, "large");
     produce(&mut client, &large, 50_000);
     loop {
@@ -177,7 +194,10 @@ fn create(client: &mut Client, version: i16, name: &str, partitions: i32) -> (i1
         .with_name(TopicName(text(name)))
         .with_num_partitions(partitions)
         .with_replication_factor(1);
-    let response = client.call(version, &CreateTopicsRequest::default().with_topics(vec![topic]));
+    let response = client.call(
+        version,
+        &CreateTopicsRequest::default().with_topics(vec![topic]),
+    );
     (response.topics[0].error_code, response.throttle_time_ms)
 }
 
@@ -189,7 +209,10 @@ fn forwarded_requests_are_throttled() {
     let broker = join_with(&at, "2", &WINDOWS);
     let mut client = broker.client();
     let user = [("user", Some("ANONYMOUS"))];
-    assert_eq!(set(&mut client, &user, "request_percentage", Some(0.0001)), 0);
+    assert_eq!(
+        set(&mut client, &user, "request_percentage", Some(0.0001)),
+        0
+    );
     until("the broker has the quota", || {
         let response = client.call(1, &DescribeClusterRequest::default());
         response.throttle_time_ms > 0
@@ -205,7 +228,10 @@ fn clients_that_the_controller_throttles_are_muted_by_their_broker() {
     let broker = join_with(&at, "2", &WINDOWS);
     let mut client = broker.client();
     let user = [("user", Some("ANONYMOUS"))];
-    assert_eq!(set(&mut client, &user, "controller_mutation_rate", Some(10.0)), 0);
+    assert_eq!(
+        set(&mut client, &user, "controller_mutation_rate", Some(10.0)),
+        0
+    );
     let mut topics = 0;
     until("the controller has the quota", || {
         topics += 1;
@@ -234,8 +260,8 @@ fn topics_over_the_quota_are_refused_or_waited_for() {
     assert!((500..=2000).contains(&throttle_ms), "{throttle_ms}");
     // The broker reads the next request only after the throttle time, when the quota allows it.
     assert_eq!(create(&mut client, 6, "b", 1).0, 0);
-    // Older versions of CreateTopics do not support THROTTLING_QUOTA_EXCEEDED, so the topic is created and the client
-    // is throttled afterwards.
+    // Older versions of CreateTopics do not support THROTTLING_QUOTA_EXCEEDED, so the topic is
+    // created and the client is throttled afterwards.
     let (code, throttle_ms) = create(&mut client, 5, "c", 15);
     assert!(code == 0 && throttle_ms > 300, "{throttle_ms}");
 }
@@ -245,7 +271,10 @@ fn an_address_that_connects_too_often_is_cut_off_after_a_while() {
     let node = Node::start_with(&WINDOWS);
     let mut client = node.client();
     let ip = [("ip", Some("127.0.0.1"))];
-    assert_eq!(set(&mut client, &ip, "connection_creation_rate", Some(2.0)), 0);
+    assert_eq!(
+        set(&mut client, &ip, "connection_creation_rate", Some(2.0)),
+        0
+    );
     let mut others: Vec<Client> = (0..4).map(|_| node.client()).collect();
     let connected = Instant::now();
     assert!(others.last_mut().unwrap().is_closed());
@@ -262,7 +291,10 @@ fn connections_beyond_the_delayed_closes_are_also_refused() {
     let node = Node::start_with(&WINDOWS);
     let mut admin = node.client();
     let ip = [("ip", Some("127.0.0.1"))];
-    assert_eq!(set(&mut admin, &ip, "connection_creation_rate", Some(1.0)), 0);
+    assert_eq!(
+        set(&mut admin, &ip, "connection_creation_rate", Some(1.0)),
+        0
+    );
     let started = Instant::now();
     let mut clients: Vec<Client> = (0..200).map(|_| node.client()).collect();
     for client in &mut clients {
@@ -272,7 +304,9 @@ fn connections_beyond_the_delayed_closes_are_also_refused() {
     assert!(served <= 2 * (started.elapsed().as_secs() + 2), "{served}");
     assert_eq!(set(&mut admin, &ip, "connection_creation_rate", None), 0);
     assert_eq!(
-        node.client().call(2, &ApiVersionsRequest::default()).error_code,
+        node.client()
+            .call(2, &ApiVersionsRequest::default())
+            .error_code,
         0
     );
 }
@@ -325,7 +359,12 @@ fn responses_without_records_count_towards_the_byte_rate() {
     let mut client = node.client();
     let topic = create_topic(&mut client, "t");
     assert_eq!(
-        set(&mut client, &[("user", None)], "consumer_byte_rate", Some(1.0)),
+        set(
+            &mut client,
+            &[("user", None)],
+            "consumer_byte_rate",
+            Some(1.0)
+        ),
         0
     );
     assert!(fetch(&mut client, &topic).1 > 0);
@@ -336,7 +375,10 @@ fn quotas_are_described_as_they_were_set() {
     let node = Node::start();
     let mut client = node.client();
     let entity = [("user", Some("alice")), ("client-id", None)];
-    assert_eq!(set(&mut client, &entity, "request_percentage", Some(12.5)), 0);
+    assert_eq!(
+        set(&mut client, &entity, "request_percentage", Some(12.5)),
+        0
+    );
     assert_eq!(
         set(&mut client, &entity, "connection_creation_rate", Some(1.0)),
         INVALID_REQUEST

@@ -2,7 +2,9 @@
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
-use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -10,8 +12,8 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::{
-    BrokerId, CreateTopicsRequest, DeleteRecordsRequest, FetchRequest, ListOffsetsRequest, MetadataRequest,
-    ProduceRequest, TopicName,
+    BrokerId, CreateTopicsRequest, DeleteRecordsRequest, FetchRequest, ListOffsetsRequest,
+    MetadataRequest, ProduceRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 use kafka_protocol::records::{
@@ -63,8 +65,8 @@ pub fn batch_of(values: &[&str], change: impl Fn(&mut Record)) -> Bytes {
             producer_epoch: -1,
             timestamp_type: TimestampType::Creation,
             offset,
-            // The numbers are consecutive, because the encoder would otherwise start a new batch, and only the first
-            // batch is written.
+            // The numbers are consecutive, because the encoder would otherwise start a new batch,
+            // and only the first batch is written.
             sequence: -1 + offset as i32,
             timestamp: 1_700_000_000_000 + offset,
             key: None,
@@ -99,7 +101,12 @@ pub fn produce_request(topic: &Topic, version: i16, acks: i16, records: Bytes) -
         .with_topic_data(vec![data])
 }
 
-fn produce(client: &mut Client, topic: &Topic, version: i16, values: &[&str]) -> PartitionProduceResponse {
+fn produce(
+    client: &mut Client,
+    topic: &Topic,
+    version: i16,
+    values: &[&str],
+) -> PartitionProduceResponse {
     let response = client.call(version, &produce_request(topic, version, -1, batch(values)));
     response.responses[0].partition_responses[0].clone()
 }
@@ -229,7 +236,8 @@ fn pipelined_requests_see_earlier_effects() {
         client.receive::<MetadataRequest>(9, described).topics[0].error_code,
         0
     );
-    let partition = &client.receive::<ProduceRequest>(9, produced).responses[0].partition_responses[0];
+    let partition =
+        &client.receive::<ProduceRequest>(9, produced).responses[0].partition_responses[0];
     assert_eq!((partition.error_code, partition.base_offset), (0, 0));
     assert_eq!(
         client.receive::<ListOffsetsRequest>(7, listed).topics[0].partitions[0].offset,
@@ -251,9 +259,16 @@ fn a_partition_that_is_named_twice_has_one_response() {
     assert_eq!(errors, [42]);
 }
 
-/// Sends each batch in a topic entry of its own. Returns the error code and the base offset of each result.
-fn produce_entries(client: &mut Client, version: i16, entries: &[(&Topic, Bytes)]) -> Vec<(i16, i64)> {
-    let mut request = ProduceRequest::default().with_acks(-1).with_timeout_ms(5000);
+/// Sends each batch in a topic entry of its own. Returns the error code and the base offset of each
+/// result.
+fn produce_entries(
+    client: &mut Client,
+    version: i16,
+    entries: &[(&Topic, Bytes)],
+) -> Vec<(i16, i64)> {
+    let mut request = ProduceRequest::default()
+        .with_acks(-1)
+        .with_timeout_ms(5000);
     for (topic, records) in entries {
         let single = produce_request(topic, version, -1, records.clone());
         request.topic_data.extend(single.topic_data);
@@ -316,10 +331,14 @@ fn delete_records_applies_only_the_last_entry_of_a_partition() {
     let node = Node::start();
     let client = &mut node.client();
     let topic = create_topic(client, "repeated");
-    assert_eq!(produce(client, &topic, 9, &["a", "b", "c", "d"]).error_code, 0);
+    assert_eq!(
+        produce(client, &topic, 9, &["a", "b", "c", "d"]).error_code,
+        0
+    );
 
     let entry = |offsets: [i64; 2]| {
-        let partitions = offsets.map(|offset| DeleteRecordsPartition::default().with_offset(offset));
+        let partitions =
+            offsets.map(|offset| DeleteRecordsPartition::default().with_offset(offset));
         DeleteRecordsTopic::default()
             .with_name(topic.name.clone())
             .with_partitions(partitions.into())
@@ -348,7 +367,10 @@ fn records_outlive_a_restart() {
             (partition.error_code, partition.high_watermark),
             (0, (round + 1) * 2)
         );
-        assert_eq!(values(&partition), ["one", "two"].repeat((round + 1) as usize));
+        assert_eq!(
+            values(&partition),
+            ["one", "two"].repeat((round + 1) as usize)
+        );
     }
 }
 
@@ -385,8 +407,8 @@ fn a_produce_without_acks_is_appended_without_a_response() {
     for i in 0..10 {
         client.send(9, &produce_request(&topic, 9, 0, batch(&[&format!("{i}")])));
     }
-    // There are no responses with acks=0, so the next response belongs to this request, which is processed after the
-    // ten Produce requests.
+    // There are no responses with acks=0, so the next response belongs to this request, which is
+    // processed after the ten Produce requests.
     assert_eq!(end_offset(&mut client, &topic, 7), 10);
     // With acks=0, the broker can report an error only by closing the connection.
     let nowhere = Topic {

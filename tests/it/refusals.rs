@@ -1,18 +1,20 @@
-//! Tests for rejected requests. Each case was also sent to Apache Kafka 4.3.1, and the expected error code is the one
-//! it returned.
+//! Tests for rejected requests. Each case was also sent to Apache Kafka 4.3.1, and the expected
+//! error code is the one it returned.
 //!
-//! Two responses are more specific than Kafka's, which returns UNKNOWN_SERVER_ERROR (-1) for an unknown codec and for
-//! records that cannot be decompressed.
+//! Two responses are more specific than Kafka's, which returns UNKNOWN_SERVER_ERROR (-1) for an
+//! unknown codec and for records that cannot be decompressed.
 
 use bytes::Bytes;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
-    BrokerId, CreateTopicsRequest, DeleteRecordsRequest, FetchRequest, ListOffsetsRequest, ProduceRequest,
-    TopicName,
+    BrokerId, CreateTopicsRequest, DeleteRecordsRequest, FetchRequest, ListOffsetsRequest,
+    ProduceRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::{Clock, ErrorCode, SystemClock};
@@ -66,7 +68,13 @@ fn changed(batch: &Bytes, change: impl FnOnce(&mut BatchHeader)) -> Bytes {
 }
 
 /// Returns the error code and the indexes of the invalid records.
-fn produce(client: &mut Client, version: i16, topic: &str, acks: i16, records: Bytes) -> (i16, Vec<i32>) {
+fn produce(
+    client: &mut Client,
+    version: i16,
+    topic: &str,
+    acks: i16,
+    records: Bytes,
+) -> (i16, Vec<i32>) {
     let partition = PartitionProduceData::default()
         .with_index(0)
         .with_records(Some(records));
@@ -80,9 +88,15 @@ fn produce(client: &mut Client, version: i16, topic: &str, acks: i16, records: B
     let response = client.call(version, &request);
     let partition = &response.responses[0].partition_responses[0];
     if partition.error_code != 0 {
-        assert_eq!((partition.base_offset, partition.log_append_time_ms), (-1, -1));
+        assert_eq!(
+            (partition.base_offset, partition.log_append_time_ms),
+            (-1, -1)
+        );
     }
-    let records = partition.record_errors.iter().map(|error| error.batch_index);
+    let records = partition
+        .record_errors
+        .iter()
+        .map(|error| error.batch_index);
     (partition.error_code, records.collect())
 }
 
@@ -92,7 +106,11 @@ fn batches_are_refused_for_kafkas_reasons() {
     let client = &mut node.client();
     create_topic(client, "plain", &[]);
     create_topic(client, "compact", &[("cleanup.policy", "compact")]);
-    create_topic(client, "stamped", &[("message.timestamp.type", "LogAppendTime")]);
+    create_topic(
+        client,
+        "stamped",
+        &[("message.timestamp.type", "LogAppendTime")],
+    );
     let narrow = [
         ("max.message.bytes", "200"),
         ("message.timestamp.before.max.ms", "1000"),

@@ -48,8 +48,8 @@ fn nodes_that_unregister_themselves_keep_their_records() {
 fn of_two_processes_with_one_id_one_stops() {
     let at = free_address();
     let controller = controller_with(&at, BOTH, &[("broker.session.timeout.ms", "1500")]);
-    // This heartbeat interval exceeds the session timeout, so the controller fences the broker, and another process can
-    // register with the same id.
+    // This heartbeat interval exceeds the session timeout, so the controller fences the broker, and
+    // another process can register with the same id.
     let silent = join_with(&at, "2", &[("broker.heartbeat.interval.ms", "6000")]);
     let other = join_with(&at, "2", &[("broker.heartbeat.interval.ms", "300")]);
     until("one of the two stops", || {

@@ -1,5 +1,5 @@
-//! Tests for SASL: each mechanism with both forms of the handshake, delayed errors and closed connections after
-//! failures, and expiring sessions.
+//! Tests for SASL: each mechanism with both forms of the handshake, delayed errors and closed
+//! connections after failures, and expiring sessions.
 
 use std::time::{Duration, Instant};
 
@@ -12,8 +12,8 @@ use kafka_protocol::messages::alter_user_scram_credentials_request::{
 use kafka_protocol::messages::describe_user_scram_credentials_request::UserName;
 use kafka_protocol::messages::{
     AlterUserScramCredentialsRequest, ApiVersionsRequest, DescribeClientQuotasRequest,
-    DescribeUserScramCredentialsRequest, MetadataRequest, SaslAuthenticateRequest, SaslAuthenticateResponse,
-    SaslHandshakeRequest,
+    DescribeUserScramCredentialsRequest, MetadataRequest, SaslAuthenticateRequest,
+    SaslAuthenticateResponse, SaslHandshakeRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
@@ -24,12 +24,15 @@ use crate::node::Node;
 
 const LISTENERS: &str = "PLAINTEXT://127.0.0.1:0,SAFE://127.0.0.1:0,CONTROLLER://127.0.0.1:0";
 const MAP: &str = "PLAINTEXT:PLAINTEXT,SAFE:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT";
-const USERS: &str =
-    "org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"secret\" user_bob=\"b\";";
+const USERS: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required \
+                     user_alice=\"secret\" user_bob=\"b\";";
 const SETTINGS: [(&str, &str); 7] = [
     ("listeners", LISTENERS),
     ("listener.security.protocol.map", MAP),
-    ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512"),
+    (
+        "sasl.enabled.mechanisms",
+        "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
+    ),
     ("listener.name.safe.plain.sasl.jaas.config", USERS),
     ("listener.name.controller.plain.sasl.jaas.config", USERS),
     ("sasl.server.max.receive.size", "1000"),
@@ -123,7 +126,8 @@ fn failed_logins_are_delayed_and_closed() {
         (
             "SCRAM-SHA-512",
             "rubbish",
-            "Authentication failed during authentication due to invalid credentials with SASL mechanism SCRAM-SHA-512",
+            "Authentication failed during authentication due to invalid credentials with SASL \
+             mechanism SCRAM-SHA-512",
         ),
     ] {
         let mut client = connect(&node);
@@ -131,7 +135,10 @@ fn failed_logins_are_delayed_and_closed() {
         let started_at = Instant::now();
         let response = authenticate(&mut client, 2, token);
         assert!(started_at.elapsed() >= Duration::from_millis(300));
-        assert_eq!(response.error_code, ErrorCode::SaslAuthenticationFailed.code());
+        assert_eq!(
+            response.error_code,
+            ErrorCode::SaslAuthenticationFailed.code()
+        );
         assert_eq!(response.error_message.as_deref(), Some(message));
         assert!(client.is_closed());
     }
@@ -147,12 +154,19 @@ fn gssapi_requires_a_ticket() {
     let dir = tempfile::tempdir().unwrap();
     let keytab = dir.path().join("kafka.keytab");
     // A keytab with one AES-256 key for kafka/host@R.
-    let mut entry = b"\0\x02\0\x01R\0\x05kafka\0\x04host\0\0\0\x01\0\0\0\0\x01\0\x12\0\x20".to_vec();
+    let mut entry =
+        b"\0\x02\0\x01R\0\x05kafka\0\x04host\0\0\0\x01\0\0\0\0\x01\0\x12\0\x20".to_vec();
     entry.extend([7; 32]);
-    let file = [&b"\x05\x02"[..], &(entry.len() as u32).to_be_bytes(), &entry].concat();
+    let file = [
+        &b"\x05\x02"[..],
+        &(entry.len() as u32).to_be_bytes(),
+        &entry,
+    ]
+    .concat();
     std::fs::write(&keytab, file).unwrap();
     let login = format!(
-        "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true keyTab=\"{}\" principal=\"kafka/host@R\";",
+        "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true \
+         keyTab=\"{}\" principal=\"kafka/host@R\";",
         keytab.display()
     );
     let node = start(&[
@@ -160,8 +174,8 @@ fn gssapi_requires_a_ticket() {
         ("listener.name.safe.gssapi.sasl.jaas.config", &login),
         ("sasl.kerberos.service.name", "kafka"),
     ]);
-    let message =
-        "Authentication failed during authentication due to invalid credentials with SASL mechanism GSSAPI";
+    let message = "Authentication failed during authentication due to invalid credentials with \
+                   SASL mechanism GSSAPI";
     for token in [
         &b""[..],
         b"rubbish",
@@ -199,7 +213,10 @@ fn nothing_else_is_served_before_the_login() {
 
     let mut client = connect(&node);
     assert_eq!(handshake(&mut client, 1, "PLAIN"), 0);
-    assert_eq!(client.call(0, &ApiVersionsRequest::default()).error_code, illegal);
+    assert_eq!(
+        client.call(0, &ApiVersionsRequest::default()).error_code,
+        illegal
+    );
     assert!(client.is_closed());
 
     // On a listener without SASL, both requests return an error and the connection stays open.
@@ -221,7 +238,10 @@ fn frames_are_short_until_the_login() {
 
     let mut client = connect(&node);
     assert_eq!(handshake(&mut client, 1, "PLAIN"), 0);
-    assert_eq!(authenticate(&mut client, 2, "\0alice\0secret").error_code, 0);
+    assert_eq!(
+        authenticate(&mut client, 2, "\0alice\0secret").error_code,
+        0
+    );
     let padding = vec![0; 5000];
     client.send_body(3, 1, 1, &[&[0xff; 4], &padding[..]].concat());
     assert!(client.receive_frame().is_some());
@@ -274,15 +294,22 @@ pub fn scram_extended(
         parts.next().unwrap(),
         BASE64.decode(parts.next().unwrap()).unwrap(),
     );
-    let salted =
-        mechanism.salted_password(password.as_bytes(), &salt, parts.next().unwrap().parse().unwrap());
+    let salted = mechanism.salted_password(
+        password.as_bytes(),
+        &salt,
+        parts.next().unwrap().parse().unwrap(),
+    );
     let client_key = mechanism.hmac(&salted, b"Client Key");
     let last = format!("c=biws,r={nonce}");
     let signature = mechanism.hmac(
         &mechanism.hash(&client_key),
         format!("{bare},{challenge},{last}").as_bytes(),
     );
-    let proof: Vec<u8> = client_key.iter().zip(signature).map(|(a, b)| a ^ b).collect();
+    let proof: Vec<u8> = client_key
+        .iter()
+        .zip(signature)
+        .map(|(a, b)| a ^ b)
+        .collect();
     (
         2,
         authenticate(client, 2, format!("{last},p={}", BASE64.encode(proof))),
@@ -303,12 +330,15 @@ fn users_of_the_cluster_log_in_by_scram() {
         assert_eq!(scram(client, "alice", mechanism, "open").1.error_code, 0);
         assert!(is_served(client));
     }
-    // The number of steps and the error message must not reveal whether the user exists or has credentials for this
-    // mechanism.
+    // The number of steps and the error message must not reveal whether the user exists or has
+    // credentials for this mechanism.
     let refused = |user: &str, mechanism| {
         let client = &mut connect(&node);
         let (steps, response) = scram(client, user, mechanism, "wrong");
-        assert_eq!(response.error_code, ErrorCode::SaslAuthenticationFailed.code());
+        assert_eq!(
+            response.error_code,
+            ErrorCode::SaslAuthenticationFailed.code()
+        );
         assert!(client.is_closed());
         (steps, response.error_message)
     };
@@ -327,12 +357,17 @@ fn credentials_are_described_without_their_keys_and_removed() {
     assert_eq!(set_password(client, "bob", Mechanism::Sha512, "sesame"), 0);
     let text = |text: &str| StrBytes::from_string(text.to_owned());
     let describe = |client: &mut Client, users: &[&str]| {
-        let users = users.iter().map(|user| UserName::default().with_name(text(user)));
-        let request = DescribeUserScramCredentialsRequest::default().with_users(Some(users.collect()));
+        let users = users
+            .iter()
+            .map(|user| UserName::default().with_name(text(user)));
+        let request =
+            DescribeUserScramCredentialsRequest::default().with_users(Some(users.collect()));
         let results = client.call(0, &request).results.into_iter();
         let seen = results.map(|result| {
             let infos = result.credential_infos.iter();
-            let infos: Vec<_> = infos.map(|info| (info.mechanism, info.iterations)).collect();
+            let infos: Vec<_> = infos
+                .map(|info| (info.mechanism, info.iterations))
+                .collect();
             (result.user.to_string(), result.error_code, infos)
         });
         seen.collect::<Vec<_>>()
@@ -342,7 +377,11 @@ fn credentials_are_described_without_their_keys_and_removed() {
     assert_eq!(describe(client, &[]), [alice.clone(), bob.clone()]);
     let missing = ("eve".to_owned(), ErrorCode::ResourceNotFound.code(), vec![]);
     assert_eq!(describe(client, &["eve", "alice"]), [alice, missing]);
-    let twice = ("bob".to_owned(), ErrorCode::DuplicateResource.code(), vec![]);
+    let twice = (
+        "bob".to_owned(),
+        ErrorCode::DuplicateResource.code(),
+        vec![],
+    );
     assert_eq!(describe(client, &["bob", "bob"]), [twice]);
     let deletion = ScramCredentialDeletion::default()
         .with_name(text("alice"))
@@ -366,7 +405,10 @@ fn a_login_runs_out_and_is_renewed() {
         let mut client = connect(&node);
         assert_eq!(handshake(&mut client, 1, "PLAIN"), 0);
         let response = authenticate(&mut client, 2, token);
-        assert_eq!((response.error_code, response.session_lifetime_ms), (0, 3000));
+        assert_eq!(
+            (response.error_code, response.session_lifetime_ms),
+            (0, 3000)
+        );
         client
     };
     let failed = ErrorCode::SaslAuthenticationFailed.code();
@@ -388,8 +430,8 @@ fn a_login_runs_out_and_is_renewed() {
     assert!(is_served(&mut renewed));
     forgotten.send(12, &MetadataRequest::default());
     assert!(forgotten.is_closed());
-    // An expired session can still be renewed, but only with the same mechanism. With another one, the broker closes
-    // the connection without a response.
+    // An expired session can still be renewed, but only with the same mechanism. With another one,
+    // the broker closes the connection without a response.
     assert_eq!(handshake(&mut switched, 1, "SCRAM-SHA-256"), 0);
     switched.send(2, &SaslAuthenticateRequest::default());
     assert!(switched.is_closed());
@@ -420,17 +462,27 @@ fn acls_apply_to_the_authenticated_user() {
     let denied = ErrorCode::ClusterAuthorizationFailed.code();
     let describe = DescribeUserScramCredentialsRequest::default();
     for client in [&mut bob, &mut node.client()] {
-        assert_eq!(set_password(client, "carol", Mechanism::Sha256, "open"), denied);
+        assert_eq!(
+            set_password(client, "carol", Mechanism::Sha256, "open"),
+            denied
+        );
         assert_eq!(client.call(0, &describe).error_code, denied);
         assert_eq!(
-            client.call(1, &DescribeClientQuotasRequest::default()).error_code,
+            client
+                .call(1, &DescribeClientQuotasRequest::default())
+                .error_code,
             denied
         );
     }
-    assert_eq!(set_password(&mut alice, "carol", Mechanism::Sha256, "open"), 0);
+    assert_eq!(
+        set_password(&mut alice, "carol", Mechanism::Sha256, "open"),
+        0
+    );
     assert_eq!(alice.call(0, &describe).results.len(), 1);
     assert_eq!(
-        alice.call(1, &DescribeClientQuotasRequest::default()).error_code,
+        alice
+            .call(1, &DescribeClientQuotasRequest::default())
+            .error_code,
         0
     );
 }

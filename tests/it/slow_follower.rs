@@ -5,7 +5,8 @@ use kafka_protocol::messages::BrokerId;
 use crate::cluster::{controller_with, create, free_address, join_with, wait_until_led, write};
 use crate::records::fetch_request;
 
-/// The fetches of followers wake each other, so the connection of this client must keep running its last fetch.
+/// The fetches of followers wake each other, so the connection of this client must keep running its
+/// last fetch.
 #[test]
 fn unread_responses_delay_no_write() {
     let at = free_address();
@@ -16,7 +17,8 @@ fn unread_responses_delay_no_write() {
     ];
     let leader = controller_with(&at, "broker,controller", &settings);
     let follower = join_with(&at, "2", &settings);
-    let [large, topic] = ["large", "orders"].map(|name| create(&mut leader.client(), name, &[1, 2]));
+    let [large, topic] =
+        ["large", "orders"].map(|name| create(&mut leader.client(), name, &[1, 2]));
     wait_until_led(&[&leader, &follower], &topic, 1, &[1, 2]);
     write(&leader, &large, &"x".repeat(900_000));
 
@@ -26,7 +28,10 @@ fn unread_responses_delay_no_write() {
     client.together(|client| {
         // These fetches end after their timeout, with more records than the socket accepts.
         for _ in 0..16 {
-            client.send(13, &fetch_request(&large, 13, 0, 200).with_min_bytes(1 << 20));
+            client.send(
+                13,
+                &fetch_request(&large, 13, 0, 200).with_min_bytes(1 << 20),
+            );
         }
         client.send(13, &as_follower(&topic, 600_000));
     });

@@ -12,7 +12,8 @@ use tokio::sync::watch;
 use crate::client::Client;
 use crate::cluster::{controller_with, free_address, join_with, until};
 
-/// A proxy in front of a controller. It delays BrokerHeartbeat requests until the test releases them.
+/// A proxy in front of a controller. It delays BrokerHeartbeat requests until the test releases
+/// them.
 struct Proxy {
     address: SocketAddr,
     /// Whether a heartbeat has arrived.
@@ -28,11 +29,14 @@ impl Proxy {
             has_heartbeat: Arc::default(),
             forwards_heartbeats: Arc::default(),
         };
-        let (has_heartbeat, forwards) = (proxy.has_heartbeat.clone(), proxy.forwards_heartbeats.clone());
+        let (has_heartbeat, forwards) = (
+            proxy.has_heartbeat.clone(),
+            proxy.forwards_heartbeats.clone(),
+        );
         thread::spawn(move || {
             for client in listener.incoming() {
-                // The controller is not listening yet, or the client has closed the connection. In both cases, the
-                // client will connect again.
+                // The controller is not listening yet, or the client has closed the connection. In
+                // both cases, the client will connect again.
                 let Ok((client, server)) =
                     client.and_then(|client| Ok((client, TcpStream::connect(&controller)?)))
                 else {
@@ -73,7 +77,9 @@ fn forward(
 }
 
 fn wait_until_set(flag: &watch::Sender<bool>) {
-    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .build()
+        .unwrap();
     let mut flag = flag.subscribe();
     runtime.block_on(flag.wait_for(|is_set| *is_set)).unwrap();
 }
@@ -98,7 +104,11 @@ fn a_broker_opens_its_port_once_it_is_unfenced() {
     let refused = TcpStream::connect(address)
         .map(drop)
         .map_err(|error| error.kind());
-    assert_eq!(refused, Err(ErrorKind::ConnectionRefused), "the broker is fenced");
+    assert_eq!(
+        refused,
+        Err(ErrorKind::ConnectionRefused),
+        "the broker is fenced"
+    );
     proxy.forwards_heartbeats.send_replace(true);
     until("the port is open", || TcpStream::connect(address).is_ok());
     let brokers = Client::connect(address)

@@ -1,5 +1,5 @@
-//! Tests for TLS: requests work as without it, client certificates determine the principal, and key stores can be
-//! replaced while the node runs.
+//! Tests for TLS: requests work as without it, client certificates determine the principal, and key
+//! stores can be replaced while the node runs.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -8,7 +8,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use kafka_protocol::messages::{
     DescribeAclsRequest, DescribeClusterRequest, IncrementalAlterConfigsRequest, MetadataRequest,
     SaslHandshakeRequest,
@@ -56,7 +58,9 @@ impl Authority {
     pub fn sign(&self, owner: &str) -> Owned {
         let mut parameters = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
         parameters.distinguished_name = rcgen::DistinguishedName::new();
-        parameters.distinguished_name.push(DnType::CommonName, owner);
+        parameters
+            .distinguished_name
+            .push(DnType::CommonName, owner);
         parameters.serial_number = Some(serial_number(owner));
         let key = KeyPair::generate().unwrap();
         let certificate = parameters.signed_by(&key, &self.0).unwrap();
@@ -90,7 +94,8 @@ impl Authority {
         list.signed_by(&self.0).unwrap().pem().unwrap()
     }
 
-    /// Returns the configuration of a client that trusts only this authority and has an optional client certificate.
+    /// Returns the configuration of a client that trusts only this authority and has an optional
+    /// client certificate.
     pub fn client(&self, own: Option<&Owned>) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         roots.add(self.0.der().clone()).unwrap();
@@ -154,15 +159,21 @@ fn requests_get_responses_on_every_listener_with_tls() {
         .clone()
         .unwrap_or_default();
     assert!(records.len() > 900_000, "{} bytes", records.len());
-    // Clients compare the certificate with the host name, so the advertised listener must contain the host name and not
-    // an IP address.
+    // Clients compare the certificate with the host name, so the advertised listener must contain
+    // the host name and not an IP address.
     let metadata = client.call(12, &MetadataRequest::default());
     assert_eq!(&*metadata.brokers[0].host, "localhost");
-    assert_eq!(metadata.brokers[0].port, i32::from(node.address_of("SSL").port()));
+    assert_eq!(
+        metadata.brokers[0].port,
+        i32::from(node.address_of("SSL").port())
+    );
 
     let mut login = connect(&node, "SASL_SSL", authority.client(None));
     let mechanism = StrBytes::from_static_str("SCRAM-SHA-256");
-    let handshake = login.call(1, &SaslHandshakeRequest::default().with_mechanism(mechanism));
+    let handshake = login.call(
+        1,
+        &SaslHandshakeRequest::default().with_mechanism(mechanism),
+    );
     assert_eq!(handshake.error_code, 0);
     let mut controller = connect(&node, "CONTROLLER", authority.client(None));
     let request = DescribeClusterRequest::default().with_endpoint_type(2);
@@ -209,7 +220,8 @@ fn a_key_store_is_exchanged_while_clients_are_served() {
     fs::write(&keystore, authority.sign("broker").pem).unwrap();
     let node = authority.node(&keystore, &[]);
     let mut before = connect(&node, "SSL", authority.client(None));
-    let is_served = |client: &mut Client| client.call(12, &MetadataRequest::default()).brokers.len() == 1;
+    let is_served =
+        |client: &mut Client| client.call(12, &MetadataRequest::default()).brokers.len() == 1;
     assert!(is_served(&mut before));
 
     let alter = |location: &Path| set_key_store(&node, location);
@@ -221,10 +233,14 @@ fn a_key_store_is_exchanged_while_clients_are_served() {
         message.contains("CN=broker") && message.contains("CN=somebody else"),
         "{message}"
     );
-    assert!(alter(&folder.path().join("none.pem")).1.contains("cannot read"));
+    assert!(
+        alter(&folder.path().join("none.pem"))
+            .1
+            .contains("cannot read")
+    );
 
-    // Replace the file with a certificate from another CA. The CA that a client has to trust shows which certificate is
-    // in use.
+    // Replace the file with a certificate from another CA. The CA that a client has to trust shows
+    // which certificate is in use.
     let successor = Authority::new();
     fs::write(&keystore, successor.sign("broker").pem).unwrap();
     assert_eq!(alter(&keystore).0, 0);
@@ -243,13 +259,17 @@ fn a_revoked_certificate_is_refused_after_the_list_is_replaced() {
     let [keystore, list] = ["broker.pem", "revoked.pem"].map(|name| folder.path().join(name));
     fs::write(&keystore, authority.sign("broker").pem).unwrap();
     fs::write(&list, authority.revoke(&["bob"])).unwrap();
-    let node = authority.node(&keystore, &[("ottla.ssl.crl.location", list.to_str().unwrap())]);
+    let node = authority.node(
+        &keystore,
+        &[("ottla.ssl.crl.location", list.to_str().unwrap())],
+    );
 
     // The clients keep their session tickets, which must not outlast the list.
     let [alice, bob] = ["alice", "bob"].map(|owner| authority.client(Some(&authority.sign(owner))));
     let is_served = |config: &Arc<ClientConfig>| {
         const API_VERSIONS: &[u8] = b"\0\0\0\x0a\0\x12\0\0\0\0\0\x01\0\0";
-        let session = rustls::ClientConnection::new(config.clone(), "localhost".try_into().unwrap());
+        let session =
+            rustls::ClientConnection::new(config.clone(), "localhost".try_into().unwrap());
         let socket = TcpStream::connect(node.address_of("SSL")).unwrap();
         let mut stream = rustls::StreamOwned::new(session.unwrap(), socket);
         stream.write_all(API_VERSIONS).is_ok() && stream.read_exact(&mut [0; 4]).is_ok()
@@ -267,7 +287,11 @@ fn a_revoked_certificate_is_refused_after_the_list_is_replaced() {
 fn ottla_check_warns_about_an_expired_revocation_list() {
     let authority = Authority::new();
     let folder = tempfile::tempdir().unwrap();
-    fs::write(folder.path().join("broker.pem"), authority.sign("broker").pem).unwrap();
+    fs::write(
+        folder.path().join("broker.pem"),
+        authority.sign("broker").pem,
+    )
+    .unwrap();
     fs::write(folder.path().join("trusted.pem"), authority.pem()).unwrap();
     let settings = [
         "log.dirs=data",
@@ -295,7 +319,8 @@ fn ottla_check_warns_about_an_expired_revocation_list() {
             .output();
 
         let report = String::from_utf8(output.unwrap().stdout).unwrap();
-        let warning = "warning  listener SSL: a revocation list of \"CN=test authority\" has expired";
+        let warning =
+            "warning  listener SSL: a revocation list of \"CN=test authority\" has expired";
         assert_eq!(report.contains(warning), is_expired, "{report}");
     }
 }
@@ -358,7 +383,10 @@ pub fn is_believed(address: SocketAddr, authority: &Authority) -> bool {
 #[test]
 fn without_a_trust_store_the_authorities_of_the_system_are_trusted() {
     let (authority, folder) = (Authority::new(), tempfile::tempdir().unwrap());
-    let (keystore, roots) = (folder.path().join("key.pem"), folder.path().join("roots.pem"));
+    let (keystore, roots) = (
+        folder.path().join("key.pem"),
+        folder.path().join("roots.pem"),
+    );
     std::fs::write(&keystore, authority.sign("broker").pem).unwrap();
     let node = authority.node(&keystore, &[("ssl.client.auth", "none")]);
     let brokers = format!("localhost:{}", node.address_of("SSL").port());

@@ -1,5 +1,5 @@
-//! Tests for delegation tokens: authorized users create, describe, renew and expire them, and a token allows only a
-//! login as its owner.
+//! Tests for delegation tokens: authorized users create, describe, renew and expire them, and a
+//! token allows only a login as its owner.
 
 use std::time::Duration;
 
@@ -10,7 +10,8 @@ use kafka_protocol::messages::create_delegation_token_request::CreatableRenewers
 use kafka_protocol::messages::describe_delegation_token_request::DescribeDelegationTokenOwner;
 use kafka_protocol::messages::{
     CreateDelegationTokenRequest, CreateDelegationTokenResponse, DescribeDelegationTokenRequest,
-    ExpireDelegationTokenRequest, MetadataRequest, RenewDelegationTokenRequest, SaslAuthenticateResponse,
+    ExpireDelegationTokenRequest, MetadataRequest, RenewDelegationTokenRequest,
+    SaslAuthenticateResponse,
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
@@ -46,7 +47,14 @@ fn by_token(
     mechanism: Mechanism,
 ) -> SaslAuthenticateResponse {
     let secret = BASE64.encode(&token.hmac);
-    scram_extended(client, &token.token_id, mechanism, &secret, ",tokenauth=true").1
+    scram_extended(
+        client,
+        &token.token_id,
+        mechanism,
+        &secret,
+        ",tokenauth=true",
+    )
+    .1
 }
 
 fn describe(client: &mut Client, owners: Option<&[&'static str]>) -> (i16, Vec<(StrBytes, Bytes)>) {
@@ -56,7 +64,10 @@ fn describe(client: &mut Client, owners: Option<&[&'static str]>) -> (i16, Vec<(
             .with_principal_name(StrBytes::from_static_str(name))
     };
     let owners = owners.map(|owners| owners.iter().map(owner).collect());
-    let response = client.call(3, &DescribeDelegationTokenRequest::default().with_owners(owners));
+    let response = client.call(
+        3,
+        &DescribeDelegationTokenRequest::default().with_owners(owners),
+    );
     let tokens = response
         .tokens
         .into_iter()
@@ -112,10 +123,17 @@ fn token_logins_cannot_create_tokens() {
     let refused = |token: &CreateDelegationTokenResponse| {
         let client = &mut connect(&node);
         let response = by_token(client, token, Mechanism::Sha256);
-        assert_eq!(response.error_code, ErrorCode::SaslAuthenticationFailed.code());
+        assert_eq!(
+            response.error_code,
+            ErrorCode::SaslAuthenticationFailed.code()
+        );
     };
     refused(&token.clone().with_hmac(Bytes::from_static(b"a guess")));
-    refused(&token.clone().with_token_id(StrBytes::from_static_str("alice")));
+    refused(
+        &token
+            .clone()
+            .with_token_id(StrBytes::from_static_str("alice")),
+    );
     let alice = &mut log_in(&node, "\0alice\0secret");
     assert_eq!(expire(alice, &token.hmac, -1), 0);
     refused(&token);
@@ -175,7 +193,11 @@ fn a_token_that_is_over_opens_nothing() {
     std::thread::sleep(Duration::from_millis(lifetime_ms.unsigned_abs() + 100));
     client.send(12, &MetadataRequest::default());
     assert!(client.is_closed());
-    let gone = || describe(&mut log_in(&node, "\0alice\0secret"), None).1.is_empty();
+    let gone = || {
+        describe(&mut log_in(&node, "\0alice\0secret"), None)
+            .1
+            .is_empty()
+    };
     for _ in 0..100 {
         if gone() {
             return;

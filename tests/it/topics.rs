@@ -1,10 +1,12 @@
-//! Tests for topics and cluster requests: topics are kept across restarts, and invalid requests return the right error
-//! code.
+//! Tests for topics and cluster requests: topics are kept across restarts, and invalid requests
+//! return the right error code.
 
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use kafka_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
+use kafka_protocol::messages::alter_replica_log_dirs_request::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic,
+};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
@@ -16,10 +18,10 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::{
-    AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, BrokerId, CreatePartitionsRequest,
-    CreateTopicsRequest, DeleteTopicsRequest, DescribeQuorumRequest, ElectLeadersRequest,
-    ListPartitionReassignmentsRequest, MetadataRequest, TopicName, UnregisterBrokerRequest,
-    UpdateFeaturesRequest,
+    AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, BrokerId,
+    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeQuorumRequest,
+    ElectLeadersRequest, ListPartitionReassignmentsRequest, MetadataRequest, TopicName,
+    UnregisterBrokerRequest, UpdateFeaturesRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 
@@ -134,7 +136,9 @@ fn metadata_version_0_omits_offline_replicas() {
         (partition.error_code, partition.replica_nodes.len())
     };
     let unavailable = ottla_base::ErrorCode::ReplicaNotAvailable.code();
-    until("the follower is offline", || replicas(0) == (unavailable, 1));
+    until("the follower is offline", || {
+        replicas(0) == (unavailable, 1)
+    });
     assert_eq!(replicas(1), (0, 2));
 }
 
@@ -150,7 +154,10 @@ fn a_log_directory_can_be_selected_before_the_topic_exists() {
     let dir = AlterReplicaLogDir::default()
         .with_path(dirs[1].clone().into())
         .with_topics(vec![topic]);
-    let response = client.call(2, &AlterReplicaLogDirsRequest::default().with_dirs(vec![dir]));
+    let response = client.call(
+        2,
+        &AlterReplicaLogDirsRequest::default().with_dirs(vec![dir]),
+    );
     assert_eq!(
         response.results[0].partitions[0].error_code,
         UNKNOWN_TOPIC_OR_PARTITION
@@ -159,8 +166,8 @@ fn a_log_directory_can_be_selected_before_the_topic_exists() {
     assert!(folder.path().join("b/t-0").exists());
 }
 
-/// Monitoring tools request the metadata of internal topics as soon as they start, possibly before the first group
-/// exists.
+/// Monitoring tools request the metadata of internal topics as soon as they start, possibly before
+/// the first group exists.
 #[test]
 fn metadata_requests_create_internal_topics_as_coordinators_do() {
     let node = Node::start_with(&[
@@ -188,8 +195,8 @@ fn metadata_requests_create_internal_topics_as_coordinators_do() {
     }
 }
 
-/// The other brokers may still be starting. The error is therefore UNKNOWN_TOPIC_OR_PARTITION, after which clients
-/// retry.
+/// The other brokers may still be starting. The error is therefore UNKNOWN_TOPIC_OR_PARTITION,
+/// after which clients retry.
 #[test]
 fn topics_that_lack_brokers_for_their_replicas_are_unknown() {
     let node = Node::start_with(&[
@@ -218,7 +225,8 @@ fn a_topic_survives_a_restart_with_a_new_leader_epoch() {
     node.restart();
     let after = describe(&mut node.client(), "t", false);
     assert_eq!(after.topic_id, before.topic_id);
-    // As in Kafka, the leader epoch increases once when the leader stops and once when it is elected again.
+    // As in Kafka, the leader epoch increases once when the leader stops and once when it is
+    // elected again.
     assert!(
         after
             .partitions
@@ -298,8 +306,16 @@ fn create_topics_reports_a_setting_in_hours_as_static() {
     const STATIC_BROKER_CONFIG: i8 = 4;
     let node = Node::start_with(&[("log.roll.hours", "2")]);
     let request = CreateTopicsRequest::default().with_topics(vec![wanted("t", 1)]);
-    let configs = node.client().call(7, &request).topics.remove(0).configs.unwrap();
-    let segment_ms = configs.iter().find(|config| config.name.as_str() == "segment.ms");
+    let configs = node
+        .client()
+        .call(7, &request)
+        .topics
+        .remove(0)
+        .configs
+        .unwrap();
+    let segment_ms = configs
+        .iter()
+        .find(|config| config.name.as_str() == "segment.ms");
     assert_eq!(segment_ms.unwrap().config_source, STATIC_BROKER_CONFIG);
 }
 
@@ -395,7 +411,11 @@ fn elect_leaders_version_0_returns_an_error_of_the_request_for_each_partition() 
     let response = client.call(0, &request);
     let results = &response.replica_election_results[0].partition_result;
     assert_eq!(results.len(), 10_001);
-    assert!(results.iter().all(|result| result.error_code == POLICY_VIOLATION));
+    assert!(
+        results
+            .iter()
+            .all(|result| result.error_code == POLICY_VIOLATION)
+    );
 }
 
 #[test]
@@ -406,7 +426,10 @@ fn the_quorum_consists_of_this_node() {
         let topic = AskedTopic::default()
             .with_topic_name(name(topic))
             .with_partitions(vec![partition]);
-        client.call(2, &DescribeQuorumRequest::default().with_topics(vec![topic]))
+        client.call(
+            2,
+            &DescribeQuorumRequest::default().with_topics(vec![topic]),
+        )
     };
     for epoch in 1..=2 {
         let response = ask(&mut node.client(), "__cluster_metadata");
@@ -459,7 +482,10 @@ fn features_change_and_stay_changed() {
     );
     node.restart();
     // Setting a feature to its current level succeeds without a change.
-    assert_eq!(update(&mut node.client(), "transaction.version", 1, UPGRADE), 0);
+    assert_eq!(
+        update(&mut node.client(), "transaction.version", 1, UPGRADE),
+        0
+    );
     let unknown = UnregisterBrokerRequest::default().with_broker_id(BrokerId(9));
     assert_eq!(
         node.client().call(0, &unknown).error_code,

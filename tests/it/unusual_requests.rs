@@ -1,5 +1,6 @@
-//! Tests for unusual but possible requests: duplicate topics, invalid cursors, and limits larger than the result. Each
-//! case was also sent to Apache Kafka 4.3.1, and the expected response is the one it returned.
+//! Tests for unusual but possible requests: duplicate topics, invalid cursors, and limits larger
+//! than the result. Each case was also sent to Apache Kafka 4.3.1, and the expected response is the
+//! one it returned.
 
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
@@ -10,7 +11,8 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::{
     CreateTopicsRequest, DeleteTopicsRequest, DescribeClusterRequest, DescribeProducersRequest,
-    DescribeQuorumRequest, DescribeTopicPartitionsRequest, MetadataRequest, TopicName, UpdateFeaturesRequest,
+    DescribeQuorumRequest, DescribeTopicPartitionsRequest, MetadataRequest, TopicName,
+    UpdateFeaturesRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::{ErrorCode, Uuid};
@@ -36,7 +38,10 @@ fn create(client: &mut Client, names: &[&str]) -> Vec<Uuid> {
         .with_timeout_ms(10_000);
     let created = client.call(7, &request).topics;
     let id = |text: &&str| {
-        let topic = created.iter().find(|topic| topic.name.as_str() == *text).unwrap();
+        let topic = created
+            .iter()
+            .find(|topic| topic.name.as_str() == *text)
+            .unwrap();
         assert_eq!(topic.error_code, 0);
         topic.topic_id
     };
@@ -48,11 +53,15 @@ fn metadata_of_a_topic_that_is_named_twice() {
     let node = Node::start();
     let client = &mut node.client();
     let id = create(client, &["a", "b"])[0];
-    let asked = ["b", "a", "b"].map(|text| MetadataRequestTopic::default().with_name(Some(name(text))));
+    let asked =
+        ["b", "a", "b"].map(|text| MetadataRequestTopic::default().with_name(Some(name(text))));
     for version in 0..=13 {
         let request = MetadataRequest::default().with_topics(Some(asked.to_vec()));
         let topics = client.call(version, &request).topics;
-        let names: Vec<&str> = topics.iter().map(|t| t.name.as_ref().unwrap().as_str()).collect();
+        let names: Vec<&str> = topics
+            .iter()
+            .map(|t| t.name.as_ref().unwrap().as_str())
+            .collect();
         assert_eq!(names, ["b", "a"], "version {version}");
     }
     // This case was not sent to Apache Kafka.
@@ -63,13 +72,20 @@ fn metadata_of_a_topic_that_is_named_twice() {
         1,
         "one id with several names"
     );
-    // Metadata requests have topic ids since version 10, but can look up topics by id only since version 12.
-    let by_id = MetadataRequestTopic::default().with_name(None).with_topic_id(id);
+    // Metadata requests have topic ids since version 10, but can look up topics by id only since
+    // version 12.
+    let by_id = MetadataRequestTopic::default()
+        .with_name(None)
+        .with_topic_id(id);
     let request = MetadataRequest::default().with_topics(Some(vec![by_id]));
     for version in [10, 11] {
         let topic = client.call(version, &request).topics.remove(0);
         assert_eq!(topic.error_code, ErrorCode::InvalidRequest.code());
-        assert_eq!(topic.name, Some(name("")), "version {version} has no null names");
+        assert_eq!(
+            topic.name,
+            Some(name("")),
+            "version {version} has no null names"
+        );
     }
 }
 
@@ -105,7 +121,11 @@ fn topics_that_are_to_be_deleted_twice_stay() {
     let client = &mut node.client();
     let ids = create(client, &["twice", "both", "once"]);
     let by_name = |text: &str| DeleteTopicState::default().with_name(Some(name(text)));
-    let by_id = |id: Uuid| DeleteTopicState::default().with_name(None).with_topic_id(id);
+    let by_id = |id: Uuid| {
+        DeleteTopicState::default()
+            .with_name(None)
+            .with_topic_id(id)
+    };
     let unknown = Uuid::from_u128(77);
     let asked = vec![
         by_name("twice"),
@@ -177,7 +197,8 @@ fn cursors_that_lead_nowhere() {
     // If no topics are named in the request, the cursor need not refer to an existing topic.
     let z = vec![topic("z", ErrorCode::None)];
     assert_eq!(page(client, &[], 2000, Some(("m", 0))), (z, None));
-    // If a page is full, its cursor refers to the next requested topic, even if that topic does not exist.
+    // If a page is full, its cursor refers to the next requested topic, even if that topic does not
+    // exist.
     let first = vec![topic("a", ErrorCode::None)];
     let next = Some(("nowhere".to_owned(), 0));
     assert_eq!(page(client, &["z", "nowhere", "a"], 3, None), (first, next));

@@ -1,10 +1,12 @@
-//! Tests for changing the voters of a running quorum: it grows from one node to three and shrinks to a different one,
-//! without restarts.
+//! Tests for changing the voters of a running quorum: it grows from one node to three and shrinks
+//! to a different one, without restarts.
 
 use kafka_protocol::messages::add_raft_voter_request::Listener;
 use kafka_protocol::messages::describe_quorum_response::ReplicaState;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
-use kafka_protocol::messages::{AddRaftVoterRequest, RemoveRaftVoterRequest, UpdateFeaturesRequest};
+use kafka_protocol::messages::{
+    AddRaftVoterRequest, RemoveRaftVoterRequest, UpdateFeaturesRequest,
+};
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::{ErrorCode, Uuid};
 use ottla_kraft::metadata_log::repair::manual;
@@ -14,9 +16,13 @@ use crate::metadata_damage::{SEGMENT, damage, log_dir};
 use crate::node::Node;
 use crate::quorum::{quorum, start_together};
 
-/// Returns the settings of a node that is both controller and broker, with the setting `known` for the addresses of the
-/// other controllers.
-fn settings<'a>(id: &'a str, listeners: &'a str, known: (&'a str, &'a str)) -> Vec<(&'a str, &'a str)> {
+/// Returns the settings of a node that is both controller and broker, with the setting `known` for
+/// the addresses of the other controllers.
+fn settings<'a>(
+    id: &'a str,
+    listeners: &'a str,
+    known: (&'a str, &'a str),
+) -> Vec<(&'a str, &'a str)> {
     let own = [
         ("process.roles", "broker,controller"),
         ("node.id", id),
@@ -40,7 +46,10 @@ fn join(id: i32, at: &str, known: &str, joins_by_itself: &str) -> Node {
 }
 
 fn ids(replicas: &[ReplicaState]) -> Vec<i32> {
-    let mut ids: Vec<i32> = replicas.iter().map(|replica| replica.replica_id.0).collect();
+    let mut ids: Vec<i32> = replicas
+        .iter()
+        .map(|replica| replica.replica_id.0)
+        .collect();
     ids.sort_unstable();
     ids
 }
@@ -57,7 +66,8 @@ fn directory_id(through: &Node, id: i32) -> Uuid {
     found.unwrap().replica_directory_id
 }
 
-/// Repeats a request while it fails with REQUEST_TIMED_OUT, with which Kafka's leader reports that it is not ready yet.
+/// Repeats a request while it fails with REQUEST_TIMED_OUT, with which Kafka's leader reports that
+/// it is not ready yet.
 fn again(what: &str, mut ask: impl FnMut() -> i16) -> i16 {
     let mut code = 0;
     until(what, || {
@@ -128,8 +138,8 @@ fn one_node_grows_to_three_and_shrinks_to_another_one() {
     wait_until_led(&[&first, &second, &third], &shared, 1, &[1, 2, 3]);
     write(&first, &shared, "b");
 
-    // Remove the leader from the voters: the other voters elect a new one, and the removed node continues as an
-    // observer.
+    // Remove the leader from the voters: the other voters elect a new one, and the removed node
+    // continues as an observer.
     assert_eq!(quorum(&first).leader_id.0, 1);
     assert_eq!(remove(&second, 1), 0);
     wait_for_voters(&first, &[2, 3]);
@@ -186,7 +196,8 @@ fn a_voter_that_gives_up_the_records_of_the_other_voters_does_not_elect_itself()
     wait_for_voters(first, &[1]);
 }
 
-/// Tests automatic joining (KIP-1186), and the upgrade of a cluster whose voters are in `controller.quorum.voters`.
+/// Tests automatic joining (KIP-1186), and the upgrade of a cluster whose voters are in
+/// `controller.quorum.voters`.
 #[test]
 fn a_quorum_of_settings_is_upgraded_and_joined() {
     let at = [1, 2].map(|_| free_address());

@@ -1,4 +1,5 @@
-//! Tracks the epochs and assignments of a group's members, so that a benchmark knows when the group is stable.
+//! Tracks the epochs and assignments of a group's members, so that a benchmark knows when the group
+//! is stable.
 
 use std::cell::{Cell, RefCell};
 
@@ -11,8 +12,8 @@ pub struct MemberState {
     pub partitions: usize,
 }
 
-/// State of all members of a group. The group is stable when all current members have the newest epoch and together own
-/// every partition.
+/// State of all members of a group. The group is stable when all current members have the newest
+/// epoch and together own every partition.
 pub struct Board {
     partitions: usize,
     seats: RefCell<Vec<Option<MemberState>>>,
@@ -73,13 +74,15 @@ impl Board {
             }
             if now.epoch == self.newest.get() {
                 self.members_at_newest.update(|count| count + 1);
-                self.partitions_at_newest.update(|count| count + now.partitions);
+                self.partitions_at_newest
+                    .update(|count| count + now.partitions);
             }
         }
         self.changed.notify_one();
     }
 
-    /// Waits until `members` members are stable in an epoch later than `epoch`. Supports one waiter at a time.
+    /// Waits until `members` members are stable in an epoch later than `epoch`. Supports one waiter
+    /// at a time.
     pub async fn settled(&self, members: usize, epoch: i32) {
         while !self.is_settled(members, epoch) {
             self.changed.notified().await;

@@ -1,5 +1,5 @@
-//! Measures how a consumer that reads an old log from disk affects unrelated traffic. The results describe the
-//! unrelated traffic, not the consumer.
+//! Measures how a consumer that reads an old log from disk affects unrelated traffic. The results
+//! describe the unrelated traffic, not the consumer.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -26,15 +26,15 @@ pub struct CatchUpOptions {
     /// Topic that is repeatedly read from the beginning.
     #[arg(long)]
     cold_topic: String,
-    /// Log directory of the partition that is read from the beginning. Before each pass, its files are dropped from the
-    /// page cache.
+    /// Log directory of the partition that is read from the beginning. Before each pass, its files
+    /// are dropped from the page cache.
     #[arg(long)]
     cold_dir: PathBuf,
     /// Maximum size of one response.
     #[arg(long, default_value_t = 1 << 20)]
     max_bytes: i32,
-    /// Read the log from the baseline server instead of the broker, to see how much of the effect is caused by the
-    /// machine.
+    /// Read the log from the baseline server instead of the broker, to see how much of the effect
+    /// is caused by the machine.
     #[arg(long)]
     floor: bool,
 }
@@ -55,7 +55,9 @@ pub async fn run(options: CatchUpOptions) -> Result<()> {
         });
         let latencies = options.shape.produce_and_follow(&options.target);
         is_over.store(true, Ordering::Relaxed);
-        let cold = reader.join().map_err(|_| anyhow!("the consumer panicked"))?;
+        let cold = reader
+            .join()
+            .map_err(|_| anyhow!("the consumer panicked"))?;
         Ok::<_, anyhow::Error>((latencies?, cold?))
     })?;
     if cold.bytes == 0 {

@@ -1,5 +1,5 @@
-//! A member of a classic group that behaves like a consumer: JoinGroup, SyncGroup, Heartbeat and LeaveGroup. The group
-//! leader uses the range assignor.
+//! A member of a classic group that behaves like a consumer: JoinGroup, SyncGroup, Heartbeat and
+//! LeaveGroup. The group leader uses the range assignor.
 
 use std::time::Duration;
 
@@ -42,7 +42,8 @@ pub struct ClassicMember {
 
 impl ClassicMember {
     pub fn new(place: &Place) -> Result<Self> {
-        let subscription = ConsumerProtocolSubscription::default().with_topics(vec![place.topic.clone()]);
+        let subscription =
+            ConsumerProtocolSubscription::default().with_topics(vec![place.topic.clone()]);
         let mut bytes = BytesMut::new();
         bytes.put_i16(SUBSCRIPTION);
         subscription.encode(&mut bytes, SUBSCRIPTION)?;
@@ -55,7 +56,11 @@ impl ClassicMember {
     }
 
     /// Joins the group and waits for an assignment.
-    pub async fn join(&mut self, connection: &mut Connection, place: &Place) -> Result<MemberState> {
+    pub async fn join(
+        &mut self,
+        connection: &mut Connection,
+        place: &Place,
+    ) -> Result<MemberState> {
         loop {
             let protocol = JoinGroupRequestProtocol::default()
                 .with_name(RANGE)
@@ -102,7 +107,11 @@ impl ClassicMember {
     }
 
     /// Sends a heartbeat, and rejoins if the response requires a rebalance.
-    pub async fn beat(&mut self, connection: &mut Connection, place: &Place) -> Result<MemberState> {
+    pub async fn beat(
+        &mut self,
+        connection: &mut Connection,
+        place: &Place,
+    ) -> Result<MemberState> {
         let request = HeartbeatRequest::default()
             .with_group_id(place.group.clone())
             .with_generation_id(self.generation)
@@ -133,8 +142,8 @@ impl ClassicMember {
         }
     }
 
-    /// Prepares the member to rejoin after an error, as a Kafka consumer does: for example, it discards an unknown
-    /// member id.
+    /// Prepares the member to rejoin after an error, as a Kafka consumer does: for example, it
+    /// discards an unknown member id.
     async fn recover(&mut self, error: i16) -> Result<()> {
         match error {
             errors::REBALANCE_IN_PROGRESS | errors::ILLEGAL_GENERATION => {}
@@ -153,7 +162,8 @@ impl ClassicMember {
 const CONSUMER: StrBytes = StrBytes::from_static_str("consumer");
 const RANGE: StrBytes = StrBytes::from_static_str("range");
 
-/// Range assignor for one topic: contiguous ranges in the order of the member ids, as even as possible.
+/// Range assignor for one topic: contiguous ranges in the order of the member ids, as even as
+/// possible.
 fn range(
     mut members: Vec<JoinGroupResponseMember>,
     place: &Place,

@@ -39,7 +39,8 @@ pub struct ConsumeOptions {
     /// Number of consumers of the topic. Each reads the full number of bytes.
     #[arg(long, default_value_t = 1)]
     consumers: usize,
-    /// Read with read_committed: only up to the last stable offset, with a list of aborted transactions.
+    /// Read with read_committed: only up to the last stable offset, with a list of aborted
+    /// transactions.
     #[arg(long)]
     read_committed: bool,
     /// Distance between the first offsets of the consumers.
@@ -121,9 +122,14 @@ impl Reader {
         Ok(reader)
     }
 
-    /// Reads the batches that are written from now on. Latencies are measured from the scheduled send time of each
-    /// batch.
-    pub fn follow(&mut self, schedule: &Schedule, batches: u64, batch_records: usize) -> Result<Histogram> {
+    /// Reads the batches that are written from now on. Latencies are measured from the scheduled
+    /// send time of each batch.
+    pub fn follow(
+        &mut self,
+        schedule: &Schedule,
+        batches: u64,
+        batch_records: usize,
+    ) -> Result<Histogram> {
         let first = self.offset;
         let mut latencies = Histogram::default();
         let mut last_received = Instant::now();
@@ -161,7 +167,8 @@ impl Reader {
         self.high_watermark = partition.high_watermark;
         self.offset = next_offset(&records)?.unwrap_or(self.offset);
         let received = records.len();
-        // `records` references the response buffer. Drop it first, so that the buffer can be reused without a copy.
+        // `records` references the response buffer. Drop it first, so that the buffer can be reused
+        // without a copy.
         drop(records);
         self.responses.give_back(response.into());
         Ok(received)
@@ -184,7 +191,8 @@ fn partition_of(mut response: Bytes) -> Result<PartitionData> {
     }
 }
 
-/// Returns the offset after the last complete batch. A batch truncated by `max_bytes` is fetched again.
+/// Returns the offset after the last complete batch. A batch truncated by `max_bytes` is fetched
+/// again.
 fn next_offset(mut records: &[u8]) -> Result<Option<i64>> {
     let mut next = None;
     while records.len() >= HEADER_BYTES {

@@ -1,10 +1,13 @@
-//! A member of a consumer group (KIP-848). It sends only ConsumerGroupHeartbeat; the broker assigns partitions.
+//! A member of a consumer group (KIP-848). It sends only ConsumerGroupHeartbeat; the broker assigns
+//! partitions.
 
 use std::time::Duration;
 
 use anyhow::{Result, bail};
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
-use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, TopicName};
+use kafka_protocol::messages::{
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, TopicName,
+};
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::Uuid;
 
@@ -27,9 +30,10 @@ pub struct ConsumerMember {
 
 impl ConsumerMember {
     pub fn new(place: &Place) -> Self {
-        // Since KIP-1082, clients generate their own member ids. This id is derived from the numbers of the group and
-        // the member, so it is the same in every run.
-        let id = Uuid::from_u128((u128::from(place.group_number) << 64) | place.seat as u128 | 1 << 127);
+        // Since KIP-1082, clients generate their own member ids. This id is derived from the
+        // numbers of the group and the member, so it is the same in every run.
+        let id =
+            Uuid::from_u128((u128::from(place.group_number) << 64) | place.seat as u128 | 1 << 127);
         Self {
             member_id: StrBytes::from_string(id.to_string()),
             epoch: JOINS,
@@ -38,7 +42,11 @@ impl ConsumerMember {
         }
     }
 
-    pub async fn join(&mut self, connection: &mut Connection, place: &Place) -> Result<MemberState> {
+    pub async fn join(
+        &mut self,
+        connection: &mut Connection,
+        place: &Place,
+    ) -> Result<MemberState> {
         self.epoch = JOINS;
         self.owned.clear();
         let request = self
@@ -60,7 +68,11 @@ impl ConsumerMember {
     }
 
     /// Sends a heartbeat, and further ones to acknowledge a new assignment.
-    pub async fn beat(&mut self, connection: &mut Connection, place: &Place) -> Result<MemberState> {
+    pub async fn beat(
+        &mut self,
+        connection: &mut Connection,
+        place: &Place,
+    ) -> Result<MemberState> {
         let request = self.request(place).with_rebalance_timeout_ms(-1);
         let response = connection.call(CONSUMER_GROUP_HEARTBEAT, &request).await?;
         if matches!(
@@ -98,8 +110,9 @@ impl ConsumerMember {
                 );
             }
             self.epoch = response.member_epoch;
-            self.heartbeat_interval =
-                Duration::from_millis(u64::try_from(response.heartbeat_interval_ms).unwrap_or(5000));
+            self.heartbeat_interval = Duration::from_millis(
+                u64::try_from(response.heartbeat_interval_ms).unwrap_or(5000),
+            );
             let Some(assignment) = response.assignment else {
                 break;
             };
@@ -111,7 +124,8 @@ impl ConsumerMember {
                         .with_partitions(topic.partitions)
                 })
                 .collect();
-            // Send only changed fields, because the response to a full request always contains the full assignment.
+            // Send only changed fields, because the response to a full request always contains the
+            // full assignment.
             let request = self
                 .request(place)
                 .with_rebalance_timeout_ms(-1)

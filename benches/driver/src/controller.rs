@@ -1,5 +1,6 @@
-//! Ottla's controller with its thread and its metadata log, as the only voter of a cluster whose brokers are simulated. Requests are
-//! submitted in process, so the results include neither the network nor the replication of the log.
+//! Ottla's controller with its thread and its metadata log, as the only voter of a cluster whose
+//! brokers are simulated. Requests are submitted in process, so the results include neither the
+//! network nor the replication of the log.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -79,7 +80,10 @@ pub async fn run(options: &SimulationOptions) -> Result<()> {
     let expansions = isr_expansions(&cluster.image());
     measure("return", cluster.restore(0..1, expansions)).await?;
     let image = cluster.image();
-    let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
+    let mut partitions = image
+        .topics
+        .iter()
+        .flat_map(|topic| topic.partitions.values());
     ensure!(
         partitions.all(|state| state.isr.len() == 3 && state.leader == state.preferred_leader()),
         "the broker has not returned to all its partitions"
@@ -134,7 +138,10 @@ impl Cluster {
             bootstrap: dir.join(BOOTSTRAP_FILE),
             clock: Arc::new(SystemClock),
             seed: 1,
-            controllers: Err(SettingError::new("listeners", "the simulation has no network")),
+            controllers: Err(SettingError::new(
+                "listeners",
+                "the simulation has no network",
+            )),
             runtime: Handle::current(),
         })?;
         opened.start(Publisher::default(), Handle::current())?;
@@ -166,7 +173,11 @@ impl Cluster {
                     .await
             }
         }));
-        Ok(tasks.join_all().await.into_iter().collect::<Result<_, _>>()?)
+        Ok(tasks
+            .join_all()
+            .await
+            .into_iter()
+            .collect::<Result<_, _>>()?)
     }
 
     async fn start_brokers(&self, ids: Range<i32>) -> Result<()> {
@@ -221,7 +232,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Does the work of a newly elected controller: starts the sessions, and processes the first heartbeat of each broker.
+    /// Does the work of a newly elected controller: starts the sessions, and processes the first
+    /// heartbeat of each broker.
     async fn activate(&self, ids: Range<i32>) -> Result<()> {
         let activated = self.controller.write(|controller, image, now_ms| {
             controller.activate(image, now_ms);
@@ -272,14 +284,17 @@ fn isr_expansions(image: &Image) -> IsrExpansions {
             .iter()
             .filter(|(_, state)| state.isr.len() < state.replicas.len())
         {
-            requests.entry(state.leader).or_default().push(AlterPartition {
-                topic_id: topic.id,
-                partition_id: *index,
-                leader_epoch: state.leader_epoch,
-                isr: state.replicas.iter().map(member).collect(),
-                leader_recovery: state.leader_recovery,
-                partition_epoch: state.partition_epoch,
-            });
+            requests
+                .entry(state.leader)
+                .or_default()
+                .push(AlterPartition {
+                    topic_id: topic.id,
+                    partition_id: *index,
+                    leader_epoch: state.leader_epoch,
+                    isr: state.replicas.iter().map(member).collect(),
+                    leader_recovery: state.leader_recovery,
+                    partition_epoch: state.partition_epoch,
+                });
         }
     }
     requests

@@ -39,7 +39,8 @@ pub fn run(shape: Shape) -> Result<()> {
         .print("floor-decode", started_at.elapsed(), cpu, None)
 }
 
-/// Returns the decompressed size. For lz4 and zstd, calls the library directly, without an allocation.
+/// Returns the decompressed size. For lz4 and zstd, calls the library directly, without an
+/// allocation.
 fn decompress(
     codec: Codec,
     packed: &[u8],
@@ -52,8 +53,10 @@ fn decompress(
             // The blocks of the benchmarks are all compressed, and have no checksums.
             let (mut blocks, mut size_bytes) = (&packed[LZ4_HEADER_BYTES..], 0);
             while let len @ 1.. = blocks.try_get_u32_le()? as usize {
-                size_bytes +=
-                    lz4_flex::decompress_into(blocks.split_off(..len).context("a short block")?, buffer)?;
+                size_bytes += lz4_flex::decompress_into(
+                    blocks.split_off(..len).context("a short block")?,
+                    buffer,
+                )?;
             }
             size_bytes
         }
@@ -72,12 +75,17 @@ pub struct CleanOptions {
     after: PathBuf,
 }
 
-/// Decompresses each batch twice, for the offset map and for the copy, and compresses the batches that the compaction has changed. Calls the
-/// libraries directly, with one buffer and one context.
+/// Decompresses each batch twice, for the offset map and for the copy, and compresses the batches
+/// that the compaction has changed. Calls the libraries directly, with one buffer and one context.
 pub fn clean(options: &CleanOptions) -> Result<()> {
-    let (old, new) = (sealed_batches(&options.before)?, sealed_batches(&options.after)?);
+    let (old, new) = (
+        sealed_batches(&options.before)?,
+        sealed_batches(&options.after)?,
+    );
     let checksums: HashSet<_> = old.iter().map(|(header, _)| header.crc).collect();
-    let changed = new.iter().filter(|(header, _)| !checksums.contains(&header.crc));
+    let changed = new
+        .iter()
+        .filter(|(header, _)| !checksums.contains(&header.crc));
     let (mut encoder, mut decoder) = (zstd::bulk::Compressor::new(0)?, Decompressor::new()?);
     let (mut buffer, started_at) = (vec![0; PLAIN_BYTES_MAX], Instant::now());
     let plain = |(header, body): &(BatchHeader, Vec<u8>)| {
@@ -89,7 +97,12 @@ pub fn clean(options: &CleanOptions) -> Result<()> {
     let changed: Vec<_> = changed.map(plain).collect::<Result<_>>()?;
     let before = Cpu::of_this_thread()?;
     for (header, body) in old.iter().chain(&old) {
-        black_box(decompress(header.codec()?, body, &mut decoder, &mut buffer)?);
+        black_box(decompress(
+            header.codec()?,
+            body,
+            &mut decoder,
+            &mut buffer,
+        )?);
     }
     for (codec, records) in &changed {
         black_box(match codec {
@@ -114,7 +127,9 @@ fn sealed_batches(dir: &Path) -> Result<Vec<(BatchHeader, Vec<u8>)>> {
         let mut rest = &fs::read(path)?[..];
         while !rest.is_empty() {
             let header = BatchHeader::parse(rest)?;
-            let batch = rest.split_off(..header.size_bytes()).context("a short batch")?;
+            let batch = rest
+                .split_off(..header.size_bytes())
+                .context("a short batch")?;
             batches.push((header, batch[HEADER_BYTES..].to_vec()));
         }
     }

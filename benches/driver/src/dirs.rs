@@ -1,5 +1,6 @@
-//! Lower bound for the cost of new partitions: creates the same directories as Apache Kafka, each with a topic id. The
-//! time depends strongly on the state of the file system, for example if many files were deleted shortly before.
+//! Lower bound for the cost of new partitions: creates the same directories as Apache Kafka, each
+//! with a topic id. The time depends strongly on the state of the file system, for example if many
+//! files were deleted shortly before.
 //!
 //! Also the lower bound for their recovery after a crash.
 
@@ -16,7 +17,8 @@ const TOPIC_ID: &str = "version: 0\ntopic_id: pfQHabDoSveVs1T3RkUQXg";
 
 #[derive(Args)]
 pub struct CreateOptions {
-    /// Directory for the test, on the same disk as the brokers' data. Its new contents are deleted at the end.
+    /// Directory for the test, on the same disk as the brokers' data. Its new contents are deleted
+    /// at the end.
     #[arg(long)]
     dir: PathBuf,
     #[arg(long)]
@@ -26,7 +28,8 @@ pub struct CreateOptions {
     partitions: usize,
 }
 
-/// Does not sync the directories, because neither Ottla nor Apache Kafka does so before it responds to CreateTopics.
+/// Does not sync the directories, because neither Ottla nor Apache Kafka does so before it responds
+/// to CreateTopics.
 pub fn create(options: CreateOptions) -> Result<()> {
     let root = options.dir.join("floor-create");
     fs::create_dir_all(&root)?;

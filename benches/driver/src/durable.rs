@@ -1,6 +1,6 @@
-//! Producers whose records are synced to disk before they are acknowledged: many connections, each with one
-//! single-record request in flight, to partitions with `flush.messages=1`. Also measures the lower bound: how often the
-//! disk can sync appended data.
+//! Producers whose records are synced to disk before they are acknowledged: many connections, each
+//! with one single-record request in flight, to partitions with `flush.messages=1`. Also measures
+//! the lower bound: how often the disk can sync appended data.
 //!
 //! One thread serves all connections, so that the clients take little CPU time from the broker.
 
@@ -27,7 +27,8 @@ use crate::target::Target;
 use crate::topics;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum number of threads for the lower bound. More threads do not make a disk sync more files at once.
+/// Maximum number of threads for the lower bound. More threads do not make a disk sync more files
+/// at once.
 const FLOOR_THREADS_MAX: usize = 16;
 
 #[derive(Args)]
@@ -71,7 +72,13 @@ pub async fn run(options: ProduceOptions) -> Result<()> {
     let mut connection = options.target.broker.connect().await?;
     let partitions = i32::try_from(options.shape.partitions)?;
     let topic = std::slice::from_ref(&options.target.topic);
-    topics::create(&mut connection, topic, partitions, &[("flush.messages", "1")]).await?;
+    topics::create(
+        &mut connection,
+        topic,
+        partitions,
+        &[("flush.messages", "1")],
+    )
+    .await?;
     let batch = frames::batch(1, options.shape.record_bytes, Codec::None);
     let mut producers = Vec::new();
     for number in 0..options.producers {
@@ -134,7 +141,8 @@ struct Producer {
 }
 
 impl Producer {
-    /// Connects and waits for the first acknowledged record, because a new topic may not accept writes immediately.
+    /// Connects and waits for the first acknowledged record, because a new topic may not accept
+    /// writes immediately.
     async fn open(options: &ProduceOptions, number: usize, batch: Bytes) -> Result<Self> {
         let partition = i32::try_from(number % options.shape.partitions)?;
         let mut request = frames::produce_request(&options.target.topic, options.acks, batch);

@@ -1,5 +1,6 @@
-//! Writes logs for a broker to load or clean: a `__consumer_offsets` partition with many commits, and a topic with
-//! several values per key. Except for the timestamps, the data is the same in every run.
+//! Writes logs for a broker to load or clean: a `__consumer_offsets` partition with many commits,
+//! and a topic with several values per key. Except for the timestamps, the data is the same in
+//! every run.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -73,7 +74,8 @@ impl From<FillCodec> for Codec {
     }
 }
 
-/// Writes commits in small batches, as a coordinator under load does, with a group metadata record from time to time.
+/// Writes commits in small batches, as a coordinator under load does, with a group metadata record
+/// from time to time.
 pub async fn offsets(options: OffsetsOptions) -> Result<()> {
     const PARTITIONS: u64 = 100;
     const RECORDS_PER_GROUP_RECORD: u64 = 200;
@@ -120,7 +122,11 @@ pub async fn keys(options: KeysOptions) -> Result<()> {
         });
         while number < records && batch.size_bytes() < BATCH_BYTES / 60 {
             // Write every key once, then repeat random ones.
-            let key = if number < keys { number } else { random.below(keys) };
+            let key = if number < keys {
+                number
+            } else {
+                random.below(keys)
+            };
             let key = format!("key-{key:012}");
             let value = value(&mut random, options.value_bytes);
             batch.append(now_ms, Some(key.as_bytes()), Some(&value), &[]);
@@ -185,8 +191,8 @@ fn group_record(group: u64, now_ms: i64) -> Record {
         client_host: "/10.0.0.1".to_owned(),
         rebalance_timeout: 300_000,
         session_timeout: 45_000,
-        // These bytes encode both an empty subscription and an empty assignment in version 0. The coordinator only
-        // loads them and does not need their contents.
+        // These bytes encode both an empty subscription and an empty assignment in version 0. The
+        // coordinator only loads them and does not need their contents.
         subscription: Bytes::from_static(&[0; 10]),
         assignment: Bytes::from_static(&[0; 10]),
         ..MemberMetadata::default()
@@ -229,7 +235,9 @@ pub fn value(random: &mut Random, bytes: usize) -> Vec<u8> {
 }
 
 pub fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let since = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 

@@ -1,5 +1,5 @@
-//! Measures how fast a follower that was away fetches the missing records, and the latency of unrelated traffic
-//! meanwhile.
+//! Measures how fast a follower that was away fetches the missing records, and the latency of
+//! unrelated traffic meanwhile.
 
 use std::fs;
 use std::net::TcpStream;
@@ -48,9 +48,10 @@ pub async fn run(options: Options) -> Result<()> {
         bail!("the follower lacked too few records");
     }
     let meter = target.broker.meter()?;
-    let (latencies, last, elapsed) = beside(&pipeline, &stream, &mut frame, produce::check, || {
-        await_growth(dir, options.log_bytes)
-    })?;
+    let (latencies, last, elapsed) =
+        beside(&pipeline, &stream, &mut frame, produce::check, || {
+            await_growth(dir, options.log_bytes)
+        })?;
     let work = Work {
         bytes: last - first,
         ..Work::timed(latencies)
@@ -58,8 +59,8 @@ pub async fn run(options: Options) -> Result<()> {
     work.print("follower-catch-up", elapsed, meter.cpu()?, None)
 }
 
-/// Sends requests at a fixed rate while `transfer` runs. Returns their latencies, and the result and the duration of the
-/// transfer.
+/// Sends requests at a fixed rate while `transfer` runs. Returns their latencies, and the result
+/// and the duration of the transfer.
 pub fn beside<T: Send>(
     pipeline: &Pipeline,
     stream: &TcpStream,
@@ -76,7 +77,9 @@ pub fn beside<T: Send>(
             Ok::<_, anyhow::Error>((done?, started_at.elapsed()))
         });
         let latencies = pipeline.run_until(stream, frame, check, &is_over);
-        let (done, elapsed) = transfer.join().map_err(|_| anyhow!("the transfer panicked"))??;
+        let (done, elapsed) = transfer
+            .join()
+            .map_err(|_| anyhow!("the transfer panicked"))??;
         Ok((latencies?, done, elapsed))
     })
 }
@@ -90,7 +93,10 @@ fn await_growth(dir: &Path, bytes: u64) -> Result<u64> {
             return Ok(found);
         }
         if Instant::now() > deadline {
-            bail!("{}: {found} of {bytes} bytes after {TIMEOUT:?}", dir.display());
+            bail!(
+                "{}: {found} of {bytes} bytes after {TIMEOUT:?}",
+                dir.display()
+            );
         }
         thread::sleep(INTERVAL);
     }

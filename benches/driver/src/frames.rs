@@ -1,4 +1,5 @@
-//! Encoded requests. They are built once and sent many times, so that a client under load only writes.
+//! Encoded requests. They are built once and sent many times, so that a client under load only
+//! writes.
 
 use std::ops::Range;
 
@@ -50,7 +51,8 @@ pub fn produce_to(topic: &str, partitions: Range<i32>, acks: i16, batch: &Bytes)
         .with_topic_data(vec![topic])
 }
 
-/// Returns a Fetch request for partition 0 from `offset` on, without a fetch session and with a short maximum wait.
+/// Returns a Fetch request for partition 0 from `offset` on, without a fetch session and with a
+/// short maximum wait.
 pub fn fetch_request(topic: &str, offset: i64, max_bytes: i32) -> FetchRequest {
     const MAX_WAIT_MS: i32 = 100;
     let partition = FetchPartition::default()
@@ -97,12 +99,22 @@ mod tests {
     #[test]
     fn frames_can_be_parsed_by_a_broker() {
         let sent = batch(7, 100, Codec::None);
-        let mut frame = request(PRODUCE, 1, &CLIENT_ID, &produce_request("t", -1, sent.clone())).unwrap();
+        let mut frame = request(
+            PRODUCE,
+            1,
+            &CLIENT_ID,
+            &produce_request("t", -1, sent.clone()),
+        )
+        .unwrap();
         set_correlation_id(&mut frame, 4711).unwrap();
         let mut bytes = frame.freeze();
         let length = bytes.split_to(LENGTH_BYTES);
-        assert_eq!(length[..], u32::try_from(bytes.len()).unwrap().to_be_bytes());
-        let header = RequestHeader::decode(&mut bytes, ProduceRequest::header_version(PRODUCE)).unwrap();
+        assert_eq!(
+            length[..],
+            u32::try_from(bytes.len()).unwrap().to_be_bytes()
+        );
+        let header =
+            RequestHeader::decode(&mut bytes, ProduceRequest::header_version(PRODUCE)).unwrap();
         assert_eq!(
             (header.correlation_id, header.request_api_key),
             (4711, ProduceRequest::KEY)
@@ -120,7 +132,10 @@ mod tests {
         assert_eq!(BatchHeader::parse(&plain).unwrap().last_offset(), 6);
         assert!(plain.len() > 700);
         let packed = batch(70, 1000, Codec::Lz4);
-        assert_eq!(BatchHeader::parse(&packed).unwrap().codec().unwrap(), Codec::Lz4);
+        assert_eq!(
+            BatchHeader::parse(&packed).unwrap().codec().unwrap(),
+            Codec::Lz4
+        );
         assert!(packed.len() < 70_000);
     }
 

@@ -1,5 +1,5 @@
-//! Latency histogram whose bucket widths grow with the values. Its memory does not depend on the length of the run, and
-//! percentiles are less than 1 % too high.
+//! Latency histogram whose bucket widths grow with the values. Its memory does not depend on the
+//! length of the run, and percentiles are less than 1 % too high.
 
 use std::time::Duration;
 
@@ -55,8 +55,8 @@ impl Histogram {
     }
 }
 
-/// Returns the bucket of a latency. Buckets are one nanosecond wide below `2 * BUCKETS_PER_DOUBLING`; from there on,
-/// the width doubles with each power of two.
+/// Returns the bucket of a latency. Buckets are one nanosecond wide below
+/// `2 * BUCKETS_PER_DOUBLING`; from there on, the width doubles with each power of two.
 fn bucket_of(ns: u64) -> usize {
     let shift = (u64::BITS - ns.leading_zeros()).saturating_sub(BUCKET_BITS + 1);
     shift as usize * BUCKETS_PER_DOUBLING + (ns >> shift) as usize
@@ -106,7 +106,10 @@ mod tests {
             (1.0, 1000.0),
         ] {
             let found = latencies.percentile_ms(share).unwrap();
-            assert!(found >= expected && found < expected * 1.01, "{share}: {found}");
+            assert!(
+                found >= expected && found < expected * 1.01,
+                "{share}: {found}"
+            );
         }
     }
 

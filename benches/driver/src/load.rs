@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use kafka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use kafka_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopics,
+};
 use kafka_protocol::messages::{GroupId, OffsetFetchRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use tokio::time::Instant;
@@ -32,8 +34,8 @@ pub async fn run(options: LoadOptions) -> Result<()> {
     let meter = options.launched.meter()?;
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        // Errors are expected at first: the broker refuses connections, and later may not know its `__consumer_offsets`
-        // partitions yet.
+        // Errors are expected at first: the broker refuses connections, and later may not know its
+        // `__consumer_offsets` partitions yet.
         if let Ok(true) = is_loaded(&options).await {
             return meter.end("load", Work::of(1));
         }

@@ -1,11 +1,13 @@
-//! Clients of the benchmarks. They use little CPU time, and many clients share one thread, so that the results show the
-//! cost of the broker. The results of a phase are one line of JSON.
+//! Clients of the benchmarks. They use little CPU time, and many clients share one thread, so that
+//! the results show the cost of the broker. The results of a phase are one line of JSON.
 //!
-//! Throughput: [`produce`] and [`consume`]; lower bounds for the same bytes: [`floor`] and [`decode`]. Replication:
-//! [`follower_catch_up`] and [`produce_during`]; lower bounds: [`floor::replicated`]. Durable writes: [`durable`]. Many partitions: [`topics`];
-//! the lower bound: [`dirs`]. Startup: [`starts`]. Large logs: [`seek`] and [`catch_up`]. Transactions:
-//! [`transactions`]. Groups and their logs: [`scenario`], [`fill`], [`load`] and [`clean`]; the lower bound for their
-//! requests: [`responses`]. The controller of a simulated cluster: [`controller`].
+//! Throughput: [`produce`] and [`consume`]; lower bounds for the same bytes: [`floor`] and
+//! [`decode`]. Replication: [`follower_catch_up`] and [`produce_during`]; lower bounds:
+//! [`floor::replicated`]. Durable writes: [`durable`]. Many partitions: [`topics`]; the lower
+//! bound: [`dirs`]. Startup: [`starts`]. Large logs: [`seek`] and [`catch_up`]. Transactions:
+//! [`transactions`]. Groups and their logs: [`scenario`], [`fill`], [`load`] and [`clean`]; the
+//! lower bound for their requests: [`responses`]. The controller of a simulated cluster:
+//! [`controller`].
 
 mod board;
 mod catch_up;

@@ -1,5 +1,5 @@
-//! Task that runs one group member, with either the classic or the consumer protocol. It joins on request, sends
-//! heartbeats, commits and leaves.
+//! Task that runs one group member, with either the classic or the consumer protocol. It joins on
+//! request, sends heartbeats, commits and leaves.
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -1,5 +1,5 @@
-//! Several requests in flight on one connection. One thread writes, and another reads the responses, which arrive in
-//! order.
+//! Several requests in flight on one connection. One thread writes, and another reads the
+//! responses, which arrive in order.
 
 use std::io::{BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -22,7 +22,8 @@ const SERIES_S: f64 = 0.02;
 pub struct Pipeline {
     pub requests: u64,
     pub in_flight: usize,
-    /// Requests per second. `None` sends the next request as soon as the limit of requests in flight allows it.
+    /// Requests per second. `None` sends the next request as soon as the limit of requests in
+    /// flight allows it.
     pub rate: Option<f64>,
 }
 
@@ -44,7 +45,8 @@ impl Pipeline {
         Schedule::new(Instant::now(), self.rate)
     }
 
-    /// Sends the same frame repeatedly with new correlation ids. `check` validates each response, including its header.
+    /// Sends the same frame repeatedly with new correlation ids. `check` validates each response,
+    /// including its header.
     pub fn run(
         &self,
         stream: &TcpStream,
@@ -58,7 +60,8 @@ impl Pipeline {
             let writer = scope.spawn(|| self.write(stream, frame, schedule, permits, due));
             let read = self.read(stream, permitted, sent, check);
             if read.is_err() {
-                // Close the connection, because the writer may be blocked on it if the server no longer reads.
+                // Close the connection, because the writer may be blocked on it if the server no
+                // longer reads.
                 let _ = stream.shutdown(Shutdown::Both);
             }
             let written = writer.join().map_err(|_| anyhow!("the writer panicked"))?;
@@ -83,12 +86,15 @@ impl Pipeline {
         thread::scope(|scope| {
             let follower = scope.spawn(|| follow(&schedule));
             self.run(stream, frame, &schedule, check)?;
-            follower.join().map_err(|_| anyhow!("the consumer panicked"))?
+            follower
+                .join()
+                .map_err(|_| anyhow!("the consumer panicked"))?
         })
     }
 
-    /// Like `run`, but at a fixed rate until `is_over` is set. Sends short series of requests. All series have the same
-    /// schedule, so a slow response also delays the requests of the next series.
+    /// Like `run`, but at a fixed rate until `is_over` is set. Sends short series of requests. All
+    /// series have the same schedule, so a slow response also delays the requests of the next
+    /// series.
     pub fn run_until(
         &self,
         stream: &TcpStream,
@@ -122,7 +128,8 @@ impl Pipeline {
         nix::sys::prctl::set_timerslack(1)?;
         for number in 0..self.requests {
             permits.send(()).context("the reader ended")?;
-            due.send(schedule.wait(number)).context("the reader ended")?;
+            due.send(schedule.wait(number))
+                .context("the reader ended")?;
             set_correlation_id(frame, number as i32)?;
             stream.write_all(frame)?;
         }
@@ -166,7 +173,8 @@ impl Responses {
         Ok(&self.body)
     }
 
-    /// Like `next`, but returns an owned buffer. [`Responses::give_back`] makes it available for the next response.
+    /// Like `next`, but returns an owned buffer. [`Responses::give_back`] makes it available for
+    /// the next response.
     pub fn take(&mut self) -> Result<Vec<u8>> {
         self.receive()?;
         Ok(std::mem::take(&mut self.body))
@@ -184,7 +192,9 @@ impl Responses {
             bail!("an answer of {length} bytes");
         }
         self.body.resize(length, 0);
-        self.stream.read_exact(&mut self.body).context("half an answer")?;
+        self.stream
+            .read_exact(&mut self.body)
+            .context("half an answer")?;
         Ok(())
     }
 }

@@ -1,4 +1,5 @@
-//! Measures the CPU time and memory of a phase: of the broker processes, from /proc, or of a thread of this process.
+//! Measures the CPU time and memory of a phase: of the broker processes, from /proc, or of a thread
+//! of this process.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -67,7 +68,9 @@ pub struct Meter {
 
 impl Processes {
     pub fn new(pids: &[u32]) -> Self {
-        Self { pids: pids.to_vec() }
+        Self {
+            pids: pids.to_vec(),
+        }
     }
 
     pub fn begin(self) -> Result<Meter> {
@@ -137,13 +140,18 @@ impl Meter {
 }
 
 impl Cpu {
-    /// Returns the CPU time of a process so far. The total is exact. The split into user and system time is only available
-    /// from /proc, in ticks of 10 ms.
+    /// Returns the CPU time of a process so far. The total is exact. The split into user and system
+    /// time is only available from /proc, in ticks of 10 ms.
     fn of_process(pid: u32) -> Result<Self> {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
         let (_, fields) = stat.rsplit_once(')').context("/proc/PID/stat")?;
         let mut ticks = fields.split_whitespace().skip(11).map(str::parse::<f64>);
-        let mut next = || ticks.next().context("/proc/PID/stat is short")?.context("ticks");
+        let mut next = || {
+            ticks
+                .next()
+                .context("/proc/PID/stat is short")?
+                .context("ticks")
+        };
         let (user, system) = (next()?, next()?);
         let clock = clock_getcpuclockid(Pid::from_raw(i32::try_from(pid)?))?;
         let total_s = Duration::from(clock.now()?).as_secs_f64();
@@ -212,7 +220,13 @@ impl Work {
         self.latencies.add(&other.latencies);
     }
 
-    pub fn print(self, phase: &str, elapsed: Duration, cpu: Cpu, rss_mb: Option<f64>) -> Result<()> {
+    pub fn print(
+        self,
+        phase: &str,
+        elapsed: Duration,
+        cpu: Cpu,
+        rss_mb: Option<f64>,
+    ) -> Result<()> {
         let phase = Phase {
             phase,
             operations: self.operations,

@@ -34,7 +34,8 @@ pub struct Shape {
     acks: i16,
     #[arg(long, default_value = "none")]
     codec: FillCodec,
-    /// Records per second, independent of response times. By default, requests are sent as fast as they are answered.
+    /// Records per second, independent of response times. By default, requests are sent as fast as
+    /// they are answered.
     #[arg(long)]
     rate: Option<f64>,
     /// Measure latencies until a consumer has received the records. Requires a rate.
@@ -92,7 +93,8 @@ async fn produce(phase: &str, target: &Target, shape: &Shape) -> Result<()> {
 }
 
 impl Shape {
-    /// Creates the topic if necessary and waits until it accepts writes, so that this is not part of the measurement.
+    /// Creates the topic if necessary and waits until it accepts writes, so that this is not part
+    /// of the measurement.
     pub async fn prepare(&self, target: &Target) -> Result<()> {
         let mut connection = target.broker.connect().await?;
         topics::create(&mut connection, std::slice::from_ref(&target.topic), 1, &[]).await?;
@@ -106,7 +108,8 @@ impl Shape {
         pipeline.run(&stream, &mut frame, &pipeline.begin(), check)
     }
 
-    /// Like `produce`, but also runs a consumer. Returns the latencies until the consumer has received the records.
+    /// Like `produce`, but also runs a consumer. Returns the latencies until the consumer has
+    /// received the records.
     pub fn produce_and_follow(&self, target: &Target) -> Result<Histogram> {
         let pipeline = self.pipeline()?;
         let bootstrap = &target.broker.bootstrap;

@@ -23,13 +23,18 @@ pub struct Options {
 }
 
 pub async fn run(options: Options) -> Result<()> {
-    let Options { target, shape, exec } = &options;
+    let Options {
+        target,
+        shape,
+        exec,
+    } = &options;
     shape.prepare(target).await?;
     let (pipeline, mut frame) = (shape.pipeline()?, shape.frame(&target.topic)?);
     let stream = connect(&target.broker.bootstrap)?;
     let meter = target.broker.meter()?;
     let rate = pipeline.rate.context("the traffic needs a rate")?;
-    // Each series lasts a second and has its own schedule. It waits for its last response, which must not count for the next one.
+    // Each series lasts a second and has its own schedule. It waits for its last response, which
+    // must not count for the next one.
     let series = Pipeline {
         requests: rate.ceil() as u64,
         ..pipeline

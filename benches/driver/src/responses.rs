@@ -1,6 +1,6 @@
-//! Lower bound for the cost of many small requests: a server that does not parse requests. One of its threads polls all
-//! connections, receives a request and sends a response of the size of a group response. As in `groups`, each client
-//! has one connection with one request in flight.
+//! Lower bound for the cost of many small requests: a server that does not parse requests. One of
+//! its threads polls all connections, receives a request and sends a response of the size of a
+//! group response. As in `groups`, each client has one connection with one request in flight.
 //!
 //! The CPU time is that of the server thread only.
 
@@ -32,8 +32,8 @@ pub struct Options {
     /// Total number of requests over all connections.
     #[arg(long)]
     requests: usize,
-    /// Requests per second. By default, all connections send one request at the same time, and the next one when all
-    /// responses have arrived.
+    /// Requests per second. By default, all connections send one request at the same time, and the
+    /// next one when all responses have arrived.
     #[arg(long)]
     rate: Option<f64>,
 }
@@ -62,12 +62,21 @@ pub async fn run(options: Options) -> Result<()> {
             None => sent + connections,
         };
         for number in sent..due.min(options.requests) {
-            let client = clients.get(number % connections).context("no connections")?;
+            let client = clients
+                .get(number % connections)
+                .context("no connections")?;
             client.send(Instant::now())?;
         }
         match options.rate {
             Some(_) => tokio::time::sleep(Duration::from_millis(1)).await,
-            None => gather(&mut latency_receiver, &mut latencies, due.min(options.requests)).await?,
+            None => {
+                gather(
+                    &mut latency_receiver,
+                    &mut latencies,
+                    due.min(options.requests),
+                )
+                .await?
+            }
         }
         sent = due.min(options.requests);
     }
@@ -75,7 +84,9 @@ pub async fn run(options: Options) -> Result<()> {
     let elapsed = started_at.elapsed();
     drop(clients);
     while latency_receiver.recv().await.is_some() {}
-    let cpu = server.join().map_err(|_| anyhow!("the server panicked"))??;
+    let cpu = server
+        .join()
+        .map_err(|_| anyhow!("the server panicked"))??;
     Work::timed(latencies).print("floor-responses", elapsed, cpu, None)
 }
 
@@ -86,7 +97,12 @@ async fn gather(
     count: usize,
 ) -> Result<()> {
     while (latencies.count() as usize) < count {
-        latencies.record(latency_receiver.recv().await.context("all clients are gone")??);
+        latencies.record(
+            latency_receiver
+                .recv()
+                .await
+                .context("all clients are gone")??,
+        );
     }
     Ok(())
 }

@@ -52,8 +52,8 @@ pub struct GroupOptions {
     /// Number of times that a member of the first group leaves and rejoins.
     #[arg(long, default_value_t = 0)]
     leaves: usize,
-    /// Pause before a member leaves or rejoins. It should be longer than a second, because assignments of consumer
-    /// groups are computed at most once per second.
+    /// Pause before a member leaves or rejoins. It should be longer than a second, because
+    /// assignments of consumer groups are computed at most once per second.
     #[arg(long, default_value_t = 0)]
     pause_ms: u64,
 }
@@ -88,11 +88,17 @@ async fn seat_all(
     await_coordinator(&options.target.broker.bootstrap).await?;
     let mut groups = Vec::new();
     for number in 0..options.groups {
-        let board = Rc::new(Board::new(options.members, usize::try_from(options.partitions)?));
+        let board = Rc::new(Board::new(
+            options.members,
+            usize::try_from(options.partitions)?,
+        ));
         let mut members = Vec::with_capacity(options.members);
         for seat in 0..options.members {
             let place = Place {
-                group: GroupId(StrBytes::from_string(format!("{}-{number}", options.prefix))),
+                group: GroupId(StrBytes::from_string(format!(
+                    "{}-{number}",
+                    options.prefix
+                ))),
                 group_number: number,
                 seat,
                 topic: StrBytes::from_string(options.target.topic.clone()),
@@ -129,8 +135,8 @@ async fn seat_all(
 /// The first FindCoordinator request makes the broker create `__consumer_offsets`.
 pub async fn await_coordinator(bootstrap: &str) -> Result<()> {
     let mut connection = Connection::open(bootstrap, "bench").await?;
-    let request =
-        FindCoordinatorRequest::default().with_coordinator_keys(vec![StrBytes::from_static_str("bench")]);
+    let request = FindCoordinatorRequest::default()
+        .with_coordinator_keys(vec![StrBytes::from_static_str("bench")]);
     let deadline = Instant::now() + Duration::from_secs(30);
     while Instant::now() < deadline {
         let response = connection.call(FIND_COORDINATOR, &request).await?;
@@ -172,8 +178,8 @@ async fn rest(options: &GroupOptions) -> Result<()> {
     )
 }
 
-/// Lets the members commit in turn at a fixed rate. Latencies are measured from the scheduled time of each commit, so
-/// that they include delays caused by a slow broker.
+/// Lets the members commit in turn at a fixed rate. Latencies are measured from the scheduled time
+/// of each commit, so that they include delays caused by a slow broker.
 async fn commit(options: &GroupOptions, groups: &[Group], commits: &Commits) -> Result<()> {
     let total = (options.commit_rate * options.commit_seconds) as usize;
     if total == 0 {
@@ -199,8 +205,9 @@ async fn commit(options: &GroupOptions, groups: &[Group], commits: &Commits) -> 
     meter.end("commit", Work::timed(commits.latencies.take()))
 }
 
-/// Measures the time from each leave or return until all other members are stable again. The members send a heartbeat
-/// at once to learn of the rebalance, because the heartbeat interval of clients is not a cost of the broker.
+/// Measures the time from each leave or return until all other members are stable again. The
+/// members send a heartbeat at once to learn of the rebalance, because the heartbeat interval of
+/// clients is not a cost of the broker.
 async fn leave_and_return(options: &GroupOptions, groups: &[Group]) -> Result<()> {
     let Some(group) = groups.first().filter(|_| options.leaves > 0) else {
         return Ok(());
@@ -232,11 +239,12 @@ async fn leave_and_return(options: &GroupOptions, groups: &[Group]) -> Result<()
     meter.end("rebalance", work)
 }
 
-/// Triggers heartbeats of members with an old epoch until the group is stable. `gone` is the member that has left.
+/// Triggers heartbeats of members with an old epoch until the group is stable. `gone` is the member
+/// that has left.
 async fn settle(group: &Group, members: usize, epoch: i32, gone: Option<usize>) {
     let board = &group.board;
-    let again =
-        Duration::from_millis(20).max(Duration::from_micros(250) * u32::try_from(members).unwrap_or(0));
+    let again = Duration::from_millis(20)
+        .max(Duration::from_micros(250) * u32::try_from(members).unwrap_or(0));
     loop {
         let all_are_behind = board.newest() <= epoch || board.members_at_newest() == members;
         for (seat, member) in group.members.iter().enumerate() {

@@ -1,5 +1,6 @@
-//! Scheduled send times of requests. At a fixed rate, they do not depend on responses, and latencies are measured from
-//! them. A slow broker is therefore charged for every request that should already have been sent.
+//! Scheduled send times of requests. At a fixed rate, they do not depend on responses, and
+//! latencies are measured from them. A slow broker is therefore charged for every request that
+//! should already have been sent.
 
 use std::time::{Duration, Instant};
 
@@ -35,8 +36,8 @@ impl Schedule {
         Some(self.started_at + Duration::from_secs_f64(number as f64 / per_second))
     }
 
-    /// Records that a consumer has received the first `count` requests at this time. The latency of the new ones is the
-    /// time since they were scheduled.
+    /// Records that a consumer has received the first `count` requests at this time. The latency of
+    /// the new ones is the time since they were scheduled.
     pub fn arrived(&self, count: u64, now: Instant, latencies: &mut Histogram) -> Result<()> {
         for number in latencies.count()..count {
             let due = self.due(number).context("without a rate nothing is due")?;
@@ -55,7 +56,10 @@ mod tests {
         let started_at = Instant::now();
         let schedule = Schedule::new(started_at, Some(2000.0));
         assert_eq!(schedule.due(0), Some(started_at));
-        assert_eq!(schedule.due(3), Some(started_at + Duration::from_micros(1500)));
+        assert_eq!(
+            schedule.due(3),
+            Some(started_at + Duration::from_micros(1500))
+        );
         assert_eq!(
             schedule.due(2_000_000),
             Some(started_at + Duration::from_secs(1000))
@@ -81,7 +85,10 @@ mod tests {
         let now = started_at + Duration::from_millis(10);
         schedule.arrived(2, now, &mut latencies).unwrap();
         schedule.arrived(2, now, &mut latencies).unwrap();
-        assert_eq!((latencies.count(), latencies.percentile_ms(1.0)), (2, Some(10.0)));
+        assert_eq!(
+            (latencies.count(), latencies.percentile_ms(1.0)),
+            (2, Some(10.0))
+        );
         assert!(
             Schedule::new(started_at, None)
                 .arrived(3, now, &mut latencies)

@@ -28,8 +28,8 @@ pub struct SeekOptions {
     count: u64,
 }
 
-/// Sends one lookup at a time; the lookups depend only on the log. Then sends the same number of requests to the
-/// baseline server, which answers each with a recorded response of the broker.
+/// Sends one lookup at a time; the lookups depend only on the log. Then sends the same number of
+/// requests to the baseline server, which answers each with a recorded response of the broker.
 pub async fn run(options: SeekOptions) -> Result<()> {
     let target = &options.target;
     let mut connection = target.broker.connect().await?;
@@ -86,7 +86,10 @@ fn question(topic: &str, timestamp_ms: i64) -> Result<BytesMut> {
 }
 
 fn check(timestamp_ms: i64, mut response: &[u8]) -> Result<()> {
-    ResponseHeader::decode(&mut response, ListOffsetsResponse::header_version(LIST_OFFSETS))?;
+    ResponseHeader::decode(
+        &mut response,
+        ListOffsetsResponse::header_version(LIST_OFFSETS),
+    )?;
     let (offset, found_ms) = found(&ListOffsetsResponse::decode(&mut response, LIST_OFFSETS)?)?;
     if offset < 0 || found_ms < timestamp_ms {
         bail!("looking for {timestamp_ms}: offset {offset} of {found_ms}");

@@ -1,5 +1,5 @@
-//! Benchmarks of a broker that was just launched: the time until it acknowledges a record, and the memory used by idle
-//! connections.
+//! Benchmarks of a broker that was just launched: the time until it acknowledges a record, and the
+//! memory used by idle connections.
 
 use std::time::Duration;
 
@@ -46,7 +46,8 @@ pub struct ConnectionOptions {
 pub async fn first_ack(options: FirstAckOptions) -> Result<()> {
     let meter = options.launched.meter()?;
     let deadline = Instant::now() + TIMEOUT;
-    // Errors are expected at first: the broker refuses connections, and then it does not know the topic yet.
+    // Errors are expected at first: the broker refuses connections, and then it does not know the
+    // topic yet.
     while let Err(error) = acknowledged(&options).await {
         if Instant::now() > deadline {
             return Err(error.context(format!("no acknowledgement within {TIMEOUT:?}")));
@@ -59,14 +60,20 @@ pub async fn first_ack(options: FirstAckOptions) -> Result<()> {
 async fn acknowledged(options: &FirstAckOptions) -> Result<()> {
     let mut connection = options.launched.broker.connect().await?;
     if options.create {
-        topics::create(&mut connection, std::slice::from_ref(&options.topic), 1, &[]).await?;
+        topics::create(
+            &mut connection,
+            std::slice::from_ref(&options.topic),
+            1,
+            &[],
+        )
+        .await?;
     }
     let request = frames::produce_request(&options.topic, 1, frames::batch(1, 100, Codec::None));
     produce::accepted(&connection.call(frames::PRODUCE, &request).await?)
 }
 
-/// Opens connections one after another, each with the ApiVersions request that every client sends first, and measures
-/// the broker's memory. Then counts the connections that the broker has kept.
+/// Opens connections one after another, each with the ApiVersions request that every client sends
+/// first, and measures the broker's memory. Then counts the connections that the broker has kept.
 pub async fn connections(options: ConnectionOptions) -> Result<()> {
     let request = ApiVersionsRequest::default()
         .with_client_software_name(StrBytes::from_static_str("bench"))

@@ -12,7 +12,8 @@ use crate::process::{Meter, Processes};
 
 #[derive(Args)]
 pub struct Broker {
-    /// Process id of the broker, for its CPU time. For a cluster, the ids of all nodes, separated by commas.
+    /// Process id of the broker, for its CPU time. For a cluster, the ids of all nodes, separated
+    /// by commas.
     #[arg(long, required = true, value_delimiter = ',')]
     pub pid: Vec<u32>,
     #[arg(long)]

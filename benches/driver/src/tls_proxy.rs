@@ -45,7 +45,8 @@ pub async fn run(options: Options) -> Result<()> {
             .await?;
         broker.get_mut().1.set_buffer_limit(Some(BUFFER_BYTES));
         tokio::spawn(async move {
-            copy_bidirectional_with_sizes(&mut client, &mut broker, BUFFER_BYTES, BUFFER_BYTES).await
+            copy_bidirectional_with_sizes(&mut client, &mut broker, BUFFER_BYTES, BUFFER_BYTES)
+                .await
         });
     }
 }

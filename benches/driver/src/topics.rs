@@ -6,7 +6,9 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::{BrokerId, CreateTopicsRequest, ListOffsetsRequest, ListOffsetsResponse};
+use kafka_protocol::messages::{
+    BrokerId, CreateTopicsRequest, ListOffsetsRequest, ListOffsetsResponse,
+};
 use kafka_protocol::protocol::StrBytes;
 use ottla_storage::batch::Codec;
 use tokio::time::Instant;
@@ -41,8 +43,8 @@ pub struct CreateOptions {
     fill: bool,
 }
 
-/// Creates topics with one request and waits until every partition has a leader that responds. This can be long after
-/// the CreateTopics response.
+/// Creates topics with one request and waits until every partition has a leader that responds. This
+/// can be long after the CreateTopics response.
 pub async fn run(options: CreateOptions) -> Result<()> {
     let names: Vec<_> = (0..options.topics)
         .map(|number| format!("{}-{number}", options.prefix))
@@ -93,7 +95,11 @@ pub async fn create(
         .with_timeout_ms(TIMEOUT_MS);
     let response = connection.call(CREATE_TOPICS, &request).await?;
     let is_refused = |error| !matches!(error, errors::NONE | errors::TOPIC_ALREADY_EXISTS);
-    match response.topics.iter().find(|topic| is_refused(topic.error_code)) {
+    match response
+        .topics
+        .iter()
+        .find(|topic| is_refused(topic.error_code))
+    {
         Some(refused) => bail!(
             "CreateTopics: error {} for {:?}",
             refused.error_code,
@@ -103,9 +109,13 @@ pub async fn create(
     }
 }
 
-/// Returns the offset and timestamp of the first record of partition 0 that is not older than `timestamp_ms`, which can
-/// also be one of the special timestamps.
-pub async fn offset_at(connection: &mut Connection, topic: &str, timestamp_ms: i64) -> Result<(i64, i64)> {
+/// Returns the offset and timestamp of the first record of partition 0 that is not older than
+/// `timestamp_ms`, which can also be one of the special timestamps.
+pub async fn offset_at(
+    connection: &mut Connection,
+    topic: &str,
+    timestamp_ms: i64,
+) -> Result<(i64, i64)> {
     found(&list_offsets(connection, &[topic.to_owned()], 1, timestamp_ms).await?)
 }
 
@@ -119,7 +129,11 @@ pub fn found(response: &ListOffsetsResponse) -> Result<(i64, i64)> {
     }
 }
 
-async fn are_served(connection: &mut Connection, names: &[String], partitions: i32) -> Result<bool> {
+async fn are_served(
+    connection: &mut Connection,
+    names: &[String],
+    partitions: i32,
+) -> Result<bool> {
     let response = list_offsets(connection, names, partitions, LATEST).await?;
     let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
     Ok(results.all(|partition| partition.error_code == errors::NONE))
@@ -135,7 +149,11 @@ async fn list_offsets(
     connection.call(LIST_OFFSETS, &request).await
 }
 
-pub fn list_offsets_request(names: &[String], partitions: i32, timestamp_ms: i64) -> ListOffsetsRequest {
+pub fn list_offsets_request(
+    names: &[String],
+    partitions: i32,
+    timestamp_ms: i64,
+) -> ListOffsetsRequest {
     let partition = |index| {
         ListOffsetsPartition::default()
             .with_partition_index(index)

@@ -1,5 +1,5 @@
-//! Transactional producers with one connection each. Each transaction consists of some batches and an EndTxn request.
-//! The requests are sent one at a time, with the protocol of KIP-890.
+//! Transactional producers with one connection each. Each transaction consists of some batches and
+//! an EndTxn request. The requests are sent one at a time, with the protocol of KIP-890.
 
 use std::time::Duration;
 
@@ -8,8 +8,8 @@ use bytes::Bytes;
 use clap::Args;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
-    EndTxnRequest, FindCoordinatorRequest, InitProducerIdRequest, ProduceRequest, ProducerId, TopicName,
-    TransactionalId,
+    EndTxnRequest, FindCoordinatorRequest, InitProducerIdRequest, ProduceRequest, ProducerId,
+    TopicName, TransactionalId,
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_storage::batch::{BatchBuilder, BatchOptions};
@@ -23,7 +23,8 @@ use crate::process::{Cpu, Processes, Work};
 
 const FIND_COORDINATOR: i16 = 4;
 const INIT_PRODUCER_ID: i16 = 5;
-/// The first versions in which the broker adds partitions to transactions itself and EndTxn bumps the epoch.
+/// The first versions in which the broker adds partitions to transactions itself and EndTxn bumps
+/// the epoch.
 const PRODUCE: i16 = 12;
 const END_TXN: i16 = 5;
 const TIMEOUT_MS: i32 = 60_000;
@@ -58,7 +59,8 @@ pub struct TransactionOptions {
     /// Percentage of transactions that are aborted.
     #[arg(long, default_value_t = 0)]
     aborted_percent: u64,
-    /// Backoff before retrying while the coordinator is loading or completing the previous transaction.
+    /// Backoff before retrying while the coordinator is loading or completing the previous
+    /// transaction.
     #[arg(long, default_value_t = 20)]
     backoff_ms: u64,
 }
@@ -129,7 +131,8 @@ impl Producer {
             producer.connection.call(FIND_COORDINATOR, &find).await?;
             let response = producer.connection.call(INIT_PRODUCER_ID, &init).await?;
             if response.error_code == errors::NONE {
-                (producer.producer_id, producer.epoch) = (response.producer_id.0, response.producer_epoch);
+                (producer.producer_id, producer.epoch) =
+                    (response.producer_id.0, response.producer_epoch);
                 return Ok(producer);
             }
             producer
@@ -145,20 +148,22 @@ impl Producer {
         for transaction in 0..options.transactions {
             let started_at = Instant::now();
             for batch in 0..options.batches {
-                let partition = (number + transaction * options.batches + batch) % options.partitions;
+                let partition =
+                    (number + transaction * options.batches + batch) % options.partitions;
                 let records = self.batch(options, &mut random);
                 self.send(i32::try_from(partition)?, records).await?;
             }
             let ended = Instant::now();
-            self.end(transaction % 100 >= options.aborted_percent).await?;
+            self.end(transaction % 100 >= options.aborted_percent)
+                .await?;
             latencies.ends.record(ended.elapsed());
             latencies.whole.record(started_at.elapsed());
         }
         Ok(latencies)
     }
 
-    /// A transaction has at most one batch per partition, so every batch is the first of its epoch and has sequence
-    /// number 0.
+    /// A transaction has at most one batch per partition, so every batch is the first of its epoch
+    /// and has sequence number 0.
     fn batch(&self, options: &TransactionOptions, random: &mut Random) -> Bytes {
         let mut batch = BatchBuilder::new(BatchOptions {
             producer_id: self.producer_id,
@@ -169,7 +174,12 @@ impl Producer {
         });
         let now_ms = now_ms();
         for _ in 0..options.records {
-            batch.append(now_ms, None, Some(&value(random, options.record_bytes)), &[]);
+            batch.append(
+                now_ms,
+                None,
+                Some(&value(random, options.record_bytes)),
+                &[],
+            );
         }
         batch.build()
     }
@@ -214,7 +224,9 @@ impl Producer {
                 (self.producer_id, self.epoch) = (response.producer_id.0, response.producer_epoch);
                 return Ok(());
             }
-            self.wait(response.error_code, deadline).await.context("EndTxn")?;
+            self.wait(response.error_code, deadline)
+                .await
+                .context("EndTxn")?;
         }
     }
 

@@ -37,7 +37,9 @@ impl Cluster {
     pub fn new(bootstrap: &str) -> Outcome<Self> {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?;
         let base_ms = i64::try_from(now.as_millis())? - 3_600_000;
-        let admin = ClientConfig::new().set("bootstrap.servers", bootstrap).create()?;
+        let admin = ClientConfig::new()
+            .set("bootstrap.servers", bootstrap)
+            .create()?;
         Ok(Self {
             bootstrap: bootstrap.to_owned(),
             admin,
@@ -45,8 +47,8 @@ impl Cluster {
         })
     }
 
-    /// Returns records for the partitions i % partitions, each one millisecond after the previous one, with different
-    /// sizes and a null key in every tenth record.
+    /// Returns records for the partitions i % partitions, each one millisecond after the previous
+    /// one, with different sizes and a null key in every tenth record.
     pub fn records(&self, first: usize, count: usize, partitions: usize) -> Vec<Record> {
         (first..first + count)
             .map(|i| Record {
@@ -62,7 +64,12 @@ impl Cluster {
             .collect()
     }
 
-    pub fn create_topic(&self, topic: &str, partitions: i32, config: &[(&str, &str)]) -> Outcome<()> {
+    pub fn create_topic(
+        &self,
+        topic: &str,
+        partitions: i32,
+        config: &[(&str, &str)],
+    ) -> Outcome<()> {
         let new = config.iter().fold(
             NewTopic::new(topic, partitions, TopicReplication::Fixed(1)),
             |new, (key, value)| new.set(key, value),
@@ -99,13 +106,21 @@ impl Cluster {
             self.admin
                 .describe_configs([&ResourceSpecifier::Topic(topic)], &AdminOptions::new()),
         )?;
-        let resource = described.into_iter().next().ok_or("no resource described")??;
+        let resource = described
+            .into_iter()
+            .next()
+            .ok_or("no resource described")??;
         Ok(resource.get(key).and_then(|entry| entry.value.clone()))
     }
 
-    /// Sends records with an idempotent producer and returns (partition, offset) of each, in the order of the
-    /// acknowledgements.
-    pub fn produce(&self, topic: &str, records: &[Record], codec: &str) -> Outcome<Vec<(i32, i64)>> {
+    /// Sends records with an idempotent producer and returns (partition, offset) of each, in the
+    /// order of the acknowledgements.
+    pub fn produce(
+        &self,
+        topic: &str,
+        records: &[Record],
+        codec: &str,
+    ) -> Outcome<Vec<(i32, i64)>> {
         let producer: BaseProducer<Deliveries> = self
             .config()
             .set("enable.idempotence", "true")
@@ -114,15 +129,16 @@ impl Cluster {
             .set("linger.ms", "20")
             .create_with_context(Deliveries::default())?;
         for record in records {
-            let headers = record
-                .headers
-                .iter()
-                .fold(OwnedHeaders::new(), |headers, (key, value)| {
-                    headers.insert(Header {
-                        key,
-                        value: Some(value),
-                    })
-                });
+            let headers =
+                record
+                    .headers
+                    .iter()
+                    .fold(OwnedHeaders::new(), |headers, (key, value)| {
+                        headers.insert(Header {
+                            key,
+                            value: Some(value),
+                        })
+                    });
             let mut message = BaseRecord::<[u8], [u8]>::to(topic)
                 .partition(record.partition)
                 .payload(&record.value)
@@ -142,8 +158,8 @@ impl Cluster {
         Ok(reports.into_iter().collect::<Result<_, _>>()?)
     }
 
-    /// Reads the first `partitions` partitions from their beginnings until `count` records have arrived, and returns
-    /// them by partition. Fails if offsets are not consecutive.
+    /// Reads the first `partitions` partitions from their beginnings until `count` records have
+    /// arrived, and returns them by partition. Fails if offsets are not consecutive.
     pub fn read(&self, topic: &str, partitions: i32, count: usize) -> Outcome<Vec<Vec<Record>>> {
         let consumer: BaseConsumer = self.consumer_config().set("group.id", "unused").create()?;
         let mut from = TopicPartitionList::new();
@@ -153,8 +169,8 @@ impl Cluster {
         consumer.assign(&from)?;
         let mut got = vec![Vec::new(); partitions as usize];
         for read in 0..count {
-            let message =
-                next(&consumer).map_err(|error| format!("after {read} of {count} records: {error}"))?;
+            let message = next(&consumer)
+                .map_err(|error| format!("after {read} of {count} records: {error}"))?;
             let partition = got
                 .get_mut(message.partition() as usize)
                 .ok_or("an unknown partition")?;
@@ -169,8 +185,8 @@ impl Cluster {
         Ok(got)
     }
 
-    /// Returns a consumer configuration with a short fetch wait, because an empty fetch would delay closing the
-    /// consumer.
+    /// Returns a consumer configuration with a short fetch wait, because an empty fetch would delay
+    /// closing the consumer.
     pub fn consumer_config(&self) -> ClientConfig {
         let mut config = self.config();
         config
@@ -188,7 +204,8 @@ impl Cluster {
     }
 }
 
-/// Returns the next message. A single `poll` may return nothing before its timeout, for example after a rebalance.
+/// Returns the next message. A single `poll` may return nothing before its timeout, for example
+/// after a rebalance.
 pub fn next(consumer: &BaseConsumer) -> Outcome<BorrowedMessage<'_>> {
     let start = Instant::now();
     while start.elapsed() < WAIT {
@@ -203,7 +220,12 @@ pub fn to_record(message: &impl Message) -> Record {
     let headers = message.headers().map(|headers| {
         headers
             .iter()
-            .map(|header| (header.key.to_owned(), header.value.unwrap_or_default().to_vec()))
+            .map(|header| {
+                (
+                    header.key.to_owned(),
+                    header.value.unwrap_or_default().to_vec(),
+                )
+            })
             .collect()
     });
     Record {

@@ -1,5 +1,5 @@
-//! Steps with consumer groups: consume and commit, resume, rebalance, describe, and the parts before and after a broker
-//! restart.
+//! Steps with consumer groups: consume and commit, resume, rebalance, describe, and the parts
+//! before and after a broker restart.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,7 +20,8 @@ impl Scenario {
     }
 
     pub fn resume(&mut self) -> Outcome<()> {
-        let rest = self.consume_and_commit(&self.name("group"), &self.name("g"), RECORD_COUNT - 80)?;
+        let rest =
+            self.consume_and_commit(&self.name("group"), &self.name("g"), RECORD_COUNT - 80)?;
         let mut all: Vec<_> = self.first.iter().cloned().chain(rest).collect();
         let mut want: Vec<_> = self
             .cluster
@@ -45,8 +46,16 @@ impl Scenario {
             Ok(owned(&a)?.len() == 2 && owned(&b)?.len() == 2)
         })?;
         let both: BTreeSet<i32> = owned(&a)?.union(&owned(&b)?).copied().collect();
-        equal("partitions of both members", &both, &BTreeSet::from([0, 1, 2, 3]))?;
-        equal("described group", &self.described(&group)?, &("Stable".into(), 2))?;
+        equal(
+            "partitions of both members",
+            &both,
+            &BTreeSet::from([0, 1, 2, 3]),
+        )?;
+        equal(
+            "described group",
+            &self.described(&group)?,
+            &("Stable".into(), 2),
+        )?;
         drop(b);
         pump_until("the one that stays takes over", &[&a], || {
             Ok(owned(&a)?.len() == 4)
@@ -108,7 +117,8 @@ impl Scenario {
         )
     }
 
-    /// Reads exactly `count` records, commits the offsets after them, checks the commit, and leaves the group.
+    /// Reads exactly `count` records, commits the offsets after them, checks the commit, and leaves
+    /// the group.
     fn consume_and_commit(&self, topic: &str, group: &str, count: usize) -> Outcome<Vec<Vec<u8>>> {
         let member = self.member(topic, group)?;
         let mut values = Vec::new();
@@ -122,8 +132,14 @@ impl Scenario {
         member.commit(&member.position()?, CommitMode::Sync)?;
         let committed = member.committed(WAIT)?;
         let (partition, next) = last.ok_or("nothing was asked for")?;
-        let found = committed.find_partition(topic, partition).map(|p| p.offset());
-        equal("committed offset", &found, &Some(rdkafka::Offset::Offset(next)))?;
+        let found = committed
+            .find_partition(topic, partition)
+            .map(|p| p.offset());
+        equal(
+            "committed offset",
+            &found,
+            &Some(rdkafka::Offset::Offset(next)),
+        )?;
         Ok(values)
     }
 
@@ -140,11 +156,17 @@ impl Scenario {
         Ok(consumer)
     }
 
-    /// Returns the state and the number of members of a group. Retries while a restarted coordinator is loading.
+    /// Returns the state and the number of members of a group. Retries while a restarted
+    /// coordinator is loading.
     fn described(&self, group: &str) -> Outcome<(String, usize)> {
         let mut described = (String::new(), 0);
         wait_until("the group's description", || {
-            let list = match self.cluster.admin.inner().fetch_group_list(Some(group), WAIT) {
+            let list = match self
+                .cluster
+                .admin
+                .inner()
+                .fetch_group_list(Some(group), WAIT)
+            {
                 Err(KafkaError::GroupListFetch(RDKafkaErrorCode::CoordinatorLoadInProgress)) => {
                     return Ok(false);
                 }
@@ -169,8 +191,8 @@ fn owned(member: &BaseConsumer) -> Outcome<BTreeSet<i32>> {
         .collect())
 }
 
-/// Polls all members in turn until the condition holds, because consumers only take part in a rebalance while they
-/// poll.
+/// Polls all members in turn until the condition holds, because consumers only take part in a
+/// rebalance while they poll.
 fn pump_until(
     what: &str,
     members: &[&BaseConsumer],

@@ -1,4 +1,5 @@
-//! Runs the steps of `../README.md` with rdkafka (librdkafka from Rust), and sends the lines for `../../realtext`.
+//! Runs the steps of `../README.md` with rdkafka (librdkafka from Rust), and sends the lines for
+//! `../../realtext`.
 //!
 //! ```text
 //! rdkafka-client BOOTSTRAP PREFIX scenario|before|after
@@ -20,7 +21,9 @@ fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let outcome = match args.as_slice() {
-        [bootstrap, prefix, part @ ("scenario" | "before" | "after")] => run_steps(bootstrap, prefix, part),
+        [bootstrap, prefix, part @ ("scenario" | "before" | "after")] => {
+            run_steps(bootstrap, prefix, part)
+        }
         [bootstrap, topic, "send", file, acks_file, idempotence] => {
             send::send_lines(bootstrap, topic, file, acks_file, idempotence)
         }

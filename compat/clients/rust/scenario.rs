@@ -55,7 +55,8 @@ impl Scenario {
         format!("{}-{suffix}", self.prefix)
     }
 
-    /// Creates a topic, fills it, reads it back, compares every field, and returns the topic's name.
+    /// Creates a topic, fills it, reads it back, compares every field, and returns the topic's
+    /// name.
     pub fn filled(&self, suffix: &str, partitions: usize, codec: &str) -> Outcome<String> {
         let topic = self.name(suffix);
         self.cluster.create_topic(&topic, partitions as i32, &[])?;
@@ -63,7 +64,9 @@ impl Scenario {
         let mut acked = self.cluster.produce(&topic, &sent, codec)?;
         acked.sort_unstable();
         let dense: Vec<_> = (0..partitions)
-            .flat_map(|p| (0..RECORD_COUNT / partitions).map(move |offset| (p as i32, offset as i64)))
+            .flat_map(|p| {
+                (0..RECORD_COUNT / partitions).map(move |offset| (p as i32, offset as i64))
+            })
             .collect();
         equal("acknowledged offsets", &acked, &dense)?;
         let got = self.cluster.read(&topic, partitions as i32, RECORD_COUNT)?;
@@ -96,7 +99,8 @@ impl Scenario {
             .consumer_config()
             .set("group.id", "unused")
             .create()?;
-        // Partition 0 contains the records 0, 2, 4, ...: the first one at or after +41 ms is record 42, at offset 21.
+        // Partition 0 contains the records 0, 2, 4, ...: the first one at or after +41 ms is record
+        // 42, at offset 21.
         for (partition, after_ms, want) in [
             (0, 41, Offset::Offset(21)),
             (1, 41, Offset::Offset(20)),
@@ -105,7 +109,11 @@ impl Scenario {
             (0, 10_000, Offset::End),
         ] {
             let mut times = TopicPartitionList::new();
-            times.add_partition_offset(&topic, partition, Offset::Offset(self.cluster.base_ms + after_ms))?;
+            times.add_partition_offset(
+                &topic,
+                partition,
+                Offset::Offset(self.cluster.base_ms + after_ms),
+            )?;
             let found = consumer.offsets_for_times(times, WAIT)?;
             let offset = found
                 .find_partition(&topic, partition)

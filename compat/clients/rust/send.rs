@@ -1,5 +1,5 @@
-//! Sends a file line by line with acks=all and records every acknowledgement, even if the broker is killed and
-//! restarted meanwhile.
+//! Sends a file line by line with acks=all and records every acknowledgement, even if the broker is
+//! killed and restarted meanwhile.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Write};
@@ -16,8 +16,8 @@ use crate::check::Outcome;
 /// Number of acknowledgements between two lines `acked N` on stdout.
 const PROGRESS_ACKS: u64 = 10_000;
 
-/// Sends a file. Writes `LINE OFFSET` (both from 0) to `acks_file` for each acknowledged line, and `acked N` to stdout
-/// at intervals. The last line on stdout is `done acked=N failed=N`.
+/// Sends a file. Writes `LINE OFFSET` (both from 0) to `acks_file` for each acknowledged line, and
+/// `acked N` to stdout at intervals. The last line on stdout is `done acked=N failed=N`.
 pub fn send_lines(
     bootstrap: &str,
     topic: &str,
@@ -60,7 +60,8 @@ pub fn send_lines(
     Ok(())
 }
 
-/// Adds a record to the producer's queue. Waits while the queue is full, because the broker may be down.
+/// Adds a record to the producer's queue. Waits while the queue is full, because the broker may be
+/// down.
 fn enqueue(producer: &BaseProducer<Acks>, topic: &str, line: &[u8], number: u64) -> Outcome<()> {
     let mut record = BaseRecord::<(), [u8], _>::with_opaque_to(topic, Box::new(number))
         .partition(0)

@@ -1,5 +1,6 @@
-//! `broker-with-bugs serve server.properties`: `ottla serve` without the other commands, which would take a third of the
-//! build's time. `test_deliberate_bugs.py` adds this crate to its copy of the source.
+//! `broker-with-bugs serve server.properties`: `ottla serve` without the other commands, which
+//! would take a third of the build's time. `test_deliberate_bugs.py` adds this crate to its copy of
+//! the source.
 
 use std::env;
 use std::error::Error;
@@ -11,7 +12,9 @@ use ottla_config::{BrokerConfig, Source};
 use tokio::signal::unix::{SignalKind, signal};
 
 fn main() -> Result<(), Box<dyn Error>> {
-    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
+    tracing_subscriber::fmt()
+        .with_writer(std::io::stderr)
+        .init();
     let file = env::args().nth(2).map(PathBuf::from);
     let source = Source {
         file: file.as_deref(),

@@ -1,5 +1,5 @@
-//! Sends the ISR changes of partition leaders to the controller. If the controller is on another node, these requests
-//! have their own connection.
+//! Sends the ISR changes of partition leaders to the controller. If the controller is on another
+//! node, these requests have their own connection.
 
 use std::time::Duration;
 
@@ -11,15 +11,16 @@ use ottla_metadata::controller::{AlterPartition, AlterPartitionResult, Controlle
 use ottla_peers::active_controller::ActiveController;
 use ottla_replica::replication::IsrController;
 
-/// Timeout for AlterPartition responses. No other requests share the connection, so a controller that takes longer is
-/// probably no longer active.
+/// Timeout for AlterPartition responses. No other requests share the connection, so a controller
+/// that takes longer is probably no longer active.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Sends the ISR changes of this broker's partitions to the controller.
 pub struct AlterPartitionManager {
     broker_id: i32,
     controller: ControllerLink,
-    /// Connection to a controller on another node; `None` if the only controller is in this process.
+    /// Connection to a controller on another node; `None` if the only controller is in this
+    /// process.
     remote: Option<ActiveController>,
 }
 
@@ -47,13 +48,17 @@ impl AlterPartitionManager {
         if let Some(controller) = &self.remote
             && self.controller.remote_controllers().is_some()
         {
-            let response = controller.alter_partitions(broker_id, broker_epoch, &changes, RESPONSE_WAIT_MAX);
+            let response =
+                controller.alter_partitions(broker_id, broker_epoch, &changes, RESPONSE_WAIT_MAX);
             return response.await;
         }
         let alter = move |c: &mut Controller, image: &Image, _| {
             c.alter_partition(image, broker_id, broker_epoch, &changes)
         };
-        let controller = self.controller.local_handle().map_err(|problem| problem.code)?;
+        let controller = self
+            .controller
+            .local_handle()
+            .map_err(|problem| problem.code)?;
         let altered = controller.try_commit(alter).await;
         altered.map_err(|problem| problem.code)
     }

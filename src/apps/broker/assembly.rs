@@ -1,4 +1,5 @@
-//! Assembles the components that handle requests, including the connections to other nodes if there are any.
+//! Assembles the components that handle requests, including the connections to other nodes if there
+//! are any.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,9 @@ use ottla_api::share::ShareFetchState;
 use ottla_api::telemetry::PatternCache;
 use ottla_base::Clock;
 use ottla_config::{Address, BrokerConfig, Settings, keys};
-use ottla_coordinator_runtime::transaction_coordinator::cluster::{ClusterMarkers, ClusterVerifier};
+use ottla_coordinator_runtime::transaction_coordinator::cluster::{
+    ClusterMarkers, ClusterVerifier,
+};
 use ottla_coordinator_runtime::transaction_coordinator::markers::{LocalMarkers, MarkerSender};
 use ottla_coordinator_runtime::{
     DeadLetterWriter, EndOffsets, GroupCoordinator, GroupOptions, MarkerWriter, OtherBrokers,
@@ -40,8 +43,8 @@ use super::peer_settings::PeerSettingsResult;
 use super::{LogDirSet, machine};
 use crate::alter_partition_manager::AlterPartitionManager;
 
-/// TLS and SASL state of the listeners. It is loaded before the logs, so that a wrong password is reported without
-/// waiting for log recovery.
+/// TLS and SASL state of the listeners. It is loaded before the logs, so that a wrong password is
+/// reported without waiting for log recovery.
 pub(super) struct ListenerSecurity {
     pub tls: TlsListeners,
     pub logins: Logins,
@@ -247,8 +250,8 @@ fn verifier(
     }
 }
 
-/// Creates connections to the other brokers. Each component that sends requests gets its own, so that different kinds
-/// of requests do not block each other.
+/// Creates connections to the other brokers. Each component that sends requests gets its own, so
+/// that different kinds of requests do not block each other.
 fn other_brokers(
     config: &BrokerConfig,
     settings: &PeerSettings,

@@ -1,9 +1,10 @@
-//! Reports to the controller which log directory contains each replica of this broker, if the metadata differs. This
-//! happens after a replica was created on a broker with several directories, or was found in another directory at
-//! startup (KIP-858).
+//! Reports to the controller which log directory contains each replica of this broker, if the
+//! metadata differs. This happens after a replica was created on a broker with several directories,
+//! or was found in another directory at startup (KIP-858).
 //!
-//! Without this report, the controller would not know which replicas a failed log directory contained, and would keep
-//! them as leaders. Replicas that cannot write, for example on a full disk, are reported as lost for the same reason.
+//! Without this report, the controller would not know which replicas a failed log directory
+//! contained, and would keep them as leaders. Replicas that cannot write, for example on a full
+//! disk, are reported as lost for the same reason.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -22,17 +23,20 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::warn;
 
-/// Delay before a rejected assignment is sent again. During startup, the controller rejects it until this broker is
-/// registered.
+/// Delay before a rejected assignment is sent again. During startup, the controller rejects it
+/// until this broker is registered.
 const PAUSE: Duration = Duration::from_millis(500);
 /// Controllers limit the number of records that one request may cause.
 const ASSIGNMENTS_PER_REQUEST_MAX: usize = 2000;
-/// Interval between checks of whether unwritable replicas can write again, of the free space, and of the file descriptors.
+/// Interval between checks of whether unwritable replicas can write again, of the free space, and
+/// of the file descriptors.
 const WRITE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Number of successive checks without spare file descriptors after which the broker hands over its partitions.
+/// Number of successive checks without spare file descriptors after which the broker hands over its
+/// partitions.
 const FAILED_CHECKS_MAX: u32 = 3;
 
-/// Metadata subscriber that sends AssignReplicasToDirs requests. It runs after the replica manager has applied a change.
+/// Metadata subscriber that sends AssignReplicasToDirs requests. It runs after the replica manager
+/// has applied a change.
 pub struct AssignmentsManager {
     replicas: Arc<ReplicaManager>,
     controller: ControllerLink,
@@ -55,9 +59,11 @@ impl AssignmentsManager {
         }
     }
 
-    /// Reports replicas that become unwritable, and those that can write again, until the future is dropped.
+    /// Reports replicas that become unwritable, and those that can write again, until the future is
+    /// dropped.
     pub async fn report_unwritable(self) {
-        // The check runs in its own task, so that a disk that hangs does not delay the reports for other disks.
+        // The check runs in its own task, so that a disk that hangs does not delay the reports for
+        // other disks.
         let mut checks = JoinSet::new();
         let mut space_checks = JoinSet::new();
         for dir in self.replicas.log_dirs().dirs() {
@@ -83,30 +89,34 @@ impl AssignmentsManager {
         }
     }
 
-    /// Sends the assignments from a separate task. The controller waits until its subscribers have applied a change, so a
-    /// subscriber that waited for the controller would deadlock. If requests are reordered, the resulting metadata change
-    /// triggers another report.
+    /// Sends the assignments from a separate task. The controller waits until its subscribers have
+    /// applied a change, so a subscriber that waited for the controller would deadlock. If requests
+    /// are reordered, the resulting metadata change triggers another report.
     fn send(&self, assignments: Vec<(TopicIdPartition, Uuid)>) {
         if assignments.is_empty() {
             return;
         }
         let (broker_id, controller) = (self.replicas.node_id(), self.controller.clone());
-        self.runtime.spawn(critical("directory assignments", async move {
-            let send_all = async {
-                for chunk in assignments.chunks(ASSIGNMENTS_PER_REQUEST_MAX) {
-                    retry_until_accepted(|| controller.assign_replicas_to_dirs(broker_id, chunk.to_vec()))
+        self.runtime
+            .spawn(critical("directory assignments", async move {
+                let send_all = async {
+                    for chunk in assignments.chunks(ASSIGNMENTS_PER_REQUEST_MAX) {
+                        retry_until_accepted(|| {
+                            controller.assign_replicas_to_dirs(broker_id, chunk.to_vec())
+                        })
                         .await;
+                    }
+                };
+                tokio::select! {
+                    () = send_all => {}
+                    () = controller.stopped() => {}
                 }
-            };
-            tokio::select! {
-                () = send_all => {}
-                () = controller.stopped() => {}
-            }
-        }));
+            }));
     }
 }
 
-/// Finds a full disk before a write fails, so that the controller does not choose it for leaders and new replicas. Never returns.
+/// Finds a full disk before a write fails, so that the controller does not choose it for leaders
+/// and new replicas. Never returns.
 async fn watch_space(replicas: Arc<ReplicaManager>, dir: Arc<LogDir>) {
     loop {
         sleep(WRITE_CHECK_INTERVAL).await;
@@ -118,8 +128,9 @@ async fn watch_space(replicas: Arc<ReplicaManager>, dir: Arc<LogDir>) {
     }
 }
 
-/// Closes idle files if this process lacks file descriptors. If that does not help, hands over all partitions: the broker
-/// cannot accept connections, and may never see the request that would fail (decision 25). Never returns.
+/// Closes idle files if this process lacks file descriptors. If that does not help, hands over all
+/// partitions: the broker cannot accept connections, and may never see the request that would fail
+/// (decision 25). Never returns.
 async fn watch_descriptors(replicas: &ReplicaManager) {
     let mut failed_checks = 0_u32;
     loop {
@@ -144,7 +155,9 @@ async fn watch_descriptors(replicas: &ReplicaManager) {
 }
 
 /// Retries until the controller has accepted the assignment, or the error is permanent.
-async fn retry_until_accepted<F: Future<Output = Result<(), ErrorCode>>>(mut send: impl FnMut() -> F) {
+async fn retry_until_accepted<F: Future<Output = Result<(), ErrorCode>>>(
+    mut send: impl FnMut() -> F,
+) {
     while let Err(error) = send().await {
         if error == ErrorCode::UnsupportedVersion {
             // The metadata version of the cluster does not support directory assignments yet.

@@ -31,9 +31,11 @@ use super::assignments_manager::AssignmentsManager;
 use super::peer_settings::PeerSettingsResult;
 use super::{BrokerError, LogDirSet, client_redirection};
 
-/// How long a shutdown waits until the controller has elected other leaders; the same limit as in Kafka.
+/// How long a shutdown waits until the controller has elected other leaders; the same limit as in
+/// Kafka.
 const CONTROLLED_SHUTDOWN_MAX: Duration = Duration::from_secs(5 * 60);
-/// Memory for each replica in the default of `ottla.broker.max.replicas`. An idle replica needs about a quarter of it.
+/// Memory for each replica in the default of `ottla.broker.max.replicas`. An idle replica needs
+/// about a quarter of it.
 const REPLICA_BYTES: usize = 16 << 10;
 
 /// How long a shutdown waits for the response to a heartbeat in flight.
@@ -51,13 +53,15 @@ pub(super) struct Joining {
 }
 
 impl Joining {
-    /// Registers the broker and starts its role. If this fails or is cancelled, the caller must call [`Self::end`].
+    /// Registers the broker and starts its role. If this fails or is cancelled, the caller must
+    /// call [`Self::end`].
     pub async fn register(
         &mut self,
         node: &Arc<Node>,
         log_dirs: &LogDirSet,
     ) -> Result<BrokerRole, BrokerError> {
-        let lifecycle = BrokerLifecycle::register(node.controller.clone(), self.identity.clone()).await?;
+        let lifecycle =
+            BrokerLifecycle::register(node.controller.clone(), self.identity.clone()).await?;
         let epoch = lifecycle.epoch();
         self.identity.previous_broker_epoch = epoch;
 
@@ -66,7 +70,8 @@ impl Joining {
 
         tokio::select! {
             known = &mut self.is_known => known.map_err(io::Error::other)?,
-            // If one metadata update contains this registration and its replacement, `is_known` is never signalled.
+            // If one metadata update contains this registration and its replacement, `is_known` is
+            // never signalled.
             () = lifecycle.replaced() => return Err(BrokerError::Replaced(self.identity.broker_id)),
         }
         warn_about_lower_min_isr(node);
@@ -138,11 +143,13 @@ impl BrokerRole {
                     .await
             }
         }));
-        let log_manager = LogManager::spawn(log_dirs.data.clone(), clock.clone(), intervals(config));
+        let log_manager =
+            LogManager::spawn(log_dirs.data.clone(), clock.clone(), intervals(config));
         let log_cleaner = config
             .get(keys::LOG_CLEANER_ENABLE)
             .then(|| start_cleaner(node, log_dirs, clock));
-        let initial_delay = Duration::from_millis(config.get(keys::LOG_INITIAL_TASK_DELAY_MS).unsigned_abs());
+        let initial_delay =
+            Duration::from_millis(config.get(keys::LOG_INITIAL_TASK_DELAY_MS).unsigned_abs());
         Self {
             membership,
             lifecycle,
@@ -160,10 +167,12 @@ impl BrokerRole {
         }
     }
 
-    /// Waits until the controller has unfenced this broker and all modules have applied that metadata change. Clients
-    /// that connect earlier would get metadata without this broker, and without any broker if it is the only one.
+    /// Waits until the controller has unfenced this broker and all modules have applied that
+    /// metadata change. Clients that connect earlier would get metadata without this broker, and
+    /// without any broker if it is the only one.
     ///
-    /// There is no time limit, as by default in Apache Kafka. While no controller responds, clients should use other brokers.
+    /// There is no time limit, as by default in Apache Kafka. While no controller responds, clients
+    /// should use other brokers.
     pub async fn unfenced(&self, controller: &ControllerLink) -> Result<(), BrokerError> {
         let membership = self.membership;
         let mut published = controller.published();
@@ -185,7 +194,8 @@ impl BrokerRole {
         }
     }
 
-    /// Starts the built-in driver of the balancer. It connects to the inter-broker listener of this node, which must be open.
+    /// Starts the built-in driver of the balancer. It connects to the inter-broker listener of this
+    /// node, which must be open.
     pub fn start_balancer(&mut self, node: &Arc<Node>, brokers: &PeerSettingsResult) {
         let start = || tokio::spawn(crate::balancing::run(node.clone(), brokers.clone()));
         self.balancer.get_or_insert_with(start);
@@ -196,7 +206,8 @@ impl BrokerRole {
         self.log_cleaner.as_ref().map(LogCleaner::stats)
     }
 
-    /// Resolves when the broker must stop, because its disks failed or another process replaced its registration.
+    /// Resolves when the broker must stop, because its disks failed or another process replaced its
+    /// registration.
     pub async fn failed(&self) {
         tokio::select! {
             why = self.dir_failures.must_stop() => error!("{why}"),
@@ -204,8 +215,8 @@ impl BrokerRole {
         }
     }
 
-    /// Performs the controlled shutdown, if it is enabled: serves requests until other brokers have taken over the partitions and
-    /// the clients have moved to them. Then stops replication.
+    /// Performs the controlled shutdown, if it is enabled: serves requests until other brokers have
+    /// taken over the partitions and the clients have moved to them. Then stops replication.
     pub async fn leave(&mut self, node: &Node) {
         self.balancer.iter().for_each(JoinHandle::abort);
         if !node.config.get(keys::CONTROLLED_SHUTDOWN_ENABLE) {
@@ -213,7 +224,12 @@ impl BrokerRole {
         }
         let redirects_clients = client_redirection::is_needed(node);
         self.end_heartbeats().await;
-        match timeout(CONTROLLED_SHUTDOWN_MAX, self.lifecycle.controlled_shutdown()).await {
+        match timeout(
+            CONTROLLED_SHUTDOWN_MAX,
+            self.lifecycle.controlled_shutdown(),
+        )
+        .await
+        {
             Ok(Ok(())) if redirects_clients => {
                 client_redirection::wait_until_quiet(|| node.meters.client_data_requests()).await;
             }
@@ -242,8 +258,8 @@ impl BrokerRole {
         }
     }
 
-    /// Stops all log maintenance; no task uses the logs when this returns. Returns the broker epoch of the
-    /// registration.
+    /// Stops all log maintenance; no task uses the logs when this returns. Returns the broker epoch
+    /// of the registration.
     pub async fn end(self) -> i64 {
         self.unwritable_reports.abort();
         self.scrubber.stop().await;
@@ -255,8 +271,9 @@ impl BrokerRole {
     }
 }
 
-/// Warns if a dynamic config overrides `min.insync.replicas` with a lower value. With eligible leader replicas (KIP-966), the controller
-/// stores its own value as the cluster-wide default, which takes precedence over the `server.properties` of a broker.
+/// Warns if a dynamic config overrides `min.insync.replicas` with a lower value. With eligible
+/// leader replicas (KIP-966), the controller stores its own value as the cluster-wide default,
+/// which takes precedence over the `server.properties` of a broker.
 fn warn_about_lower_min_isr(node: &Node) {
     let configured = node.config.get(keys::MIN_INSYNC_REPLICAS);
     let effective = node.replicas.config().get(keys::MIN_INSYNC_REPLICAS);
@@ -264,7 +281,8 @@ fn warn_about_lower_min_isr(node: &Node) {
         warn!(
             configured,
             effective,
-            "a dynamic config lowers min.insync.replicas; change it with `ottla config set broker/default`"
+            "a dynamic config lowers min.insync.replicas; change it with `ottla config set \
+             broker/default`"
         );
     }
 }
@@ -277,7 +295,8 @@ fn replicas_max(config: &BrokerConfig) -> i32 {
         .unwrap_or(i32::MAX)
 }
 
-/// Starts the log cleaner. Its settings are dynamic, so it gets a function that returns their current values.
+/// Starts the log cleaner. Its settings are dynamic, so it gets a function that returns their
+/// current values.
 fn start_cleaner(node: &Arc<Node>, log_dirs: &LogDirSet, clock: Arc<dyn Clock>) -> LogCleaner {
     let replicas = node.replicas.clone();
     // Kafka's default for the buffer would exceed the memory limit of a small container.
@@ -309,7 +328,9 @@ fn intervals(config: &BrokerConfig) -> Intervals {
             .into(),
         quarantine: ottla_storage::quarantine::QuarantineLimits {
             retention_ms: config.get(keys::OTTLA_QUARANTINE_RETENTION_MS),
-            retention_bytes: config.get(keys::OTTLA_QUARANTINE_RETENTION_BYTES).unsigned_abs(),
+            retention_bytes: config
+                .get(keys::OTTLA_QUARANTINE_RETENTION_BYTES)
+                .unsigned_abs(),
         },
     }
 }

@@ -1,9 +1,9 @@
-//! Last phase of a controlled shutdown: the broker leads no partitions any more, but keeps answering until its clients
-//! have moved to the new leaders.
+//! Last phase of a controlled shutdown: the broker leads no partitions any more, but keeps
+//! answering until its clients have moved to the new leaders.
 //!
-//! A producer of librdkafka is often connected only to the leader of its partitions. If that connection closes before a
-//! response has named the new leader, the producer requests metadata only at its next periodic check, up to two seconds
-//! later. See decision 20.
+//! A producer of librdkafka is often connected only to the leader of its partitions. If that
+//! connection closes before a response has named the new leader, the producer requests metadata
+//! only at its next periodic check, up to two seconds later. See decision 20.
 
 use std::time::Duration;
 
@@ -11,19 +11,24 @@ use ottla_api::Node;
 use ottla_metadata::Image;
 use tokio::time::{sleep, timeout};
 
-/// Time without Produce and Fetch requests after which all clients are assumed to use the new leaders. It exceeds the
-/// default `retry.backoff.ms`.
+/// Time without Produce and Fetch requests after which all clients are assumed to use the new
+/// leaders. It exceeds the default `retry.backoff.ms`.
 const QUIET: Duration = Duration::from_millis(250);
-/// Maximum time to wait for clients to move. Some never do, for example the clients of a partition with a single replica.
+/// Maximum time to wait for clients to move. Some never do, for example the clients of a partition
+/// with a single replica.
 const REDIRECTION_MAX: Duration = Duration::from_secs(1);
 
-/// Returns whether the broker has served clients, and leads a partition that another broker can take over.
+/// Returns whether the broker has served clients, and leads a partition that another broker can
+/// take over.
 pub(super) fn is_needed(node: &Node) -> bool {
     node.meters.client_data_requests() > 0 && has_successor(&node.image.load(), node.config.node_id)
 }
 
 fn has_successor(image: &Image, broker_id: i32) -> bool {
-    let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
+    let mut partitions = image
+        .topics
+        .iter()
+        .flat_map(|topic| topic.partitions.values());
     partitions.any(|partition| partition.leader == broker_id && partition.isr.len() > 1)
 }
 
@@ -38,7 +43,8 @@ pub(super) async fn wait_until_quiet(requests: impl Fn() -> u64) {
             }
         }
     };
-    // Ignore a timeout: the remaining clients reconnect to another broker when their connections close.
+    // Ignore a timeout: the remaining clients reconnect to another broker when their connections
+    // close.
     let _ = timeout(REDIRECTION_MAX, quiet).await;
 }
 
@@ -79,7 +85,8 @@ mod tests {
         );
     }
 
-    /// Returns how long `wait_until_quiet` takes if clients send one request per millisecond until `busy` has elapsed.
+    /// Returns how long `wait_until_quiet` takes if clients send one request per millisecond until
+    /// `busy` has elapsed.
     async fn waited(busy: Duration) -> Duration {
         let start = Instant::now();
         wait_until_quiet(|| u64::try_from(start.elapsed().min(busy).as_millis()).unwrap()).await;

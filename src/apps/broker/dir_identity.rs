@@ -1,5 +1,5 @@
-//! Checks that the log directories belong to this node before anything in them is changed. Directories that were
-//! configured by mistake stay unchanged.
+//! Checks that the log directories belong to this node before anything in them is changed.
+//! Directories that were configured by mistake stay unchanged.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +23,8 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), BrokerError> {
         .metadata_log_dir
         .join(TopicPartition::new(METADATA_TOPIC, 0).to_string());
     for dir in config.log_dirs.iter().chain([&config.metadata_log_dir]) {
-        // Skip directories without a readable `meta.properties`. Problems with them are reported when they are opened.
+        // Skip directories without a readable `meta.properties`. Problems with them are reported
+        // when they are opened.
         let Ok(Some(owner)) = Owner::read(dir) else {
             continue;
         };
@@ -38,11 +39,12 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), BrokerError> {
                 config.locate(SettingError::new("node.id", why)),
             ));
         }
-        // Reject directories of a ZooKeeper-based broker. Without a metadata log, all their partitions would be unknown
-        // and be treated as stray replicas.
+        // Reject directories of a ZooKeeper-based broker. Without a metadata log, all their
+        // partitions would be unknown and be treated as stray replicas.
         if owner.is_of_zookeeper && (!metadata_log.exists() || dir.join(IMPORT_JOURNAL).exists()) {
             return Err(BrokerError::Storage(StorageError::Directory(format!(
-                "{} belongs to a ZooKeeper-based broker (version 0 in meta.properties). Run `ottla zookeeper import` first, or again if it was interrupted",
+                "{} belongs to a ZooKeeper-based broker (version 0 in meta.properties). Run \
+                 `ottla zookeeper import` first, or again if it was interrupted",
                 dir.display()
             ))));
         }
@@ -50,8 +52,8 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), BrokerError> {
     Ok(())
 }
 
-/// Loads the partitions of a broker, if [`check_known_to_cluster`] passes. Returns the broker epoch of the previous
-/// process, or -1 if records may have been lost since. Blocks.
+/// Loads the partitions of a broker, if [`check_known_to_cluster`] passes. Returns the broker epoch
+/// of the previous process, or -1 if records may have been lost since. Blocks.
 pub(super) fn load_partitions(node: &Node, image: &Image) -> Result<i64, BrokerError> {
     let (replicas, config) = (&node.replicas, &node.config);
     if !config.is_broker {
@@ -71,14 +73,15 @@ pub(super) fn load_partitions(node: &Node, image: &Image) -> Result<i64, BrokerE
     let epoch = previous_broker_epoch(dirs.dirs());
     if epoch >= 0 && dirs.dirs().iter().any(|dir| !dir.was_clean_shutdown()) {
         info!(
-            "page cache has survived the end of the previous process; this broker stays an eligible leader"
+            "page cache has survived the end of the previous process; this broker stays an \
+             eligible leader"
         );
     }
     Ok(epoch)
 }
 
-/// Removes the journals of an import from ZooKeeper, which can no longer be undone once the partitions change. Fails if the
-/// controllers have imported an older export (decision 46). Blocks.
+/// Removes the journals of an import from ZooKeeper, which can no longer be undone once the
+/// partitions change. Fails if the controllers have imported an older export (decision 46). Blocks.
 fn commit_import(config: &BrokerConfig, image: &Image) -> Result<(), StorageError> {
     for dir in &config.log_dirs {
         let path = dir.join(IMPORT_JOURNAL);
@@ -88,8 +91,9 @@ fn commit_import(config: &BrokerConfig, image: &Image) -> Result<(), StorageErro
         let journal: serde_json::Value = serde_json::from_slice(&journal).unwrap_or_default();
         if journal["metadata_offset"].as_i64() > Some(image.offset + 1) {
             return Err(StorageError::Directory(format!(
-                "the controllers have imported an older export from ZooKeeper than this broker ({}). Stop all nodes, move their \
-                 {METADATA_TOPIC}-0 away, undo the import, and import the latest export on each",
+                "the controllers have imported an older export from ZooKeeper than this broker \
+                 ({}). Stop all nodes, move their {METADATA_TOPIC}-0 away, undo the import, and \
+                 import the latest export on each",
                 path.display()
             )));
         }
@@ -100,9 +104,10 @@ fn commit_import(config: &BrokerConfig, image: &Image) -> Result<(), StorageErro
     Ok(())
 }
 
-/// Fails if the cluster metadata contains neither this broker nor any of its partitions. The metadata has then been lost,
-/// and all partitions would be renamed as strays (decision 14). `has_deleted_any` returns whether the cluster is
-/// known to have deleted one of the topics. Blocks.
+/// Fails if the cluster metadata contains neither this broker nor any of its partitions. The
+/// metadata has then been lost, and all partitions would be renamed as strays (decision 14).
+/// `has_deleted_any` returns whether the cluster is known to have deleted one of the topics.
+/// Blocks.
 pub(super) fn check_known_to_cluster(
     config: &BrokerConfig,
     image: &Image,
@@ -120,12 +125,15 @@ pub(super) fn check_known_to_cluster(
             .filter_map(|path| Some((read_topic_id(&path).ok()??, path)))
             .collect();
         if let Some((_, example)) = partitions.first()
-            && partitions.iter().all(|(id, _)| image.topics.by_id(*id).is_none())
+            && partitions
+                .iter()
+                .all(|(id, _)| image.topics.by_id(*id).is_none())
             && !has_deleted_any(&partitions.iter().map(|(id, _)| *id).collect())
         {
             return Err(BrokerError::Storage(StorageError::Directory(format!(
-                "the cluster metadata contains neither broker {} nor any of its partitions, such as {}. The controllers have \
-                 probably lost their metadata log: see \"Several controllers have lost their disks\" in docs/operating/replace-disk.md. If the \
+                "the cluster metadata contains neither broker {} nor any of its partitions, such \
+                 as {}. The controllers have probably lost their metadata log: see \"Several \
+                 controllers have lost their disks\" in docs/operating/replace-disk.md. If the \
                  partitions are no longer needed, delete their directories",
                 config.node_id,
                 example.display()
@@ -156,7 +164,10 @@ mod tests {
         check(&config).expect("there is nothing yet");
         for (text, why) in [
             ("version=1\nnode.id=7\ncluster.id=c\n", "belongs to node 7"),
-            ("version=0\nbroker.id=7\ncluster.id=c\n", "belongs to node 7"),
+            (
+                "version=0\nbroker.id=7\ncluster.id=c\n",
+                "belongs to node 7",
+            ),
             ("version=0\nbroker.id=1\ncluster.id=c\n", "ZooKeeper-based"),
         ] {
             fs::write(&file, text).expect("written");
@@ -164,8 +175,8 @@ mod tests {
             assert!(refusal.contains(why), "{refusal}");
             assert_eq!(fs::read_to_string(&file).expect("there"), text);
         }
-        // A cluster that was migrated from ZooKeeper to KRaft keeps its old `meta.properties` files, so they are valid
-        // if there is a metadata log.
+        // A cluster that was migrated from ZooKeeper to KRaft keeps its old `meta.properties`
+        // files, so they are valid if there is a metadata log.
         fs::create_dir(dir.path().join("__cluster_metadata-0")).expect("created");
         check(&config).expect("its own");
     }

@@ -12,7 +12,8 @@ use tracing::error;
 
 use super::peer_settings::{self, PeerSettingsResult};
 
-/// Updates the TLS settings for connections through one listener when the settings of this node change.
+/// Updates the TLS settings for connections through one listener when the settings of this node
+/// change.
 pub(super) struct DynamicTls {
     file: EffectiveConfig,
     /// The settings other than the stores, which do not change while the node runs.
@@ -29,7 +30,10 @@ impl DynamicTls {
             file: EffectiveConfig::of_file(config.clone()),
             started: OnceLock::from(config.clone()),
             link: BrokerConfig::controller_link,
-            security: settings.as_ref().ok().map(|settings| settings.security.clone()),
+            security: settings
+                .as_ref()
+                .ok()
+                .map(|settings| settings.security.clone()),
             has_applied: false,
         }
     }
@@ -48,14 +52,21 @@ impl DynamicTls {
             return;
         };
         let dynamic = effective(&self.file, image);
-        let at_start = || dynamic.of_logins().unwrap_or_else(|_| self.file.node().clone());
+        let at_start = || {
+            dynamic
+                .of_logins()
+                .unwrap_or_else(|_| self.file.node().clone())
+        };
         match self
             .started
             .get_or_init(at_start)
             .with_dynamic_tls(&dynamic)
             .and_then(|config| (self.link)(&config))
         {
-            Ok(link) => link.tls.into_iter().for_each(|tls| security.update_tls(tls)),
+            Ok(link) => link
+                .tls
+                .into_iter()
+                .for_each(|tls| security.update_tls(tls)),
             Err(why) => error!(
                 listener = security.listener,
                 "keeping the previous key and trust stores for connections to other nodes: {why}"
@@ -66,7 +77,8 @@ impl DynamicTls {
 
 impl Subscriber for DynamicTls {
     fn apply(&mut self, image: &Arc<Image>, delta: &Delta) {
-        // Always apply the first image, because the settings used at startup may come from an uncommitted record.
+        // Always apply the first image, because the settings used at startup may come from an
+        // uncommitted record.
         let is_first = !std::mem::replace(&mut self.has_applied, true);
         if is_first
             || delta
@@ -79,8 +91,8 @@ impl Subscriber for DynamicTls {
     }
 }
 
-/// Like [`peer_settings::to_brokers`], but uses the dynamically configured key store and trust store. If they are
-/// unusable, it falls back to the stores in the configuration file.
+/// Like [`peer_settings::to_brokers`], but uses the dynamically configured key store and trust
+/// store. If they are unusable, it falls back to the stores in the configuration file.
 pub(super) fn open_to_brokers(
     config: &Arc<BrokerConfig>,
     dynamic: &EffectiveConfig,

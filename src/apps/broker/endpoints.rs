@@ -15,11 +15,12 @@ pub(super) struct Endpoints {
     pub broker: Vec<Endpoint>,
 }
 
-/// Returns an endpoint for each listener: the advertised address, or else the bound address. A listener on all interfaces is
-/// registered with the canonical host name of the machine, as in Kafka. Broker listeners that `advertised.listeners` omits
-/// are not registered. May block on DNS.
+/// Returns an endpoint for each listener: the advertised address, or else the bound address. A
+/// listener on all interfaces is registered with the canonical host name of the machine, as in
+/// Kafka. Broker listeners that `advertised.listeners` omits are not registered. May block on DNS.
 pub(super) fn registered(config: &BrokerConfig, bound: &[(String, SocketAddr)]) -> Endpoints {
-    // The default `advertised.listeners` of a container must not exclude listeners that the user has added.
+    // The default `advertised.listeners` of a container must not exclude listeners that the user
+    // has added.
     let advertises_all = !config.is_set("advertised.listeners")
         || config
             .listeners
@@ -39,7 +40,11 @@ pub(super) fn registered(config: &BrokerConfig, bound: &[(String, SocketAddr)]) 
     }
 }
 
-fn endpoint(config: &BrokerConfig, listener: &Listener, bound: &[(String, SocketAddr)]) -> Endpoint {
+fn endpoint(
+    config: &BrokerConfig,
+    listener: &Listener,
+    bound: &[(String, SocketAddr)],
+) -> Endpoint {
     let at = bound.iter().find(|(name, _)| *name == listener.name);
     // With port 0, the actual port is known only after binding.
     let bound_port = at.map_or(listener.port, |(_, address)| address.port());
@@ -51,7 +56,11 @@ fn endpoint(config: &BrokerConfig, listener: &Listener, bound: &[(String, Socket
     let is_everywhere = matches!(host.as_str(), "" | "0.0.0.0" | "::");
     Endpoint {
         name: listener.name.clone(),
-        host: if is_everywhere { MACHINE_NAME.clone() } else { host },
+        host: if is_everywhere {
+            MACHINE_NAME.clone()
+        } else {
+            host
+        },
         port,
         security_protocol: listener.protocol.id(),
     }
@@ -66,8 +75,9 @@ fn machine_name() -> String {
     canonical_name(&name, addresses_of, |address| lookup_addr(&address).ok()).unwrap_or(name)
 }
 
-/// Returns the result of Java's `InetAddress.getCanonicalHostName`, so that a node keeps its address when it replaces Apache Kafka: the
-/// name of the machine's first address, preferably of IPv4. It is the address itself if that name does not resolve to it.
+/// Returns the result of Java's `InetAddress.getCanonicalHostName`, so that a node keeps its
+/// address when it replaces Apache Kafka: the name of the machine's first address, preferably of
+/// IPv4. It is the address itself if that name does not resolve to it.
 fn canonical_name(
     name: &str,
     addresses_of: impl Fn(&str) -> Vec<IpAddr>,
@@ -89,8 +99,9 @@ mod tests {
             "kafka-1.example" => vec![IpAddr::from([10, 0, 0, 5])],
             _ => Vec::new(),
         };
-        let canonical =
-            |name, reverse: Option<&str>| canonical_name(name, addresses_of, |_| reverse.map(str::to_owned));
+        let canonical = |name, reverse: Option<&str>| {
+            canonical_name(name, addresses_of, |_| reverse.map(str::to_owned))
+        };
         assert_eq!(
             canonical("ip-10-0-0-5", Some("kafka-1.example")).unwrap(),
             "kafka-1.example"

@@ -8,10 +8,12 @@ use ottla_monitoring::NodeStatus;
 use ottla_storage::disk::{Disk, Faults};
 use ottla_wire::service::Service;
 
-/// Receives the request service of a node, and returns the service that the listeners call in its place.
+/// Receives the request service of a node, and returns the service that the listeners call in its
+/// place.
 pub type ServiceWrapper = Arc<dyn Fn(Arc<dyn Service>) -> Arc<dyn Service> + Send + Sync>;
 
-/// Clock, disk access and request service of a node. Tests replace them to control the time and to inject faults.
+/// Clock, disk access and request service of a node. Tests replace them to control the time and to
+/// inject faults.
 #[derive(Clone)]
 pub struct Environment {
     pub clock: Arc<dyn Clock>,

@@ -1,5 +1,6 @@
-//! Tests that every version of every API with a handler gets a response that is valid for that version: handlers build
-//! responses for the newest version, which must not contain fields that an older one cannot encode.
+//! Tests that every version of every API with a handler gets a response that is valid for that
+//! version: handlers build responses for the newest version, which must not contain fields that an
+//! older one cannot encode.
 
 #[path = "tests/request_bounds/formatted.rs"]
 mod formatted;
@@ -30,10 +31,13 @@ fn every_version_of_every_api_gets_a_response() {
         .unwrap();
     let address = address(&broker, "PLAINTEXT");
     let mut peer = connect(address);
-    // Create the topic "abc", which the sample requests contain, so that some of the responses contain data.
+    // Create the topic "abc", which the sample requests contain, so that some of the responses
+    // contain data.
     let topic = b"\0\0\0\x01\0\x03abc\0\0\0\x01\0\x01\0\0\0\0\0\0\0\0\0\0\x27\x10\0";
     assert_eq!(
-        exchange(&mut peer, CREATE_TOPICS, 2, topic).unwrap().last_chunk(),
+        exchange(&mut peer, CREATE_TOPICS, 2, topic)
+            .unwrap()
+            .last_chunk(),
         Some(&[0, 0, 0xff, 0xff])
     );
     let controller = self::address(&broker, "CONTROLLER");
@@ -43,7 +47,8 @@ fn every_version_of_every_api_gets_a_response() {
         .partition(|row| row.scope != Scope::Controller);
     let (responded, mut without_response) = submit_all(address, &for_brokers);
     let fetch = table::row(FETCH).unwrap();
-    let (by_controller, others) = submit_all(controller, &[&for_controllers[..], &[fetch]].concat());
+    let (by_controller, others) =
+        submit_all(controller, &[&for_controllers[..], &[fetch]].concat());
     without_response.extend(others);
     runtime.block_on(broker.close());
     assert!(without_response.is_empty(), "{without_response:#?}");
@@ -53,7 +58,8 @@ fn every_version_of_every_api_gets_a_response() {
     );
 }
 
-/// Sends the sample requests of these APIs. Returns the number of samples with a response, and the samples without one.
+/// Sends the sample requests of these APIs. Returns the number of samples with a response, and the
+/// samples without one.
 fn submit_all(address: SocketAddr, rows: &[&Row]) -> (usize, Vec<String>) {
     let mut peer = connect(address);
     let (mut responded, mut without_response) = (0, Vec::new());
@@ -82,9 +88,9 @@ fn submit_all(address: SocketAddr, rows: &[&Row]) -> (usize, Vec<String>) {
     (responded, without_response)
 }
 
-/// APIs whose responses to the samples do not show authorization errors: either the response omits unauthorized
-/// resources, or the sample is rejected because it contains duplicates. `compat/protocol/test_acls.py` tests these
-/// APIs with better requests.
+/// APIs whose responses to the samples do not show authorization errors: either the response omits
+/// unauthorized resources, or the sample is rejected because it contains duplicates.
+/// `compat/protocol/test_acls.py` tests these APIs with better requests.
 const SILENT: &[&str] = &[
     "ListGroups",
     "ListTransactions",
@@ -145,7 +151,8 @@ fn address(broker: &Broker, listener: &str) -> SocketAddr {
 
 fn connect(address: SocketAddr) -> TcpStream {
     let peer = TcpStream::connect(address).unwrap();
-    peer.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    peer.set_read_timeout(Some(Duration::from_secs(20)))
+        .unwrap();
     peer
 }
 
@@ -158,7 +165,13 @@ fn samples(row: &Row) -> impl Iterator<Item = (i16, bool)> {
 fn exchange(peer: &mut TcpStream, key: i16, version: i16, body: &[u8]) -> Option<Vec<u8>> {
     const CORRELATION_ID: [u8; 4] = [1, 2, 3, 4];
     let (key_bytes, version_bytes) = (key.to_be_bytes(), version.to_be_bytes());
-    let header = [&key_bytes[..], &version_bytes, &CORRELATION_ID, &[0xff, 0xff]].concat();
+    let header = [
+        &key_bytes[..],
+        &version_bytes,
+        &CORRELATION_ID,
+        &[0xff, 0xff],
+    ]
+    .concat();
     let tags: &[u8] = if is_flexible(key, version) { &[0] } else { &[] };
     let size = u32::try_from(header.len() + tags.len() + body.len()).unwrap();
     peer.write_all(&[&size.to_be_bytes()[..], &header, tags, body].concat())

@@ -1,4 +1,5 @@
-//! Connects the metrics endpoint and the web console to the components of the node that supply their data.
+//! Connects the metrics endpoint and the web console to the components of the node that supply
+//! their data.
 
 use std::sync::Arc;
 
@@ -21,7 +22,10 @@ pub(super) async fn open(broker: &Broker) -> Option<HttpSites> {
         return None;
     }
 
-    let cleaner = broker.broker_role.as_ref().and_then(BrokerRole::cleaner_stats);
+    let cleaner = broker
+        .broker_role
+        .as_ref()
+        .and_then(BrokerRole::cleaner_stats);
     let lifecycle = broker
         .broker_role
         .as_ref()

@@ -6,7 +6,8 @@ use tracing::warn;
 use super::{Broker, CreateTopic};
 
 impl Broker {
-    /// Creates the topics that do not exist yet, without authorization or quota. Failures are only logged.
+    /// Creates the topics that do not exist yet, without authorization or quota. Failures are only
+    /// logged.
     pub async fn create_missing_topics(&self, topics: &[CreateTopic]) {
         if topics.is_empty() {
             return;

@@ -1,6 +1,8 @@
-//! Checks whether the nodes of a secured cluster accept each other: mechanism, password, certificate and permission.
+//! Checks whether the nodes of a secured cluster accept each other: mechanism, password,
+//! certificate and permission.
 //!
-//! The configuration files of the other nodes are not available, so the check assumes that their listeners match this node's.
+//! The configuration files of the other nodes are not available, so the check assumes that their
+//! listeners match this node's.
 
 use ottla_api::authorizer::{Operation, Resource};
 use ottla_base::{Clock as _, SystemClock};
@@ -20,7 +22,8 @@ use super::peer_settings::missing_identity;
 const ALLOW: i8 = 3;
 const ALL_OPERATIONS: i8 = 2;
 
-/// Adds the problems, warnings and notes to `preflight`. `stored` is `None` if the node is not formatted.
+/// Adds the problems, warnings and notes to `preflight`. `stored` is `None` if the node is not
+/// formatted.
 pub(super) fn check(
     config: &BrokerConfig,
     stored: Option<&StoredMetadata>,
@@ -29,7 +32,10 @@ pub(super) fn check(
 ) {
     let now_s = u64::try_from(SystemClock.now_ms() / 1000).unwrap_or(0);
     for listener in &config.listeners.all {
-        let Some(identity) = tls.identity(&listener.name).map(|identity| identity.load_full()) else {
+        let Some(identity) = tls
+            .identity(&listener.name)
+            .map(|identity| identity.load_full())
+        else {
             continue;
         };
         for warning in [identity.warnings(), identity.revocation_warnings(now_s)].concat() {
@@ -48,7 +54,8 @@ pub(super) fn check(
     let has_other_brokers = has_other_voters
         || !config.is_controller
         || image.is_some_and(ottla_metadata::Image::has_several_brokers);
-    // A new node has none of the ACLs and credentials of the cluster, unless it is one of the initial voters.
+    // A new node has none of the ACLs and credentials of the cluster, unless it is one of the
+    // initial voters.
     let is_voter = config.is_controller && (voters > 0 || !config.voters.is_empty());
     let stored = stored.filter(|stored| is_voter || !stored.is_new);
     let mut links = Vec::new();
@@ -98,7 +105,8 @@ impl Link<'_> {
         checks.into_iter().filter_map(Result::err).collect()
     }
 
-    /// Reports the password and ACL checks that are skipped because this node has no cluster metadata yet.
+    /// Reports the password and ACL checks that are skipped because this node has no cluster
+    /// metadata yet.
     fn report_unverified(&self, preflight: &mut Preflight) {
         let listener = &self.link.listener;
         if self.stored.is_some() || listener.is_controller {
@@ -111,25 +119,28 @@ impl Link<'_> {
             && *mechanism != SaslMechanism::Plain
         {
             preflight.notes.push(format!(
-                "the {} password of {user} is not verified, because this node has no cluster metadata yet",
+                "the {} password of {user} is not verified, because this node has no cluster \
+                 metadata yet",
                 mechanism.name()
             ));
         }
-        if let (Ok(Some(principal)), Some(authorizer)) =
-            (self.principal(listener), AuthorizerSettings::of(self.config))
-            && !authorizer.super_users.contains(&principal)
+        if let (Ok(Some(principal)), Some(authorizer)) = (
+            self.principal(listener),
+            AuthorizerSettings::of(self.config),
+        ) && !authorizer.super_users.contains(&principal)
             && !authorizer.allows_without_acls
         {
             preflight.warnings.push(format!(
-                "super.users: the brokers connect to listener {} as {principal}, which is not listed here. Add it, unless an \
-                 ACL allows it ClusterAction; this node has no cluster metadata yet",
+                "super.users: the brokers connect to listener {} as {principal}, which is not \
+                 listed here. Add it, unless an ACL allows it ClusterAction; this node has no \
+                 cluster metadata yet",
                 listener.name
             ));
         }
     }
 
-    /// Checks the PLAIN password for the controller listener. A broker does not open that listener, but its
-    /// configuration file may define the listener's users as the controllers' files do.
+    /// Checks the PLAIN password for the controller listener. A broker does not open that listener,
+    /// but its configuration file may define the listener's users as the controllers' files do.
     fn check_controller_password(&self) -> Result<(), SettingError> {
         let Some(LoginSettings {
             mechanism: SaslMechanism::Plain,
@@ -144,9 +155,13 @@ impl Link<'_> {
             .iter()
             .any(|(other, expected)| other == user && expected != password)
         {
-            let key = format!("listener.name.{}.plain.sasl.jaas.config", name.to_lowercase());
+            let key = format!(
+                "listener.name.{}.plain.sasl.jaas.config",
+                name.to_lowercase()
+            );
             let why = format!(
-                "this node logs in to listener {name} as {user}, but its password differs from user_{user}"
+                "this node logs in to listener {name} as {user}, but its password differs from \
+                 user_{user}"
             );
             return Err(SettingError::new(key, why));
         }
@@ -159,7 +174,8 @@ impl Link<'_> {
             .as_ref()
             .map_or(&listener.host, |address| &address.host);
         let checks_names = self.link.tls.as_ref().is_some_and(|tls| tls.checks_names);
-        let host = Some(host.as_str()).filter(|host| checks_names && !["", "0.0.0.0", "::"].contains(host));
+        let host = Some(host.as_str())
+            .filter(|host| checks_names && !["", "0.0.0.0", "::"].contains(host));
         let checked = self.tls.check_connection(&listener.name, host);
         checked.map_err(|error| {
             SettingError::new(
@@ -179,7 +195,8 @@ impl Link<'_> {
             .any(|offer| offer.mechanism == login.mechanism)
         {
             let why = format!(
-                "the nodes log in to listener {name} with {mechanism}, which it does not enable; add {mechanism} here"
+                "the nodes log in to listener {name} with {mechanism}, which it does not enable; \
+                 add {mechanism} here"
             );
             return Err(SettingError::new(
                 format!("{prefix}.sasl.enabled.mechanisms"),
@@ -190,15 +207,20 @@ impl Link<'_> {
             return Ok(());
         };
         let why = match login.mechanism {
-            SaslMechanism::Plain if offered.plain_users.contains(&(user.clone(), password.clone())) => {
+            SaslMechanism::Plain
+                if offered
+                    .plain_users
+                    .contains(&(user.clone(), password.clone())) =>
+            {
                 return Ok(());
             }
             SaslMechanism::Plain => format!(
-                "the nodes log in to listener {name} as {user}, but it has no such user with this password; add user_{user}=\"...\" here"
+                "the nodes log in to listener {name} as {user}, but it has no such user with this \
+                 password; add user_{user}=\"...\" here"
             ),
             _ if listener.is_controller => format!(
-                "the controllers cannot log in to each other with {mechanism}, because its credentials are known only after a \
-                 leader is elected; use PLAIN or certificates"
+                "the controllers cannot log in to each other with {mechanism}, because its \
+                 credentials are known only after a leader is elected; use PLAIN or certificates"
             ),
             _ => match self
                 .stored
@@ -206,12 +228,13 @@ impl Link<'_> {
             {
                 None | Some(Some(true)) => return Ok(()),
                 Some(Some(false)) => format!(
-                    "the brokers log in to listener {name} as {user}, but the password does not match the {mechanism} \
-                     credential in the metadata on this node"
+                    "the brokers log in to listener {name} as {user}, but the password does not \
+                     match the {mechanism} credential in the metadata on this node"
                 ),
                 Some(None) => format!(
-                    "the brokers log in to listener {name} as {user}, which has no {mechanism} credential. Format the controllers \
-                     of a new cluster with --add-scram '{mechanism}=[name={user},password=...]', or run ottla user create"
+                    "the brokers log in to listener {name} as {user}, which has no {mechanism} \
+                     credential. Format the controllers of a new cluster with --add-scram \
+                     '{mechanism}=[name={user},password=...]', or run ottla user create"
                 ),
             },
         };
@@ -220,19 +243,22 @@ impl Link<'_> {
     }
 
     fn check_permission(&self, listener: &Listener) -> Result<(), SettingError> {
-        let (Some(principal), Some(authorizer)) =
-            (self.principal(listener)?, AuthorizerSettings::of(self.config))
-        else {
+        let (Some(principal), Some(authorizer)) = (
+            self.principal(listener)?,
+            AuthorizerSettings::of(self.config),
+        ) else {
             return Ok(());
         };
-        // Controller listeners require a super user, because ACLs are not loaded until the quorum has elected a leader.
+        // Controller listeners require a super user, because ACLs are not loaded until the quorum
+        // has elected a leader.
         if authorizer.super_users.contains(&principal)
             || !listener.is_controller && self.acls_may_allow(&authorizer, &principal)
         {
             return Ok(());
         }
         let why = format!(
-            "the nodes connect to listener {} as {principal}, which lacks the permission ClusterAction; add {principal} here",
+            "the nodes connect to listener {} as {principal}, which lacks the permission \
+             ClusterAction; add {principal} here",
             listener.name
         );
         Err(SettingError::new("super.users", why))
@@ -252,14 +278,16 @@ impl Link<'_> {
                     .map_err(|error| SettingError::new("ssl.principal.mapping.rules", error))?
             }
         };
-        Ok(Some(
-            user.map_or(ANONYMOUS.to_owned(), |user| format!("User:{user}")),
-        ))
+        Ok(Some(user.map_or(ANONYMOUS.to_owned(), |user| {
+            format!("User:{user}")
+        })))
     }
 
     /// Returns whether the ACLs allow ClusterAction from some host, or are not known.
     fn acls_may_allow(&self, authorizer: &AuthorizerSettings, principal: &str) -> bool {
-        let Some(stored) = self.stored else { return true };
+        let Some(stored) = self.stored else {
+            return true;
+        };
         let acls = stored.image.acls.values().map(|acl| &**acl);
         let acls: Vec<&Acl> = acls
             .filter(|acl| acl.resource_type == Resource::Cluster as i8)
@@ -273,7 +301,8 @@ impl Link<'_> {
     }
 }
 
-/// Returns whether the SCRAM credential of the user was derived from this password; `None` if the user has none.
+/// Returns whether the SCRAM credential of the user was derived from this password; `None` if the
+/// user has none.
 fn matches_credential(
     stored: &StoredMetadata,
     mechanism: SaslMechanism,

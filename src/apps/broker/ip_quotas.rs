@@ -43,11 +43,13 @@ impl Subscriber for IpQuotas {
     }
 }
 
-/// Returns the connection rate quotas for IP addresses, and separately those for host names, which the caller must resolve.
+/// Returns the connection rate quotas for IP addresses, and separately those for host names, which
+/// the caller must resolve.
 fn rates(quotas: &ClientQuotas) -> (IpRates, Vec<(String, f64)>) {
     let (mut rates, mut names) = (IpRates::default(), Vec::new());
     for (entity, values) in quotas.iter() {
-        let ([(kind, host)], Some(rate)) = (entity.parts(), values.get("connection_creation_rate")) else {
+        let ([(kind, host)], Some(rate)) = (entity.parts(), values.get("connection_creation_rate"))
+        else {
             continue;
         };
         match host.as_deref().map(|host| (host, host.parse::<IpAddr>())) {

@@ -1,4 +1,5 @@
-//! Composition root of a node: creates the components, connects them, and stops them in reverse order.
+//! Composition root of a node: creates the components, connects them, and stops them in reverse
+//! order.
 //!
 //! ```text
 //! open:   ports -> log dirs (lock) -> metadata log -> keys of TLS -> coordinators -> logs (recovered) -> register -> publish
@@ -6,9 +7,9 @@
 //! close:  controlled shutdown -> clients redirected -> connections drained -> coordinators -> controller
 //!         -> logs flushed, markers, locks
 //! ```
-//! A controller in a quorum opens its listener before it has loaded the metadata, because loading it requires the other
-//! controllers. A node without the broker role has only the metadata log and no broker registration. The components of
-//! the broker role are in `broker_role`.
+//! A controller in a quorum opens its listener before it has loaded the metadata, because loading
+//! it requires the other controllers. A node without the broker role has only the metadata log and
+//! no broker registration. The components of the broker role are in `broker_role`.
 
 mod alter_partition_manager;
 mod assembly;
@@ -124,23 +125,26 @@ pub struct Broker {
     metadata_thread: std::thread::JoinHandle<()>,
     /// Deletes old segments of the metadata log; `None` if the log manager of the broker role does.
     metadata_log_manager: Option<LogManager>,
-    /// Set until the broker has registered and applied the metadata; `None` on a controller-only node.
+    /// Set until the broker has registered and applied the metadata; `None` on a controller-only
+    /// node.
     joining: Option<Joining>,
     /// `None` on a controller-only node, and while the broker is joining.
     broker_role: Option<BrokerRole>,
     /// `None` without tiered storage.
     tier: Option<Arc<TierTasks>>,
-    /// The metrics endpoint and the web console. They start last, because no other component depends on them.
+    /// The metrics endpoint and the web console. They start last, because no other component
+    /// depends on them.
     http_sites: Option<http_sites::HttpSites>,
 }
 
-/// Creates the runtime for a node. It has one thread more than there are cores, because a log directory whose disk
-/// hangs may block as many threads as there are cores.
+/// Creates the runtime for a node. It has one thread more than there are cores, because a log
+/// directory whose disk hangs may block as many threads as there are cores.
 pub fn threads() -> io::Result<tokio::runtime::Runtime> {
     let cores = cores();
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(cores + 1)
-        // tokio's default, and a thread for each permit for CPU work: three for each core in requests, one in TLS, and tiered storage.
+        // tokio's default, and a thread for each permit for CPU work: three for each core in
+        // requests, one in TLS, and tiered storage.
         .max_blocking_threads(512 + 5 * cores)
         .enable_all()
         .build()
@@ -153,13 +157,17 @@ struct LogDirSet {
 }
 
 impl Broker {
-    /// Starts a node. The node serves requests when this returns. Must be called on the runtime from [`threads`].
+    /// Starts a node. The node serves requests when this returns. Must be called on the runtime
+    /// from [`threads`].
     pub async fn open(config: Arc<BrokerConfig>) -> Result<Self, BrokerError> {
         Self::open_in(config, Environment::default()).await
     }
 
     /// Like [`Self::open`], with a replaced clock or injected disk faults.
-    pub async fn open_in(config: Arc<BrokerConfig>, environment: Environment) -> Result<Self, BrokerError> {
+    pub async fn open_in(
+        config: Arc<BrokerConfig>,
+        environment: Environment,
+    ) -> Result<Self, BrokerError> {
         let listening = Listening::bind(&config).await?;
         let mut broker = Self::open_on(listening, config, environment).await?;
         match broker.serve_clients().await {
@@ -171,8 +179,8 @@ impl Broker {
         }
     }
 
-    /// Starts a node on sockets that are already bound. Returns when the node has loaded its logs and follows the
-    /// metadata log. The caller must then call [`Self::serve_clients`].
+    /// Starts a node on sockets that are already bound. Returns when the node has loaded its logs
+    /// and follows the metadata log. The caller must then call [`Self::serve_clients`].
     pub async fn open_on(
         listening: Listening,
         config: Arc<BrokerConfig>,
@@ -183,7 +191,8 @@ impl Broker {
         let (settings, disks) = (config.clone(), environment.clone());
         let log_dirs = spawn_blocking(move || LogDirSet::open(&settings, &disks)).await??;
         let opened = open_metadata(&config, &bound, &log_dirs, &clock).await?;
-        let (source, controller, endpoints) = (opened.source, opened.controller, opened.broker_endpoints);
+        let (source, controller, endpoints) =
+            (opened.source, opened.controller, opened.broker_endpoints);
         let (security, brokers) = open_listener_security(&config, opened.newest, &clock).await?;
         let of_file = EffectiveConfig::of_file(config.clone());
         let replicas = ReplicaManager::new(of_file, log_dirs.data.clone(), clock.clone());
@@ -203,14 +212,20 @@ impl Broker {
         let (loading, image) = (node.clone(), source.image());
         let tier = tiering::start(&node, &image, &brokers).await?;
         let load = move || dir_identity::load_partitions(&loading, &image);
-        let previous_epoch = environment.status.during_recovery(spawn_blocking(load)).await??;
+        let previous_epoch = environment
+            .status
+            .during_recovery(spawn_blocking(load))
+            .await??;
         let replication = replicate(&node, &config, &controller, &brokers);
         let (known, is_known) = oneshot::channel();
         let membership = config.is_broker.then(|| Membership {
             broker_id: config.node_id,
             incarnation_id: Uuid::new_v4(),
         });
-        let tls = [opened.controller_tls, DynamicTls::to_brokers(&config, &brokers)];
+        let tls = [
+            opened.controller_tls,
+            DynamicTls::to_brokers(&config, &brokers),
+        ];
         let publisher = publisher(&node, membership, server.admission(), tls, known);
         let publisher = publisher.then(tiering::subscriber(&tier, membership));
         let metadata_thread = source.start(publisher, runtime).await?;
@@ -242,21 +257,29 @@ impl Broker {
         })
     }
 
-    /// Registers the broker, waits until the controller has unfenced it, and then opens the client ports and the console.
+    /// Registers the broker, waits until the controller has unfenced it, and then opens the client
+    /// ports and the console.
     ///
-    /// The wait has no time limit. It can be cancelled; [`Self::close`] then stops the node cleanly.
+    /// The wait has no time limit. It can be cancelled; [`Self::close`] then stops the node
+    /// cleanly.
     pub async fn serve_clients(&mut self) -> Result<(), BrokerError> {
         if let Some(joining) = &mut self.joining {
             let role = joining.register(&self.node, &self.log_dirs).await?;
             self.joining = None;
             let role = self.broker_role.insert(role);
-            // Open the controller listener only when the metadata is known. Before that, no principal has any permissions,
-            // and other nodes would stop because their requests are denied.
-            serve(&mut self.server, &self.node, &self.service, |l| l.is_controller)?;
+            // Open the controller listener only when the metadata is known. Before that, no
+            // principal has any permissions, and other nodes would stop because their requests are
+            // denied.
+            serve(&mut self.server, &self.node, &self.service, |l| {
+                l.is_controller
+            })?;
             role.unfenced(&self.node.controller).await?;
             transaction_recovery::run(&self.node).await;
             tokio::spawn(resume_moves(self.node.clone()));
-            tokio::spawn(critical("sampler", sample_regularly(Arc::downgrade(&self.node))));
+            tokio::spawn(critical(
+                "sampler",
+                sample_regularly(Arc::downgrade(&self.node)),
+            ));
         }
         serve(&mut self.server, &self.node, &self.service, |_| true)?;
         if let Some(role) = &mut self.broker_role {
@@ -285,11 +308,14 @@ impl Broker {
     /// Whether clients have created topics.
     pub fn has_topics(&self) -> bool {
         let image = self.node.image.load();
-        image.topics.iter().any(|topic| !is_internal_topic(&topic.name))
+        image
+            .topics
+            .iter()
+            .any(|topic| !is_internal_topic(&topic.name))
     }
 
-    /// Resolves when the node can no longer work and must be closed, because its metadata log or its log directories
-    /// failed, or a background task panicked.
+    /// Resolves when the node can no longer work and must be closed, because its metadata log or
+    /// its log directories failed, or a background task panicked.
     pub async fn failed(&self) {
         let role_failed = async {
             match &self.broker_role {
@@ -304,7 +330,8 @@ impl Broker {
         }
     }
 
-    /// Stops the node cleanly: drains the client connections, flushes all logs and writes the clean-shutdown files.
+    /// Stops the node cleanly: drains the client connections, flushes all logs and writes the
+    /// clean-shutdown files.
     pub async fn close(mut self) {
         self.key_watch.abort();
         if let Some(tier) = &self.tier {
@@ -342,7 +369,9 @@ impl Broker {
         });
         match closed.await.map_err(BrokerError::from).flatten() {
             Ok(()) => info!("logs flushed and closed"),
-            Err(problem) => error!(%problem, "unclean shutdown; logs will be recovered at the next start"),
+            Err(problem) => {
+                error!(%problem, "unclean shutdown; logs will be recovered at the next start")
+            }
         }
     }
 }
@@ -352,9 +381,13 @@ impl LogDirSet {
         preflight::check_before_writing(config)?;
         let disk = |path: &PathBuf| environment.disk(path);
         let own_dir = &config.metadata_log_dir;
-        // Sort the metadata log directory first, because the metadata log is opened in the first directory of a `LogDirs`.
-        let (mut first, others): (Vec<PathBuf>, Vec<PathBuf>) =
-            config.log_dirs.iter().cloned().partition(|dir| dir == own_dir);
+        // Sort the metadata log directory first, because the metadata log is opened in the first
+        // directory of a `LogDirs`.
+        let (mut first, others): (Vec<PathBuf>, Vec<PathBuf>) = config
+            .log_dirs
+            .iter()
+            .cloned()
+            .partition(|dir| dir == own_dir);
         let has_own = first.is_empty();
         first.extend(others);
         let needed = (!has_own).then_some(own_dir.as_path());
@@ -388,10 +421,13 @@ impl LogDirSet {
         is_separate.then(|| LogManager::spawn_deferred_io(self.metadata().clone(), clock))
     }
 
-    /// Closes the log directories cleanly. If `broker_epoch` is `None`, the logs were never loaded, so the directories
-    /// are left unchanged.
+    /// Closes the log directories cleanly. If `broker_epoch` is `None`, the logs were never loaded,
+    /// so the directories are left unchanged.
     fn close(&self, broker_epoch: Option<i64>) -> Result<(), BrokerError> {
-        for dirs in [Some(&self.data), self.metadata.as_ref()].into_iter().flatten() {
+        for dirs in [Some(&self.data), self.metadata.as_ref()]
+            .into_iter()
+            .flatten()
+        {
             match broker_epoch {
                 Some(epoch) => dirs.close_cleanly(epoch)?,
                 None => dirs.leave(),
@@ -404,8 +440,8 @@ impl LogDirSet {
 /// Returns the cluster and node identity of the log directories, which must match this node.
 fn identity(dirs: &LogDirs, config: &BrokerConfig) -> Result<ClusterIdentity, BrokerError> {
     let first = dirs.dirs().first();
-    let first =
-        first.ok_or_else(|| BrokerError::Unsupported("log.dirs must contain a directory".to_owned()))?;
+    let first = first
+        .ok_or_else(|| BrokerError::Unsupported("log.dirs must contain a directory".to_owned()))?;
     let identity = first.identity().clone();
     if identity.node_id != config.node_id {
         return Err(BrokerError::Unsupported(format!(
@@ -447,8 +483,8 @@ async fn open_metadata(
     .await?
 }
 
-/// Loads the TLS and SASL settings of the listeners from the effective configuration, because dynamic settings may
-/// override the file.
+/// Loads the TLS and SASL settings of the listeners from the effective configuration, because
+/// dynamic settings may override the file.
 async fn open_listener_security(
     config: &Arc<BrokerConfig>,
     image: Arc<Image>,
@@ -458,11 +494,15 @@ async fn open_listener_security(
     spawn_blocking(move || {
         let in_force = effective(&EffectiveConfig::of_file(config.clone()), &image);
         let of_logins = in_force.of_logins().map_err(|mut error| {
-            error.problem += ". Delete the dynamic value with kafka-configs.sh, or override it in the file with the prefix of each listener";
+            error.problem += ". Delete the dynamic value with kafka-configs.sh, or override it in \
+                              the file with the prefix of each listener";
             error
         })?;
         if let Some(why) = in_force.ignored_inter_broker_mechanism() {
-            error!("ignored the dynamic sasl.mechanism.inter.broker.protocol, using that of the configuration file: {why}");
+            error!(
+                "ignored the dynamic sasl.mechanism.inter.broker.protocol, using that of the \
+                 configuration file: {why}"
+            );
         }
         let logins = Logins::open(&of_logins)?;
         let tls = TlsListeners::open_or_from_file(&in_force, clock)?;
@@ -472,9 +512,10 @@ async fn open_listener_security(
     .await?
 }
 
-/// Returns the subscribers to metadata changes, in order: TLS clients, replicas, request handlers, coordinators. A
-/// controller-only node subscribes only its settings. `known` is signalled when requests can be authorized and, on a
-/// broker, the replicas have applied the leaders from the metadata.
+/// Returns the subscribers to metadata changes, in order: TLS clients, replicas, request handlers,
+/// coordinators. A controller-only node subscribes only its settings. `known` is signalled when
+/// requests can be authorized and, on a broker, the replicas have applied the leaders from the
+/// metadata.
 fn publisher(
     node: &Arc<Node>,
     membership: Option<Membership>,
@@ -501,7 +542,10 @@ fn publisher(
         if delta.configs.iter().any(is_brokers) {
             let config = limits.replicas.config();
             for key in config.ignored_keys() {
-                error!(key, "ignored an invalid dynamic setting; change or delete it");
+                error!(
+                    key,
+                    "ignored an invalid dynamic setting; change or delete it"
+                );
             }
             for key in config.keys_without_effect() {
                 warn!(
@@ -535,7 +579,8 @@ fn publisher(
     }
 }
 
-/// Returns the subscriber that loads the coordinator state of the partitions that this broker leads.
+/// Returns the subscriber that loads the coordinator state of the partitions that this broker
+/// leads.
 fn coordinators(node: &Arc<Node>) -> impl Subscriber + use<> {
     let mut dirs = AssignmentsManager::new(node);
     let node = node.clone();

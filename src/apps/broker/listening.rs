@@ -10,8 +10,8 @@ use ottla_net::{ListenError, Server};
 
 use super::{BrokerError, net_limits};
 
-/// Bound sockets of a node that does not accept requests yet. They are bound first, so that a port in use prevents the
-/// start before anything is written to disk.
+/// Bound sockets of a node that does not accept requests yet. They are bound first, so that a port
+/// in use prevents the start before anything is written to disk.
 pub struct Listening {
     pub(super) server: Server,
     pub(super) bound: Vec<(String, SocketAddr)>,
@@ -40,10 +40,13 @@ fn bind_advice(error: &io::Error, port: u16) -> String {
                 ". {} listens on this port: stop it, or choose another port",
                 process::describe(pid)
             ),
-            None => ". Stop the process that listens on this port, or choose another port".to_owned(),
+            None => {
+                ". Stop the process that listens on this port, or choose another port".to_owned()
+            }
         },
         io::ErrorKind::PermissionDenied => {
-            ". Choose a port from 1024 on, or give the process the capability CAP_NET_BIND_SERVICE".to_owned()
+            ". Choose a port from 1024 on, or give the process the capability CAP_NET_BIND_SERVICE"
+                .to_owned()
         }
         _ => String::new(),
     }

@@ -1,18 +1,20 @@
-//! Memory and open file limits of this process. The defaults of some broker limits are derived from them.
+//! Memory and open file limits of this process. The defaults of some broker limits are derived from
+//! them.
 
 use std::fs::read_to_string;
 use std::path::Path;
 
 use nix::sys::resource::{Resource, getrlimit};
 
-/// Memory of the machine or, if that is less, of the control group (version 1 or 2) that the process runs in. `None` if neither
-/// can be read.
+/// Memory of the machine or, if that is less, of the control group (version 1 or 2) that the
+/// process runs in. `None` if neither can be read.
 pub(super) fn memory_bytes() -> Option<usize> {
     memory_bytes_under(Path::new("/"))
 }
 
-/// Makes glibc return large buffers to the kernel if the process has at most 1 GiB of memory. By default, the arena of each thread keeps
-/// them for reuse, and a burst of large requests then occupies three times `queued.max.request.bytes`.
+/// Makes glibc return large buffers to the kernel if the process has at most 1 GiB of memory. By
+/// default, the arena of each thread keeps them for reuse, and a burst of large requests then
+/// occupies three times `queued.max.request.bytes`.
 #[allow(unsafe_code)]
 pub fn configure_allocator() {
     #[cfg(target_env = "gnu")]
@@ -37,11 +39,13 @@ fn memory_bytes_under(root: &Path) -> Option<usize> {
     let total_kib = total.and_then(|total| total.trim().strip_suffix(" kB")?.parse::<usize>().ok());
     let groups = read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
     let limits = groups.lines().filter_map(|line| group_limit(root, line));
-    limits.chain(total_kib.map(|kib| kib.saturating_mul(1024))).min()
+    limits
+        .chain(total_kib.map(|kib| kib.saturating_mul(1024)))
+        .min()
 }
 
-/// Returns the lowest memory limit of a control group and its ancestors. `line` is `<number>:<controllers>:<path>`; in
-/// version 2, `<controllers>` is empty.
+/// Returns the lowest memory limit of a control group and its ancestors. `line` is
+/// `<number>:<controllers>:<path>`; in version 2, `<controllers>` is empty.
 fn group_limit(root: &Path, line: &str) -> Option<usize> {
     let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
     let (mount, file) = match controllers {
@@ -82,11 +86,17 @@ mod tests {
         );
         assert_eq!(memory(), Some(2_048_000));
         put("proc/self/cgroup", "0::/system.slice/ottla.service\n");
-        put("sys/fs/cgroup/system.slice/ottla.service/memory.max", "max\n");
+        put(
+            "sys/fs/cgroup/system.slice/ottla.service/memory.max",
+            "max\n",
+        );
         assert_eq!(memory(), Some(2_048_000));
         put("sys/fs/cgroup/system.slice/memory.max", "1000000\n");
         assert_eq!(memory(), Some(1_000_000));
-        put("proc/self/cgroup", "5:cpu,memory:/docker/1\n4:pids:/docker/1\n");
+        put(
+            "proc/self/cgroup",
+            "5:cpu,memory:/docker/1\n4:pids:/docker/1\n",
+        );
         put("sys/fs/cgroup/memory/memory.limit_in_bytes", "500000\n");
         assert_eq!(memory(), Some(500_000));
     }

@@ -28,8 +28,9 @@ use super::peer_settings::PeerSettingsResult;
 pub(super) enum Source {
     /// Only controller of a cluster without other brokers.
     Controller(Box<ControllerLoop>),
-    /// Controller of a cluster with other nodes. It must run before this node has recovered its logs, because the other
-    /// nodes need it. With several voters, the metadata is known only after a leader is elected.
+    /// Controller of a cluster with other nodes. It must run before this node has recovered its
+    /// logs, because the other nodes need it. With several voters, the metadata is known only after
+    /// a leader is elected.
     Voter(Box<ControllerLoop>, ControllerHandle),
     /// Running controller that has caught up with the metadata log.
     Joined(JoinHandle<()>, ControllerHandle, Arc<Image>),
@@ -46,8 +47,9 @@ impl Source {
         }
     }
 
-    /// Waits until the cluster metadata is known. With several controllers, this requires a majority of them to be
-    /// running and connected, so `admit` first opens the controller listeners of this node.
+    /// Waits until the cluster metadata is known. With several controllers, this requires a
+    /// majority of them to be running and connected, so `admit` first opens the controller
+    /// listeners of this node.
     pub async fn join(
         self,
         runtime: Handle,
@@ -69,9 +71,15 @@ impl Source {
         }
     }
 
-    pub async fn start(self, publisher: Publisher, runtime: Handle) -> std::io::Result<JoinHandle<()>> {
+    pub async fn start(
+        self,
+        publisher: Publisher,
+        runtime: Handle,
+    ) -> std::io::Result<JoinHandle<()>> {
         match self {
-            Self::Controller(controller) | Self::Voter(controller, _) => controller.start(publisher, runtime),
+            Self::Controller(controller) | Self::Voter(controller, _) => {
+                controller.start(publisher, runtime)
+            }
             Self::Joined(thread, handle, _) => {
                 handle.publish_to(publisher).await;
                 Ok(thread)
@@ -85,14 +93,16 @@ impl Source {
 pub(super) struct Opened {
     pub source: Source,
     pub controller: ControllerLink,
-    /// Newest metadata on this node, possibly uncommitted. It supplies the dynamic security settings, which a
-    /// controller needs to connect to the quorum before it knows which records are committed.
+    /// Newest metadata on this node, possibly uncommitted. It supplies the dynamic security
+    /// settings, which a controller needs to connect to the quorum before it knows which records
+    /// are committed.
     pub newest: Arc<Image>,
     pub controller_tls: DynamicTls,
     pub broker_endpoints: Vec<Endpoint>,
 }
 
-/// Opens the metadata log. Blocks; a node without a controller blocks until it has fetched all committed metadata.
+/// Opens the metadata log. Blocks; a node without a controller blocks until it has fetched all
+/// committed metadata.
 pub(super) fn open(
     config: &Arc<BrokerConfig>,
     dirs: &LogDirs,
@@ -102,8 +112,8 @@ pub(super) fn open(
     runtime: &Handle,
 ) -> Result<Opened, BrokerError> {
     let first = dirs.dirs().first();
-    let first =
-        first.ok_or_else(|| BrokerError::Unsupported("metadata.log.dir does not exist".to_owned()))?;
+    let first = first
+        .ok_or_else(|| BrokerError::Unsupported("metadata.log.dir does not exist".to_owned()))?;
     let (mut source, controller) = if config.is_controller {
         open_controller(
             config,
@@ -117,11 +127,15 @@ pub(super) fn open(
     } else {
         open_observer(config, dirs, first, controllers, clock)?
     };
-    // Replaying the log after the snapshot delays startup, so it is skipped if no dynamic security setting can apply.
-    let is_secured = |listener: &Listener| listener.protocol.has_tls() || listener.protocol.has_sasl();
+    // Replaying the log after the snapshot delays startup, so it is skipped if no dynamic security
+    // setting can apply.
+    let is_secured =
+        |listener: &Listener| listener.protocol.has_tls() || listener.protocol.has_sasl();
     let needs_tls = matches!(controllers, Ok(settings) if settings.security.has_tls());
     let mut newest = match &source {
-        Source::Voter(voter, _) if config.listeners.all.iter().any(is_secured) => voter.stored_image(),
+        Source::Voter(voter, _) if config.listeners.all.iter().any(is_secured) => {
+            voter.stored_image()
+        }
         Source::Observer(observer) if needs_tls => observer.stored_image(),
         _ => source.image(),
     };
@@ -141,7 +155,9 @@ pub(super) fn open(
 }
 
 fn socket_timeout(config: &BrokerConfig) -> Duration {
-    Duration::from_millis(u64::try_from(config.get(keys::CONTROLLER_SOCKET_TIMEOUT_MS)).unwrap_or(0))
+    Duration::from_millis(
+        u64::try_from(config.get(keys::CONTROLLER_SOCKET_TIMEOUT_MS)).unwrap_or(0),
+    )
 }
 
 fn open_controller(
@@ -210,7 +226,13 @@ fn open_observer(
     };
     let (observer, handle) = Observer::open(options)?;
     let (leader, published) = (handle.leader.clone(), handle.published.clone());
-    let controllers = Controllers::new(leader, published, settings, cluster_id, socket_timeout(config));
+    let controllers = Controllers::new(
+        leader,
+        published,
+        settings,
+        cluster_id,
+        socket_timeout(config),
+    );
     let link = ControllerLink::Remote(handle, Arc::new(controllers));
     Ok((Source::Observer(Box::new(observer)), link))
 }

@@ -12,11 +12,13 @@ use tracing::warn;
 
 use super::machine;
 
-/// Without `queued.max.request.bytes`, the limit for large requests is the available memory divided by this number.
+/// Without `queued.max.request.bytes`, the limit for large requests is the available memory divided
+/// by this number.
 const REQUESTS_PART: usize = 4;
 /// The limit for unread responses is the available memory divided by this number.
 const UNSENT_PART: usize = 8;
-/// The limit for the unauthenticated connections of a listener is the available memory divided by this number.
+/// The limit for the unauthenticated connections of a listener is the available memory divided by
+/// this number.
 const LOGINS_PART: usize = 16;
 
 const SEND_BUFFER: Key<i32> = keys::SOCKET_SEND_BUFFER_BYTES;
@@ -33,14 +35,15 @@ pub(super) fn of(config: &Arc<BrokerConfig>) -> NetLimits {
             .filter(|bytes| *bytes > 0)
             .or(memory_bytes.map(|bytes| bytes / REQUESTS_PART)),
         all_unsent_bytes_max: memory_bytes.map_or(usize::MAX, |bytes| bytes / UNSENT_PART),
-        all_login_bytes_max: memory_bytes.map_or(defaults.all_login_bytes_max, |bytes| bytes / LOGINS_PART),
+        all_login_bytes_max: memory_bytes
+            .map_or(defaults.all_login_bytes_max, |bytes| bytes / LOGINS_PART),
         admission: ConnectionLimits::default().of(&EffectiveConfig::of_file(config.clone())),
         idle_max: idle_max(config.get(keys::CONNECTIONS_MAX_IDLE_MS)),
         send_buffer_bytes: buffer_bytes(config, SEND_BUFFER),
         local_send_buffer_bytes: match config.raw_value(SEND_BUFFER.name()) {
             None => defaults.local_send_buffer_bytes,
-            // Any explicit value, including -1 for the system default, also applies to connections from the same
-            // machine.
+            // Any explicit value, including -1 for the system default, also applies to connections
+            // from the same machine.
             Some(_) => None,
         },
         receive_buffer_bytes: buffer_bytes(config, keys::SOCKET_RECEIVE_BUFFER_BYTES),
@@ -50,7 +53,8 @@ pub(super) fn of(config: &Arc<BrokerConfig>) -> NetLimits {
     }
 }
 
-/// Reads the dynamic connection limits. Caches the per-host overrides, because resolving their host names can be slow.
+/// Reads the dynamic connection limits. Caches the per-host overrides, because resolving their host
+/// names can be slow.
 #[derive(Default)]
 pub(super) struct ConnectionLimits {
     overrides_text: String,
@@ -68,7 +72,10 @@ impl ConnectionLimits {
     }
 }
 
-fn admission(config: &EffectiveConfig, connections_per_ip_overrides: HashMap<IpAddr, usize>) -> Admission {
+fn admission(
+    config: &EffectiveConfig,
+    connections_per_ip_overrides: HashMap<IpAddr, usize>,
+) -> Admission {
     let listeners = &config.node().listeners;
     let of_listener = |listener: &Listener| {
         let own = |key: Key<i32>| config.of_listener(&listener.name, key);
@@ -78,7 +85,8 @@ fn admission(config: &EffectiveConfig, connections_per_ip_overrides: HashMap<IpA
         );
         (listener.name.clone(), limits)
     };
-    // As in Kafka, the inter-broker listener is exempt from the broker-wide limits only if there are other broker listeners.
+    // As in Kafka, the inter-broker listener is exempt from the broker-wide limits only if there
+    // are other broker listeners.
     let protects = listeners.broker().count() > 1;
     let is_combined = config.node().is_broker && config.node().is_controller;
     let (open_connections_max, open_controller_connections_max) =
@@ -102,8 +110,8 @@ fn admission(config: &EffectiveConfig, connections_per_ip_overrides: HashMap<IpA
     }
 }
 
-/// Returns the number of file descriptors that the broker listeners and the controller listeners may use. The rest is reserved for segments
-/// and for connections to other nodes (decision 38).
+/// Returns the number of file descriptors that the broker listeners and the controller listeners
+/// may use. The rest is reserved for segments and for connections to other nodes (decision 38).
 fn connections_max(open_files_max: usize, is_combined: bool) -> (usize, usize) {
     let reserve = (open_files_max / 10).max(1024).min(open_files_max / 3);
     let rest = open_files_max - reserve;
@@ -121,27 +129,31 @@ fn listener_admission(connections_max: i32, new_a_second_max: i32) -> ListenerAd
     }
 }
 
-/// Returns a socket buffer size only if it is configured explicitly. Applying Kafka's default of 100 KiB would disable
-/// the kernel's automatic buffer sizing, which performs better on every network.
+/// Returns a socket buffer size only if it is configured explicitly. Applying Kafka's default of
+/// 100 KiB would disable the kernel's automatic buffer sizing, which performs better on every
+/// network.
 fn buffer_bytes(config: &BrokerConfig, key: Key<i32>) -> Option<usize> {
     config.raw_value(key.name())?;
     usize::try_from(config.get(key)).ok()
 }
 
-/// Returns the listen backlog only if it is configured explicitly. Kafka's default of 50 drops connections when all
-/// clients of a broker reconnect at once, and each of these clients then waits a second before it retries.
+/// Returns the listen backlog only if it is configured explicitly. Kafka's default of 50 drops
+/// connections when all clients of a broker reconnect at once, and each of these clients then waits
+/// a second before it retries.
 fn listen_backlog(config: &BrokerConfig) -> Option<i32> {
     const KEY: Key<i32> = keys::SOCKET_LISTEN_BACKLOG_SIZE;
     config.raw_value(KEY.name()).map(|_| config.get(KEY))
 }
 
 fn idle_max(ms: i64) -> Duration {
-    // A negative time means "never". A year has the same effect and can be added to a clock without overflow.
+    // A negative time means "never". A year has the same effect and can be added to a clock without
+    // overflow.
     const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
     u64::try_from(ms).map_or(YEAR, |ms| Duration::from_millis(ms).min(YEAR))
 }
 
-/// Parses `host:count,host:count`. Host names are resolved once, when the setting is read, as in Kafka.
+/// Parses `host:count,host:count`. Host names are resolved once, when the setting is read, as in
+/// Kafka.
 fn overrides(text: &str) -> HashMap<IpAddr, usize> {
     let entries = text.split(',').filter_map(|entry| {
         let (host, count) = entry.trim().rsplit_once(':')?;

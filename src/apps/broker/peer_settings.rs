@@ -1,26 +1,32 @@
-//! Connection settings for requests to the controllers and the other brokers, with their key stores and trust stores
-//! loaded.
+//! Connection settings for requests to the controllers and the other brokers, with their key stores
+//! and trust stores loaded.
 
 use std::sync::Arc;
 
-use ottla_config::{BrokerConfig, Credentials, EffectiveConfig, PeerConnectionSettings, SettingError};
+use ottla_config::{
+    BrokerConfig, Credentials, EffectiveConfig, PeerConnectionSettings, SettingError,
+};
 use ottla_peers::{PeerSettings, Security};
 
-/// As in Kafka, only the protocol limits the size of responses from other nodes. The fetch settings are not a hard limit,
-/// because the first batch is always returned whole, and each topic has its own `max.message.bytes`.
+/// As in Kafka, only the protocol limits the size of responses from other nodes. The fetch settings
+/// are not a hard limit, because the first batch is always returned whole, and each topic has its
+/// own `max.message.bytes`.
 const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 
-/// Settings for connections to other nodes, or the configuration error that prevents such connections.
+/// Settings for connections to other nodes, or the configuration error that prevents such
+/// connections.
 pub(super) type PeerSettingsResult = Result<PeerSettings, SettingError>;
 
-/// Returns the connection settings for controllers, or the reason why there are none. Without them, this node must be
-/// the only controller. Blocks on disk I/O.
-pub(super) fn to_controllers(config: &Arc<BrokerConfig>) -> Result<PeerSettingsResult, SettingError> {
+/// Returns the connection settings for controllers, or the reason why there are none. Without them,
+/// this node must be the only controller. Blocks on disk I/O.
+pub(super) fn to_controllers(
+    config: &Arc<BrokerConfig>,
+) -> Result<PeerSettingsResult, SettingError> {
     needed_by_others(config, open(config, config.controller_link()))
 }
 
-/// Returns the connection settings for brokers, or the reason why there are none. Without them, other brokers cannot
-/// join the cluster. Blocks on disk I/O.
+/// Returns the connection settings for brokers, or the reason why there are none. Without them,
+/// other brokers cannot join the cluster. Blocks on disk I/O.
 pub(super) fn to_brokers(config: &Arc<BrokerConfig>) -> Result<PeerSettingsResult, SettingError> {
     if config.is_broker {
         needed_by_others(config, open(config, config.broker_link()))
@@ -32,8 +38,8 @@ pub(super) fn to_brokers(config: &Arc<BrokerConfig>) -> Result<PeerSettingsResul
     }
 }
 
-/// Turns unusable connection settings into a startup error, unless this node is a controller. A controller may be the
-/// only node, and then needs neither a trust store nor credentials.
+/// Turns unusable connection settings into a startup error, unless this node is a controller. A
+/// controller may be the only node, and then needs neither a trust store nor credentials.
 fn needed_by_others(
     config: &BrokerConfig,
     link: PeerSettingsResult,
@@ -70,8 +76,9 @@ pub(super) fn missing_identity(link: &PeerConnectionSettings) -> Option<String> 
     };
     tokens.lacks_identity().then(|| {
         format!(
-            "this broker cannot connect to other brokers, because the login module of listener {} has no options; set \
-             unsecuredLoginStringClaim_sub, or a token provider with sasl.login.callback.handler.class",
+            "this broker cannot connect to other brokers, because the login module of listener {} \
+             has no options; set unsecuredLoginStringClaim_sub, or a token provider with \
+             sasl.login.callback.handler.class",
             link.listener.name
         )
     })

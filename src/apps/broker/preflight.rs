@@ -1,10 +1,11 @@
-//! Read-only startup checks, shared by node startup and `ottla check`. They contact no other node. Only
-//! `ottla check` contacts remote storage, where it writes and deletes a small object.
+//! Read-only startup checks, shared by node startup and `ottla check`. They contact no other node.
+//! Only `ottla check` contacts remote storage, where it writes and deletes a small object.
 //!
-//! Add each new startup check to a function that both call: [`check_directories`], `to_controllers`,
-//! `open_listener_security`, the check of the voters, or `with_load_options`. Startup passes the current metadata to
-//! them, and [`Preflight::run`] passes the metadata on disk. Only a real startup detects write failures, corrupt
-//! partition segments, and errors from other nodes.
+//! Add each new startup check to a function that both call: [`check_directories`],
+//! `to_controllers`, `open_listener_security`, the check of the voters, or `with_load_options`.
+//! Startup passes the current metadata to them, and [`Preflight::run`] passes the metadata on disk.
+//! Only a real startup detects write failures, corrupt partition segments, and errors from other
+//! nodes.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -26,18 +27,21 @@ use ottla_tier::{RemoteStore, check_metadata_topic};
 use tracing::error;
 
 use super::peer_settings::to_controllers;
-use super::{BrokerError, dir_identity, endpoints, inter_node_access, open_listener_security, releases};
+use super::{
+    BrokerError, dir_identity, endpoints, inter_node_access, open_listener_security, releases,
+};
 
 /// Result of a dry run of startup.
 #[derive(Debug, Default)]
 pub struct Preflight {
     /// Errors that would abort startup.
     pub refusals: Vec<BrokerError>,
-    /// Reasons why the node would start, but could not use a log directory or work with other nodes that are configured like it.
+    /// Reasons why the node would start, but could not use a log directory or work with other nodes
+    /// that are configured like it.
     pub problems: Vec<String>,
     pub warnings: Vec<String>,
-    /// Checks that were skipped, because the files of this node do not have the necessary information, and
-    /// the changes for a cluster of an older release.
+    /// Checks that were skipped, because the files of this node do not have the necessary
+    /// information, and the changes for a cluster of an older release.
     pub notes: Vec<String>,
     /// Results of the successful checks of other systems.
     pub confirmations: Vec<String>,
@@ -49,12 +53,16 @@ pub(super) fn check_before_writing(config: &BrokerConfig) -> Result<(), BrokerEr
         error!(%error, "log directory stays offline until meta.properties is repaired and the node restarts");
     }
     check_directories(config)?;
-    // Check for tiered topics early only if this node is the only voter; otherwise the stored metadata may be stale.
-    // Recovery handles an unreadable metadata log. The replicas are checked again before they are loaded.
+    // Check for tiered topics early only if this node is the only voter; otherwise the stored
+    // metadata may be stale. Recovery handles an unreadable metadata log. The replicas are checked
+    // again before they are loaded.
     if config.is_controller
         && let Ok(stored) = StoredMetadata::read(config)
     {
-        stored.image.check_for_controller().map_err(OpenError::from)?;
+        stored
+            .image
+            .check_for_controller()
+            .map_err(OpenError::from)?;
         if config.is_broker && voters(config, &stored.image).all(|id| id == config.node_id) {
             tiered::check_directories(config, &stored.image)?;
         }
@@ -65,7 +73,10 @@ pub(super) fn check_before_writing(config: &BrokerConfig) -> Result<(), BrokerEr
 fn check_directories(config: &BrokerConfig) -> Result<Inspection, BrokerError> {
     meta_copy::check(config, &config.metadata_log_dir)?;
     dir_identity::check(config)?;
-    Ok(Inspection::open(&config.log_dirs, &config.metadata_log_dir)?)
+    Ok(Inspection::open(
+        &config.log_dirs,
+        &config.metadata_log_dir,
+    )?)
 }
 
 /// Returns the ids of the voters in the metadata log and in the settings.
@@ -78,15 +89,20 @@ fn dynamic_keys_without_effect(config: &Arc<BrokerConfig>, image: &Image) -> Vec
     let config = effective(&EffectiveConfig::of_file(config.clone()), image);
     let describe = |key| {
         format!(
-            "{key}: the dynamic value has no effect. Set it in the configuration file, or delete it with kafka-configs.sh"
+            "{key}: the dynamic value has no effect. Set it in the configuration file, or delete \
+             it with kafka-configs.sh"
         )
     };
-    config.keys_without_effect().into_iter().map(describe).collect()
+    config
+        .keys_without_effect()
+        .into_iter()
+        .map(describe)
+        .collect()
 }
 
 impl Preflight {
-    /// Checks the directories, key stores and credentials of a node, which may be running. Directories that are not
-    /// formatted are skipped.
+    /// Checks the directories, key stores and credentials of a node, which may be running.
+    /// Directories that are not formatted are skipped.
     pub async fn run(config: &Arc<BrokerConfig>) -> Self {
         let on_disk = config.clone();
         let checked = spawn_blocking(move || {
@@ -119,16 +135,27 @@ impl Preflight {
         preflight.check_with(config, stored).await
     }
 
-    /// Like [`Self::run`], for a node that will get this metadata from an import. Its directories are not checked.
+    /// Like [`Self::run`], for a node that will get this metadata from an import. Its directories
+    /// are not checked.
     pub async fn run_for_import(config: &Arc<BrokerConfig>, image: Image) -> Self {
         let mut preflight = Self::default();
         preflight.passed(to_controllers(config));
         preflight
-            .check_with(config, Some(StoredMetadata { image, is_new: false }))
+            .check_with(
+                config,
+                Some(StoredMetadata {
+                    image,
+                    is_new: false,
+                }),
+            )
             .await
     }
 
-    async fn check_with(mut self, config: &Arc<BrokerConfig>, stored: Option<StoredMetadata>) -> Self {
+    async fn check_with(
+        mut self,
+        config: &Arc<BrokerConfig>,
+        stored: Option<StoredMetadata>,
+    ) -> Self {
         if let Some(stored) = stored
             .as_ref()
             .filter(|stored| !stored.is_new && config.is_broker)
@@ -159,7 +186,8 @@ impl Preflight {
             && !root.exists()
         {
             return self.warnings.push(format!(
-                "{} does not exist, and the broker creates it empty. If the cluster has remote segments, mount their file system first",
+                "{} does not exist, and the broker creates it empty. If the cluster has remote \
+                 segments, mount their file system first",
                 root.display()
             ));
         }
@@ -168,9 +196,9 @@ impl Preflight {
         let store = store.map_err(BrokerError::from).flatten();
         if let Some(Some(store)) = self.passed(store) {
             match store.check_access().await {
-                Ok(()) => self
-                    .confirmations
-                    .push(format!("objects in {store} can be written, read and deleted")),
+                Ok(()) => self.confirmations.push(format!(
+                    "objects in {store} can be written, read and deleted"
+                )),
                 Err(error) => self.problems.push(without_secrets(&format!(
                     "remote storage cannot be used: {error}"
                 ))),
@@ -182,7 +210,8 @@ impl Preflight {
     fn check_disk(&mut self, config: &Arc<BrokerConfig>) -> Option<StoredMetadata> {
         let controllers = self.passed(to_controllers(config));
         let damaged = meta_copy::data_dir_errors(config);
-        self.problems.extend(damaged.iter().map(ToString::to_string));
+        self.problems
+            .extend(damaged.iter().map(ToString::to_string));
         let dirs = self.passed(check_directories(config))?;
         let meta = self.passed(MetaProperties::read(&config.metadata_log_dir))??;
         if let Some(plan) = self.passed(RepairPlan::make(config).map_err(OpenError::from))? {
@@ -205,10 +234,12 @@ impl Preflight {
             ));
         }
         if config.is_broker {
-            // With other voters, the stored metadata may be stale, and startup checks the quorum leader's metadata
-            // instead.
+            // With other voters, the stored metadata may be stale, and startup checks the quorum
+            // leader's metadata instead.
             if voters(config, image).collect::<BTreeSet<_>>() == [config.node_id].into() {
-                self.passed(dir_identity::check_known_to_cluster(config, image, |_| false));
+                self.passed(dir_identity::check_known_to_cluster(config, image, |_| {
+                    false
+                }));
             }
             let config = effective(&EffectiveConfig::of_file(config.clone()), image);
             self.passed(startup::with_load_options(&config, image, 0, |options| {
@@ -221,12 +252,15 @@ impl Preflight {
     fn skip_until_repaired(&mut self, damaged: &Path) -> Option<StoredMetadata> {
         let path = damaged.display();
         self.warnings.push(format!(
-            "{path} is damaged, and the next start repairs it. The checks that need the metadata were skipped"
+            "{path} is damaged, and the next start repairs it. The checks that need the metadata \
+             were skipped"
         ));
         None
     }
 
     fn passed<T>(&mut self, result: Result<T, impl Into<BrokerError>>) -> Option<T> {
-        result.map_err(|error| self.refusals.push(error.into())).ok()
+        result
+            .map_err(|error| self.refusals.push(error.into()))
+            .ok()
     }
 }

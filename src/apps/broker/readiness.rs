@@ -1,4 +1,5 @@
-//! The probes of a node, and the readiness that paces a rolling update: the next node can stop without leaving a partition below its minimum ISR.
+//! The probes of a node, and the readiness that paces a rolling update: the next node can stop
+//! without leaving a partition below its minimum ISR.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,14 +18,19 @@ use super::{Broker, BrokerError};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Starts the probes of a node. At `agent`, also serves Strimzi's Kafka Agent to the clients that can connect as another node.
-pub async fn open_probes(config: &Arc<BrokerConfig>, agent: Option<Address>) -> Result<Probes, BrokerError> {
+/// Starts the probes of a node. At `agent`, also serves Strimzi's Kafka Agent to the clients that
+/// can connect as another node.
+pub async fn open_probes(
+    config: &Arc<BrokerConfig>,
+    agent: Option<Address>,
+) -> Result<Probes, BrokerError> {
     let mut probes = Probes::default();
     let served = probes.serve(&config.probe_listeners()).await;
     served.map_err(|error| config.locate(SettingError::new(keys::OTTLA_PROBE_LISTENERS, error)))?;
     let listeners = &config.listeners;
     let internal = listeners.all.iter().find(|listener| {
-        listener.protocol.has_tls() && (listener.is_controller || listener.name == listeners.inter_broker)
+        listener.protocol.has_tls()
+            && (listener.is_controller || listener.name == listeners.inter_broker)
     });
     if let Some((address, listener)) = agent.zip(internal) {
         let mut settings = EffectiveConfig::of_file(config.clone()).tls(listener)?;
@@ -40,8 +46,9 @@ pub async fn open_probes(config: &Arc<BrokerConfig>, agent: Option<Address>) -> 
 }
 
 impl Broker {
-    /// Sets `status` to ready once this broker has been in the ISR of each of its partitions. Must be called after
-    /// [`Self::serve_clients`], by which a controller has also caught up with a leader.
+    /// Sets `status` to ready once this broker has been in the ISR of each of its partitions. Must
+    /// be called after [`Self::serve_clients`], by which a controller has also caught up with a
+    /// leader.
     pub async fn report_readiness(&self, status: &NodeStatus) {
         let (node_id, mut lagging) = (self.node.config.node_id, None);
         loop {
@@ -84,7 +91,8 @@ fn lagging_partitions(
     ids
 }
 
-/// A partition without a leader may need the restart of another broker, and a reassignment can take hours.
+/// A partition without a leader may need the restart of another broker, and a reassignment can take
+/// hours.
 fn is_lagging(state: &Partition, node_id: i32) -> bool {
     state.has_leader()
         && state.replicas.contains(&node_id)

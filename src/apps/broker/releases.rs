@@ -1,20 +1,25 @@
-//! The notes of `ottla check` about the switch from an older release of Apache Kafka, and about the way back.
+//! The notes of `ottla check` about the switch from an older release of Apache Kafka, and about the
+//! way back.
 
 use std::collections::BTreeMap;
 
-use ottla_config::releases::{OLD_DEFAULTS, Replacement, first_release_of_topic_key, removal_warning};
+use ottla_config::releases::{
+    OLD_DEFAULTS, Replacement, first_release_of_topic_key, removal_warning,
+};
 use ottla_config::{BrokerConfig, Scope, find, parse_value};
 use ottla_metadata::image::{ConfigKind, ConfigResource};
 use ottla_metadata::{Image, MetadataVersion};
 
 const TOPICS_SHOWN_MAX: usize = 10;
 
-/// Describes the releases that can use the directories. No file records the release that has written them.
+/// Describes the releases that can use the directories. No file records the release that has
+/// written them.
 pub(super) fn compatible_releases(image: &Image) -> String {
     let version = image.features.metadata_version();
     let (release, oldest) = (version.release(), image.features.oldest_release());
     format!(
-        "metadata.version is {version}, from Apache Kafka {release}. Ottla and Apache Kafka {oldest} or later can start on these directories"
+        "metadata.version is {version}, from Apache Kafka {release}. Ottla and Apache Kafka \
+         {oldest} or later can start on these directories"
     )
 }
 
@@ -26,7 +31,8 @@ pub(super) fn changes(config: &BrokerConfig, image: &Image) -> Vec<String> {
         ConfigResource::cluster_default(),
     ]
     .map(|resource| image.configs.get(&resource));
-    let is_set = |key: &str| config.is_set(key) || dynamic.iter().any(|values| values.contains_key(key));
+    let is_set =
+        |key: &str| config.is_set(key) || dynamic.iter().any(|values| values.contains_key(key));
     let is_replacement = |new: &str| {
         let mut keys = config.raw_values().map(|(key, _)| key).chain(
             dynamic
@@ -39,7 +45,9 @@ pub(super) fn changes(config: &BrokerConfig, image: &Image) -> Vec<String> {
     };
     let mut notes = Vec::new();
     for old in OLD_DEFAULTS.iter().filter(|old| {
-        Some(version) <= MetadataVersion::parse(old.until) && !is_set(old.key) && !is_replacement(old.key)
+        Some(version) <= MetadataVersion::parse(old.until)
+            && !is_set(old.key)
+            && !is_replacement(old.key)
     }) {
         notes.push(format!(
             "a default has changed after Apache Kafka {}: {}. To keep the old one, set {}={}",
@@ -54,13 +62,22 @@ pub(super) fn changes(config: &BrokerConfig, image: &Image) -> Vec<String> {
     }
     if version.is_of_release_3() {
         notes.push(
-            "clients older than Apache Kafka 2.1 stop working (KIP-896). On brokers of 3.7 to 3.9, the metric DeprecatedRequestsPerSec \
-             shows them".to_owned(),
+            "clients older than Apache Kafka 2.1 stop working (KIP-896). On brokers of 3.7 to \
+             3.9, the metric DeprecatedRequestsPerSec shows them"
+                .to_owned(),
         );
     }
     if Some(version) <= MetadataVersion::parse("3.6") {
-        if config.log_dirs.iter().any(|dir| *dir != config.metadata_log_dir) {
-            notes.push("before a return to a release older than 3.6.2, remove directory.id from each meta.properties".to_owned());
+        if config
+            .log_dirs
+            .iter()
+            .any(|dir| *dir != config.metadata_log_dir)
+        {
+            notes.push(
+                "before a return to a release older than 3.6.2, remove directory.id from each \
+                 meta.properties"
+                    .to_owned(),
+            );
         }
         let entries = config
             .log_dirs
@@ -68,7 +85,8 @@ pub(super) fn changes(config: &BrokerConfig, image: &Image) -> Vec<String> {
             .filter_map(|dir| dir.read_dir().ok())
             .flatten()
             .flatten();
-        for entry in entries.filter(|entry| entry.file_name().to_string_lossy().ends_with("-stray")) {
+        for entry in entries.filter(|entry| entry.file_name().to_string_lossy().ends_with("-stray"))
+        {
             notes.push(format!(
                 "before a return to a release older than 3.6.2, move {} out of the log directory",
                 entry.path().display()
@@ -93,7 +111,8 @@ fn topic_changes(image: &Image) -> impl Iterator<Item = String> {
     for (topic, values) in image.configs.of_kind(ConfigKind::Topic) {
         for key in values.keys() {
             let is_later = |release: &&str| {
-                MetadataVersion::parse(&format!("{release}-IV0")) > Some(image.features.metadata_version())
+                MetadataVersion::parse(&format!("{release}-IV0"))
+                    > Some(image.features.metadata_version())
             };
             if let Some(release) = first_release_of_topic_key(key).filter(is_later) {
                 topics
@@ -119,7 +138,11 @@ fn topic_changes(image: &Image) -> impl Iterator<Item = String> {
     topics.into_iter().map(
         |(warning, names)| match names.split_at_checked(TOPICS_SHOWN_MAX) {
             Some((shown, more @ [_, ..])) => {
-                format!("topics {} and {} more: {warning}", shown.join(", "), more.len())
+                format!(
+                    "topics {} and {} more: {warning}",
+                    shown.join(", "),
+                    more.len()
+                )
             }
             _ => format!("topic {}: {warning}", names.join(", ")),
         },

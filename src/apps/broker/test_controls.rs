@@ -10,8 +10,8 @@ use tracing::error;
 use super::{Broker, BrokerError};
 
 impl Broker {
-    /// Stops the node as if its process had been killed: no controlled shutdown, no flush and no clean-shutdown file.
-    /// The caller must then drop the runtime, which ends the remaining tasks.
+    /// Stops the node as if its process had been killed: no controlled shutdown, no flush and no
+    /// clean-shutdown file. The caller must then drop the runtime, which ends the remaining tasks.
     pub async fn abort(self) {
         drop(self.server);
         if let Some(mut role) = self.broker_role {
@@ -36,19 +36,28 @@ impl Broker {
         self.node.replace_history(history);
     }
 
-    /// Fences a broker that was aborted, without waiting for its session timeout. This node must be the active controller.
+    /// Fences a broker that was aborted, without waiting for its session timeout. This node must be
+    /// the active controller.
     pub async fn fence(&self, broker_id: i32) -> Result<(), Problem> {
-        let fenced = self.node.controller.try_write(move |controller, image, _now_ms| {
-            match image.brokers.get(&broker_id) {
-                Some(broker) if !broker.fenced => controller.fence(image, broker),
-                _ => Ok(Outcome::nothing(())),
-            }
-        });
+        let fenced = self
+            .node
+            .controller
+            .try_write(
+                move |controller, image, _now_ms| match image.brokers.get(&broker_id) {
+                    Some(broker) if !broker.fenced => controller.fence(image, broker),
+                    _ => Ok(Outcome::nothing(())),
+                },
+            );
         fenced.await
     }
 
-    /// Waits until the metadata of this node shows the broker as active or, if `is_active` is false, as fenced.
-    pub async fn wait_for_broker(&self, broker_id: i32, is_active: bool) -> Result<(), BrokerError> {
+    /// Waits until the metadata of this node shows the broker as active or, if `is_active` is
+    /// false, as fenced.
+    pub async fn wait_for_broker(
+        &self,
+        broker_id: i32,
+        is_active: bool,
+    ) -> Result<(), BrokerError> {
         let mut published = self.node.controller.published();
         let shown = published.wait_for(|image| {
             let broker = image.brokers.get(&broker_id);
@@ -58,8 +67,8 @@ impl Broker {
         shown.await.map(drop).map_err(stopped)
     }
 
-    /// Advances the timers of the group and transaction coordinators, and applies retention. The caller has already
-    /// advanced the wall clock of the node's environment. Blocks.
+    /// Advances the timers of the group and transaction coordinators, and applies retention. The
+    /// caller has already advanced the wall clock of the node's environment. Blocks.
     pub fn advance_timers(&self, by: Duration) -> Result<(), BrokerError> {
         self.node.groups.advance_timers(by);
         self.node.transactions.advance_timers(by);

@@ -21,7 +21,8 @@ pub(super) async fn start(
     check_metadata_topic(&node.config, image)?;
     let config = node.config.clone();
     let store =
-        spawn_blocking(move || -> Result<_, BrokerError> { Ok(RemoteStore::open(&config)?) }).await??;
+        spawn_blocking(move || -> Result<_, BrokerError> { Ok(RemoteStore::open(&config)?) })
+            .await??;
     Ok(store.map(|store| {
         let (replicas, controller) = (node.replicas.clone(), node.controller.clone());
         TierTasks::start(Tier::new(

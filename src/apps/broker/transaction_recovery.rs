@@ -1,12 +1,16 @@
-//! Reconciles the partitions of a single node with its transaction coordinators after a power failure (decision 4).
+//! Reconciles the partitions of a single node with its transaction coordinators after a power
+//! failure (decision 4).
 //!
-//! A partition and `__transaction_state` lose their unsynced records independently, which has three effects:
+//! A partition and `__transaction_state` lose their unsynced records independently, which has three
+//! effects:
 //!
-//! - A transaction is open in a partition, although its coordinator has completed it or has never stored it. It would block
-//!   `read_committed` consumers, and the next commit of its producer would include its records.
-//! - A partition has aborted a transaction that is open for its coordinator. The producer would commit it without these records.
-//! - A partition knows a later producer epoch than the coordinator. It would reject the batches of the next producers, or take them
-//!   for duplicates.
+//! - A transaction is open in a partition, although its coordinator has completed it or has never
+//!   stored it. It would block `read_committed` consumers, and the next commit of its producer
+//!   would include its records.
+//! - A partition has aborted a transaction that is open for its coordinator. The producer would
+//!   commit it without these records.
+//! - A partition knows a later producer epoch than the coordinator. It would reject the batches of
+//!   the next producers, or take them for duplicates.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
@@ -28,12 +32,14 @@ use tracing::warn;
 const WAIT_MAX: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 const BACKGROUND_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Empty file in a log directory that exists until the reconciliation is complete, also across a clean shutdown.
+/// Empty file in a log directory that exists until the reconciliation is complete, also across a
+/// clean shutdown.
 const PENDING_FILE: &str = ".ottla_unreconciled";
 
 type Producers = Vec<(TopicPartition, ProducerSummary)>;
 
-/// Records that a reconciliation is due, if the shutdown was unclean and this node has all coordinators. Blocks.
+/// Records that a reconciliation is due, if the shutdown was unclean and this node has all
+/// coordinators. Blocks.
 pub(super) fn schedule(node: &Node, image: &Image) {
     let dirs = node.replicas.log_dirs().dirs();
     if has_all_coordinators(node, image)
@@ -45,15 +51,18 @@ pub(super) fn schedule(node: &Node, image: &Image) {
     }
 }
 
-/// Does nothing unless a reconciliation is due. Must run before the client ports are opened, so that it finds the producers as
-/// recovery has left them.
+/// Does nothing unless a reconciliation is due. Must run before the client ports are opened, so
+/// that it finds the producers as recovery has left them.
 pub(super) async fn run(node: &Arc<Node>) {
     let image = node.image.load_full();
     if !has_all_coordinators(node, &image) {
         return;
     }
     let checked = node.clone();
-    if !spawn_blocking(move || is_due(&checked)).await.unwrap_or(true) {
+    if !spawn_blocking(move || is_due(&checked))
+        .await
+        .unwrap_or(true)
+    {
         return;
     }
 
@@ -109,9 +118,12 @@ fn has_all_coordinators(node: &Node, image: &Image) -> bool {
     partitions.all(|(_, state)| state.replicas == [node.config.node_id])
 }
 
-/// Reconciles the producers that were `found` before the client ports were opened. Ignores later transactions, which may be newer
-/// than the response of their coordinator.
-async fn reconcile(node: &Node, found: &[(TopicPartition, ProducerSummary)]) -> Result<(), ErrorCode> {
+/// Reconciles the producers that were `found` before the client ports were opened. Ignores later
+/// transactions, which may be newer than the response of their coordinator.
+async fn reconcile(
+    node: &Node,
+    found: &[(TopicPartition, ProducerSummary)],
+) -> Result<(), ErrorCode> {
     let mut latest_epochs = BTreeMap::new();
     for (_, producer) in found {
         let latest = latest_epochs.entry(producer.producer_id).or_insert(0);
@@ -121,13 +133,17 @@ async fn reconcile(node: &Node, found: &[(TopicPartition, ProducerSummary)]) -> 
         return Ok(());
     }
 
-    // This also ends the outdated transactions of these producers, so the remaining ones are those of the partitions.
+    // This also ends the outdated transactions of these producers, so the remaining ones are those
+    // of the partitions.
     node.transactions.skip_epochs(&latest_epochs).await?;
     let known = node
         .transactions
         .describe_producers(latest_epochs.into_keys().collect())
         .await?;
-    let known: HashMap<_, _> = known.into_iter().map(|txn| (txn.producer_id, txn)).collect();
+    let known: HashMap<_, _> = known
+        .into_iter()
+        .map(|txn| (txn.producer_id, txn))
+        .collect();
 
     for (partition, producer) in found {
         if let Some(txn) = known.get(&producer.producer_id)
@@ -141,9 +157,9 @@ async fn reconcile(node: &Node, found: &[(TopicPartition, ProducerSummary)]) -> 
     let mut open = transactional_producers(node).await;
     open.retain(|(partition, producer)| {
         producer.current_txn_start_offset >= 0
-            && found
-                .iter()
-                .any(|(name, old)| transaction_of(old) == transaction_of(producer) && name == partition)
+            && found.iter().any(|(name, old)| {
+                transaction_of(old) == transaction_of(producer) && name == partition
+            })
     });
 
     let mut result = Ok(());
@@ -153,9 +169,12 @@ async fn reconcile(node: &Node, found: &[(TopicPartition, ProducerSummary)]) -> 
         match txn.map(|txn| txn.state) {
             Some("Ongoing") => {}
             // The partition rejects the marker if it belongs to an earlier transaction.
-            Some("PrepareCommit" | "PrepareAbort") => result = Err(ErrorCode::ConcurrentTransactions),
+            Some("PrepareCommit" | "PrepareAbort") => {
+                result = Err(ErrorCode::ConcurrentTransactions)
+            }
             _ => {
-                // Otherwise, the producer could commit the rest of its transaction without these records.
+                // Otherwise, the producer could commit the rest of its transaction without these
+                // records.
                 if let Some(stored) = stored
                     && stored.producer_epoch == producer.producer_epoch
                 {
@@ -168,7 +187,8 @@ async fn reconcile(node: &Node, found: &[(TopicPartition, ProducerSummary)]) -> 
     result
 }
 
-/// Returns whether a partition has an abort marker for a transaction that is still open. Recovery writes one at a hole.
+/// Returns whether a partition has an abort marker for a transaction that is still open. Recovery
+/// writes one at a hole.
 async fn is_aborted_by_recovery(
     node: &Node,
     txn: &Description,
@@ -180,10 +200,13 @@ async fn is_aborted_by_recovery(
         return false;
     }
 
-    // After a commit marker, the coordinator has only lost its decision, and the producer can continue.
-    let marker =
-        node.markers
-            .last_marker_after_loss(partition, txn.producer_id, txn.start_ms.saturating_add(1));
+    // After a commit marker, the coordinator has only lost its decision, and the producer can
+    // continue.
+    let marker = node.markers.last_marker_after_loss(
+        partition,
+        txn.producer_id,
+        txn.start_ms.saturating_add(1),
+    );
     marker.await == Some(EndTxn::Abort)
 }
 
@@ -204,19 +227,32 @@ fn transaction_of(producer: &ProducerSummary) -> (i64, i16, i64) {
 async fn transactional_producers(node: &Node) -> Producers {
     let mut partitions = node.replicas.all();
     partitions.retain(|partition| {
-        !partition.is_offline() && partition.state().is_some_and(|state| state.replicas.len() == 1)
+        !partition.is_offline()
+            && partition
+                .state()
+                .is_some_and(|state| state.replicas.len() == 1)
     });
 
     let mut found = Vec::new();
     for partition in partitions {
-        let producers = partition.active_producers().done().await.unwrap_or_default();
-        let transactional = producers.into_iter().filter(ProducerSummary::is_transactional);
+        let producers = partition
+            .active_producers()
+            .done()
+            .await
+            .unwrap_or_default();
+        let transactional = producers
+            .into_iter()
+            .filter(ProducerSummary::is_transactional);
         found.extend(transactional.map(|producer| (partition.name().clone(), producer)));
     }
     found
 }
 
-async fn abort(node: &Node, partition: TopicPartition, producer: ProducerSummary) -> Result<(), ErrorCode> {
+async fn abort(
+    node: &Node,
+    partition: TopicPartition,
+    producer: ProducerSummary,
+) -> Result<(), ErrorCode> {
     let marker = TxnMarker {
         producer_id: producer.producer_id,
         producer_epoch: producer.producer_epoch,
@@ -224,7 +260,10 @@ async fn abort(node: &Node, partition: TopicPartition, producer: ProducerSummary
         coordinator_epoch: producer.coordinator_epoch.max(0),
         transaction_version: 0,
     };
-    let errors = node.markers.write(marker, std::slice::from_ref(&partition)).await;
+    let errors = node
+        .markers
+        .write(marker, std::slice::from_ref(&partition))
+        .await;
     if let Some(error) = errors.into_iter().find(|error| *error != ErrorCode::None) {
         return Err(error);
     }

@@ -4,11 +4,13 @@ use std::net::IpAddr;
 
 use clap::{Args, Subcommand};
 use ottla_base::ErrorCode;
-use ottla_client::acls::{Acl, AclEntry, AclFilter, PatternType, Permission, ResourcePattern, ResourceType};
+use ottla_client::acls::{
+    Acl, AclEntry, AclFilter, PatternType, Permission, ResourcePattern, ResourceType,
+};
 use ottla_client::{Client, terminal};
 use ottla_client_operations::access::acl_text::{
-    EVERYONE, describe, label, parse_host, parse_operations, parse_resource, principal, resource_text,
-    user_name,
+    EVERYONE, describe, label, parse_host, parse_operations, parse_resource, principal,
+    resource_text, user_name,
 };
 use ottla_client_operations::access::policy::{Decision, Policy, Question};
 use ottla_config::AuthorizerSettings;
@@ -19,10 +21,12 @@ use super::output::{Output, count};
 use super::{CommandError, Confirm};
 
 const NO_AUTHORIZER: &str = "\
-no authorizer is configured, so every client may do everything. To use ACLs, set this on all nodes and restart them:
+no authorizer is configured, so every client may do everything. To use ACLs, set this on all nodes \
+                             and restart them:
   authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
   super.users=User:NAME
-Users in super.users may always do everything. Include your own; on PLAINTEXT listeners, it is User:ANONYMOUS.";
+Users in super.users may always do everything. Include your own; on PLAINTEXT listeners, it is \
+                             User:ANONYMOUS.";
 
 pub const EXAMPLES: &str = "\
 Examples:
@@ -36,8 +40,10 @@ Examples:
 
 Resources: topic:NAME, group:ID, transactional-id:ID, token:ID, user-principal:NAME, cluster.
   A name that ends with * stands for all names with this prefix.
-Operations: read, write, create, delete, alter, describe, describe-configs, alter-configs, cluster-action,
-  idempotent-write, create-tokens, describe-tokens, all; and for what clients need: produce, consume.";
+Operations: read, write, create, delete, alter, describe, describe-configs, alter-configs, \
+                            cluster-action,
+  idempotent-write, create-tokens, describe-tokens, all; and for what clients need: produce, \
+                            consume.";
 
 #[derive(Subcommand)]
 pub enum Verb {
@@ -54,7 +60,8 @@ pub enum Verb {
     /// Deny a user something, even if another permission allows it.
     #[command(after_help = EXAMPLES)]
     Deny(Grant),
-    /// Show whether the ACLs allow a user to do something, and which of them decide. Exits with 1 unless one allows it.
+    /// Show whether the ACLs allow a user to do something, and which of them decide. Exits with 1
+    /// unless one allows it.
     #[command(after_help = EXAMPLES)]
     Check(Check),
     /// Remove ACLs that allow or deny operations.
@@ -84,7 +91,8 @@ pub struct Grant {
 impl Grant {
     pub fn validate(&self) -> Result<(), CommandError> {
         for resource in &self.resources {
-            parse_operations(&self.operations, resource.resource_type).map_err(CommandError::Usage)?;
+            parse_operations(&self.operations, resource.resource_type)
+                .map_err(CommandError::Usage)?;
         }
         Ok(())
     }
@@ -149,7 +157,9 @@ impl Verbs for Verb {
             Self::Remove { removal, confirm } => remove(client, output, &removal, confirm).await,
         };
         match result {
-            Err(CommandError::Client(error)) if error.code() == Some(ErrorCode::SecurityDisabled) => {
+            Err(CommandError::Client(error))
+                if error.code() == Some(ErrorCode::SecurityDisabled) =>
+            {
                 Err(CommandError::Failed(NO_AUTHORIZER.to_owned()))
             }
             result => result,
@@ -204,8 +214,8 @@ async fn add(
 ) -> Result<(), CommandError> {
     let mut acls = Vec::new();
     for resource in &grant.resources {
-        for operation in
-            parse_operations(&grant.operations, resource.resource_type).map_err(CommandError::Usage)?
+        for operation in parse_operations(&grant.operations, resource.resource_type)
+            .map_err(CommandError::Usage)?
         {
             let entry = AclEntry {
                 principal: principal(&grant.user),
@@ -224,11 +234,18 @@ async fn add(
             .iter()
             .any(|resource| resource.resource_type == kind)
     };
-    let is_consumer = grant.operations.split(',').any(|name| name.trim() == "consume");
-    if permission == Permission::Allow && is_consumer && has(ResourceType::Topic) && !has(ResourceType::Group)
+    let is_consumer = grant
+        .operations
+        .split(',')
+        .any(|name| name.trim() == "consume");
+    if permission == Permission::Allow
+        && is_consumer
+        && has(ResourceType::Topic)
+        && !has(ResourceType::Group)
     {
         eprintln!(
-            "note: consumers in a group also need a permission for it: ottla acl allow '{}' consume group:NAME",
+            "note: consumers in a group also need a permission for it: ottla acl allow '{}' \
+             consume group:NAME",
             grant.user
         );
     }
@@ -244,14 +261,23 @@ async fn check(client: &Client, output: Output, check: Check) -> Result<(), Comm
         name,
         pattern_type,
     } = check.resource;
-    let operations = parse_operations(&check.operation, resource_type).map_err(CommandError::Usage)?;
+    let operations =
+        parse_operations(&check.operation, resource_type).map_err(CommandError::Usage)?;
     let (&[operation], PatternType::Literal) = (&operations[..], pattern_type) else {
-        let message = "name one operation and one resource, as in: ottla acl check alice read topic:orders";
+        let message =
+            "name one operation and one resource, as in: ottla acl check alice read topic:orders";
         return Err(CommandError::Usage(message.to_owned()));
     };
-    let question = Question::new(principal(&check.user), check.host, operation, resource_type, name);
+    let question = Question::new(
+        principal(&check.user),
+        check.host,
+        operation,
+        resource_type,
+        name,
+    );
     let question = question.map_err(CommandError::Usage)?;
-    // Brokers do not reveal these settings. With these values, the decision shows whether they matter.
+    // Brokers do not reveal these settings. With these values, the decision shows whether they
+    // matter.
     let settings = AuthorizerSettings {
         allows_without_acls: true,
         ..AuthorizerSettings::default()
@@ -279,10 +305,12 @@ async fn check(client: &Client, output: Output, check: Check) -> Result<(), Comm
     let why = match answer.decision {
         Decision::AllowedByAcl | Decision::SuperUser => return Ok(()),
         Decision::DeniedByAcl => "an ACL denies this, unless the user is in super.users",
-        Decision::NotAllowed => "no ACL allows this, so it is denied unless the user is in super.users",
+        Decision::NotAllowed => {
+            "no ACL allows this, so it is denied unless the user is in super.users"
+        }
         Decision::AllowedWithoutAcl => {
-            "the resource has no ACLs, so this is denied unless allow.everyone.if.no.acl.found is true or the user is in \
-             super.users"
+            "the resource has no ACLs, so this is denied unless allow.everyone.if.no.acl.found is \
+             true or the user is in super.users"
         }
     };
     Err(CommandError::Failed(why.to_owned()))
@@ -300,13 +328,18 @@ async fn remove(
         .as_deref()
         .filter(|operations| *operations != "any");
     for resource in &removal.resources {
-        parse_operations(operations.unwrap_or("all"), resource.resource_type).map_err(CommandError::Usage)?;
+        parse_operations(operations.unwrap_or("all"), resource.resource_type)
+            .map_err(CommandError::Usage)?;
     }
     let resources = removal.resources.iter().map(AclFilter::of_resource);
     let mut acls = find(client, resources.collect()).await?;
     acls.retain(|acl| {
-        user.as_ref().is_none_or(|user| acl.entry.principal == *user)
-            && removal.host.as_ref().is_none_or(|host| is_host_of(acl, host))
+        user.as_ref()
+            .is_none_or(|user| acl.entry.principal == *user)
+            && removal
+                .host
+                .as_ref()
+                .is_none_or(|host| is_host_of(acl, host))
             && removal.only.is_none_or(|only| acl.entry.permission == only)
             && operations.is_none_or(|operations| has_operation(acl, operations))
     });
@@ -320,7 +353,9 @@ async fn remove(
         let filter = |acl: &Acl| AclFilter::of_resource(&acl.resource).with_entry(&acl.entry);
         let filters: Vec<AclFilter> = acls.iter().map(filter).collect();
         client.delete_acls(&filters).await?;
-        output.print(&rows, || println!("removed {}", count(rows.len(), "permission")))?;
+        output.print(&rows, || {
+            println!("removed {}", count(rows.len(), "permission"))
+        })?;
     }
     Ok(())
 }
@@ -334,13 +369,14 @@ fn applying_to(resource: &ResourcePattern) -> AclFilter {
     filter
 }
 
-/// Returns whether an ACL has this host, verbatim or normalized. Other tools may have stored a host that [`parse_host`]
-/// rejects or normalizes.
+/// Returns whether an ACL has this host, verbatim or normalized. Other tools may have stored a host
+/// that [`parse_host`] rejects or normalizes.
 fn is_host_of(acl: &Acl, host: &str) -> bool {
     acl.entry.host == host || parse_host(host).is_ok_and(|host| acl.entry.host == host)
 }
 
-/// Returns whether the ACL is for one of the operations. Operations that its resource type does not have are ignored.
+/// Returns whether the ACL is for one of the operations. Operations that its resource type does not
+/// have are ignored.
 fn has_operation(acl: &Acl, names: &str) -> bool {
     names.split(',').any(|name| {
         let operations = parse_operations(name, acl.resource.resource_type);

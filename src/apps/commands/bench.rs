@@ -28,7 +28,8 @@ Examples:
   ottla bench produce --rate 10000 --size 1000      latency with a fixed load
   ottla bench produce --acks 1 -z lz4 --partitions 6
 
-Without --topic, a topic is created and deleted afterwards. Without --rate, the latency includes the time that records wait
+Without --topic, a topic is created and deleted afterwards. Without --rate, the latency includes \
+                        the time that records wait
 in the memory of the producer.";
 
 /// `buffer.memory` of the producer. A larger buffer would only increase the latency.
@@ -155,7 +156,8 @@ impl Produce {
         Ok(topic.name)
     }
 
-    /// Writes records until the duration has elapsed or a signal arrives. Returns the summary and, after a signal, the exit code.
+    /// Writes records until the duration has elapsed or a signal arrives. Returns the summary and,
+    /// after a signal, the exit code.
     async fn measure(
         &self,
         client: Arc<Client>,
@@ -168,7 +170,8 @@ impl Produce {
         let on_completed = move |batch: Completed<'_, Instant>| recorded.lock().add(&batch);
         let producer = Producer::open(client, settings, on_completed).await?;
         let topic = producer.topic(topic).await?;
-        // Values are slices of a string of random UUIDs, which compresses about as well as typical text.
+        // Values are slices of a string of random UUIDs, which compresses about as well as typical
+        // text.
         let mut text = String::new();
         while text.len() < 2 * self.size + 1 {
             text += &Uuid::new_v4().to_string();
@@ -179,7 +182,8 @@ impl Produce {
             code = signals.next() => Some(code),
             () = self.send(&topic, &text) => None,
         };
-        // Let a signal interrupt the flush, which waits for the delivery timeout if the broker is down.
+        // Let a signal interrupt the flush, which waits for the delivery timeout if the broker is
+        // down.
         tokio::select! {
             biased;
             code = signals.next() => interrupted = Some(code),
@@ -220,7 +224,11 @@ impl Produce {
 }
 
 /// Deletes the temporary benchmark topic. A signal cancels the wait.
-async fn delete_topic(client: &Client, topic: &str, signals: &mut Signals) -> Result<(), CommandError> {
+async fn delete_topic(
+    client: &Client,
+    topic: &str,
+    signals: &mut Signals,
+) -> Result<(), CommandError> {
     let topics = [topic];
     tokio::select! {
         biased;

@@ -67,8 +67,14 @@ impl Verbs for Verb {
         };
         let activity = ClusterActivity::read(client, &query, |_| {}).await?;
         for missing in &activity.missing {
-            let reason = missing.error.as_deref().unwrap_or("it is not an Ottla broker");
-            eprintln!("warning: no client data from broker {}: {reason}", missing.broker);
+            let reason = missing
+                .error
+                .as_deref()
+                .unwrap_or("it is not an Ottla broker");
+            eprintln!(
+                "warning: no client data from broker {}: {reason}",
+                missing.broker
+            );
         }
         for broker in activity.brokers.iter().filter(|broker| broker.is_truncated) {
             eprintln!(
@@ -85,8 +91,11 @@ impl Verbs for Verb {
             return print_refusals(&activity, output);
         }
         output.print(&activity.applications, || {
-            let applications: Vec<&Application> =
-                activity.applications.iter().map(|one| &one.application).collect();
+            let applications: Vec<&Application> = activity
+                .applications
+                .iter()
+                .map(|one| &one.application)
+                .collect();
             if query.topic.is_some() {
                 print_accesses(&applications);
             } else {
@@ -109,8 +118,12 @@ fn print_applications(applications: &[&Application]) {
         .column("OUT/S", |one| {
             rate(one.reads.iter().map(|row| row.bytes_per_second).sum())
         })
-        .column("WRITES", |one| topics(one.writes.iter().map(|row| &row.topic)))
-        .column("READS", |one| topics(one.reads.iter().map(|row| &row.topic)))
+        .column("WRITES", |one| {
+            topics(one.writes.iter().map(|row| &row.topic))
+        })
+        .column("READS", |one| {
+            topics(one.reads.iter().map(|row| &row.topic))
+        })
         .column("LAST SEEN", |one| ago(one.last_seen_ms))
         .print();
 }
@@ -165,8 +178,12 @@ fn print_refusals(activity: &ClusterActivity, output: Output) -> Result<(), Comm
             .column("BROKERS", |one| ids(&one.brokers))
             .column("LISTENER", |one| &one.refusal.client.listener)
             .column("HOST", |one| one.refusal.client.host)
-            .column("PRINCIPAL", |one| or_dash(one.refusal.client.principal.as_ref()))
-            .column("CLIENT ID", |one| or_dash(one.refusal.client.client_id.as_ref()))
+            .column("PRINCIPAL", |one| {
+                or_dash(one.refusal.client.principal.as_ref())
+            })
+            .column("CLIENT ID", |one| {
+                or_dash(one.refusal.client.client_id.as_ref())
+            })
             .column("CAUSE", |one| &one.refusal.cause)
     })
 }
@@ -243,12 +260,18 @@ fn software(application: &Application) -> String {
         .instances
         .iter()
         .filter_map(|instance| instance.software.as_ref());
-    let distinct: BTreeSet<String> = known.map(|(name, version)| format!("{name} {version}")).collect();
+    let distinct: BTreeSet<String> = known
+        .map(|(name, version)| format!("{name} {version}"))
+        .collect();
     abbreviated(distinct.iter().map(String::as_str).collect())
 }
 
 fn topics<'a>(topics: impl Iterator<Item = &'a Option<String>>) -> String {
-    abbreviated(topics.map(|topic| topic.as_deref().unwrap_or(OTHER)).collect())
+    abbreviated(
+        topics
+            .map(|topic| topic.as_deref().unwrap_or(OTHER))
+            .collect(),
+    )
 }
 
 /// Lists the first names and counts the others.

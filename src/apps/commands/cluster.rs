@@ -33,16 +33,23 @@ pub enum Verb {
         after_help = "\
 Examples:
   ottla cluster health --can-stop 2 --wait && systemctl restart ottla      on node 2
-  ottla cluster health --wait 30m                                          until all replicas have caught up
+  ottla cluster health --wait 30m                                          until all replicas have \
+                      caught up
 
-Reported are offline, under-replicated and under-min-ISR partitions, fenced brokers, full, hanging or failed
-log directories, damaged replicas, and a missing or lagging controller. Maintenance, decommissions and brokers at
-their replica limit are warnings. Nodes that cannot be stopped now without an interruption are listed, too; they
-only affect the exit code with --can-stop. A node that is stopped in maintenance is a warning, but --wait waits for it.
+Reported are offline, under-replicated and under-min-ISR partitions, fenced brokers, full, hanging \
+                      or failed
+log directories, damaged replicas, and a missing or lagging controller. Maintenance, decommissions \
+                      and brokers at
+their replica limit are warnings. Nodes that cannot be stopped now without an interruption are \
+                      listed, too; they
+only affect the exit code with --can-stop. A node that is stopped in maintenance is a warning, but \
+                      --wait waits for it.
 
-Groups, clients, transactions and low disk space are not checked. The console and the alert rules report them.
+Groups, clients, transactions and low disk space are not checked. The console and the alert rules \
+                      report them.
 
-The check reads no records: it lists only the damage that a broker has already detected. 'ottla scrub' searches for more."
+The check reads no records: it lists only the damage that a broker has already detected. 'ottla \
+                      scrub' searches for more."
     )]
     Health(HealthCheck),
     /// List the brokers.
@@ -51,7 +58,8 @@ The check reads no records: it lists only the damage that a broker has already d
     /// Show the controllers and how far they have replicated the metadata log.
     #[command(visible_alias = "controllers")]
     Quorum,
-    /// Store the voters in the metadata log, so that controllers can be added and removed. This cannot be undone.
+    /// Store the voters in the metadata log, so that controllers can be added and removed. This
+    /// cannot be undone.
     MakeDynamic,
     /// Add a running controller to the voters of a dynamic quorum.
     AddController(voters::AddController),
@@ -75,7 +83,8 @@ The check reads no records: it lists only the damage that a broker has already d
 
 #[derive(Args)]
 pub struct HealthCheck {
-    /// Also fail if stopping this node would make a partition unavailable, or leave the controllers without a majority.
+    /// Also fail if stopping this node would make a partition unavailable, or leave the controllers
+    /// without a majority.
     #[arg(long, value_name = "ID")]
     can_stop: Option<i32>,
     /// Repeat the check until it succeeds, for at most this time. Default: 10m.
@@ -162,11 +171,15 @@ impl HealthCheck {
         }
     }
 
-    /// Fails if `--can-stop` names an unknown node. A mistyped id would otherwise pass, because no partition depends on it.
+    /// Fails if `--can-stop` names an unknown node. A mistyped id would otherwise pass, because no
+    /// partition depends on it.
     fn check_node(&self, state: &State) -> Result<(), CommandError> {
         match self.can_stop {
-            // If the quorum cannot be described, the id may belong to a controller. The health check then fails anyway.
-            Some(id) if !state.has_node(id) && !state.has_no_controller && !state.is_quorum_denied => {
+            // If the quorum cannot be described, the id may belong to a controller. The health
+            // check then fails anyway.
+            Some(id)
+                if !state.has_node(id) && !state.has_no_controller && !state.is_quorum_denied =>
+            {
                 Err(CommandError::Usage(format!(
                     "the cluster has no node {id}. List all with: ottla cluster quorum"
                 )))
@@ -183,7 +196,8 @@ impl HealthCheck {
             }
             if let Some(unchecked) = health.unchecked.first() {
                 return Some(format!(
-                    "failed to check {unchecked}, so it is unknown whether node {id} can be stopped"
+                    "failed to check {unchecked}, so it is unknown whether node {id} can be \
+                     stopped"
                 ));
             }
         }
@@ -191,7 +205,9 @@ impl HealthCheck {
         if let Some(id) = health.restarting_node()
             && (self.wait.is_some() || self.can_stop.is_some())
         {
-            return Some(format!("node {id} is in maintenance, and is not in sync yet"));
+            return Some(format!(
+                "node {id} is in maintenance, and is not in sync yet"
+            ));
         }
         let problems = count(health.problems.len(), "problem");
         (!health.healthy).then(|| format!("the cluster has {problems}"))
@@ -220,7 +236,8 @@ async fn info(client: &Client, output: Output) -> Result<(), CommandError> {
         ids.sort_unstable();
         ids
     };
-    // A failure to describe the quorum is only a warning, so that the cluster id is shown even without an active controller.
+    // A failure to describe the quorum is only a warning, so that the cluster id is shown even
+    // without an active controller.
     let quorum = client.describe_quorum().await;
     let quorum = quorum
         .inspect_err(|error| eprintln!("warning: the controllers are not shown: {error}"))
@@ -269,7 +286,9 @@ async fn brokers(client: &Client, output: Output) -> Result<(), CommandError> {
     output.list(&brokers, |table| {
         table
             .column("ID", |broker| broker.id)
-            .column("ADDRESS", |broker| format!("{}:{}", broker.host, broker.port))
+            .column("ADDRESS", |broker| {
+                format!("{}:{}", broker.host, broker.port)
+            })
             .column("RACK", |broker| broker.rack.as_deref().unwrap_or_default())
             .column("STATE", |broker| {
                 let state = if broker.fenced { "fenced" } else { "active" };
@@ -310,7 +329,9 @@ async fn features(client: &Client, output: Output) -> Result<(), CommandError> {
 async fn unregister(client: &Client, output: Output, id: i32) -> Result<(), CommandError> {
     cluster::check_unused(client, id).await?;
     client.unregister_broker(id).await?;
-    output.print(&json!({ "id": id }), || println!("unregistered broker {id}"))
+    output.print(&json!({ "id": id }), || {
+        println!("unregistered broker {id}")
+    })
 }
 
 fn print_health(health: &Health) {

@@ -47,7 +47,8 @@ pub enum Verb {
     Set {
         /// Topic, broker, group and so on, such as topic/orders.
         resource: Resource,
-        /// Configs and their new values. Durations can have the units d, h, m and s, sizes KiB, MiB and GiB.
+        /// Configs and their new values. Durations can have the units d, h, m and s, sizes KiB, MiB
+        /// and GiB.
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = units::config)]
         configs: Vec<(String, String)>,
         #[command(flatten)]
@@ -85,7 +86,9 @@ impl Verb {
     pub fn permissions(&self) -> String {
         let (operation, Resource { resource, .. }) = match self {
             Self::Get { resource, .. } => ("describe-configs", resource),
-            Self::Set { resource, .. } | Self::Unset { resource, .. } => ("alter-configs", resource),
+            Self::Set { resource, .. } | Self::Unset { resource, .. } => {
+                ("alter-configs", resource)
+            }
         };
         match resource.kind {
             ResourceKind::Topic => permission(operation, "topic", [&resource.name]),
@@ -98,7 +101,11 @@ impl Verb {
 impl Verbs for Verb {
     async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
         match self {
-            Self::Get { resource, keys, all } => get(client, output, &resource, &keys, all).await,
+            Self::Get {
+                resource,
+                keys,
+                all,
+            } => get(client, output, &resource, &keys, all).await,
             Self::Set {
                 resource,
                 configs,
@@ -129,7 +136,10 @@ async fn get(
     resource.check_broker(client)?;
     let mut configs = match client.describe_configs(&resource.resource).await {
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
-            return Err(CommandError::Failed(format!("{} does not exist", resource.name)));
+            return Err(CommandError::Failed(format!(
+                "{} does not exist",
+                resource.name
+            )));
         }
         configs => configs?,
     };
@@ -150,13 +160,18 @@ async fn get(
     let entries: Vec<Entry> = configs.into_iter().map(entry).collect();
     if entries.is_empty() {
         return output.print(&entries, || {
-            println!("{} has only default values. Show them with --all.", resource.name);
+            println!(
+                "{} has only default values. Show them with --all.",
+                resource.name
+            );
         });
     }
     output.list(&entries, |table| {
         table
             .column("KEY", |entry| &entry.key)
-            .column("VALUE", |entry| entry.value.as_deref().unwrap_or("(hidden)"))
+            .column("VALUE", |entry| {
+                entry.value.as_deref().unwrap_or("(hidden)")
+            })
             .column("SET BY", |entry| entry.source)
     })
 }
@@ -195,11 +210,13 @@ async fn alter(
     confirm: Confirm,
 ) -> Result<(), CommandError> {
     resource.check_broker(client)?;
-    let current = config_changes::check(client, output, &resource.resource, &changes, confirm).await?;
+    let current =
+        config_changes::check(client, output, &resource.resource, &changes, confirm).await?;
     let dry_run = confirm.is_dry_run();
     let own_source = own_source(&resource.resource);
     let mut needed = changes.clone();
-    // Setting `min.insync.replicas` for the cluster clears the ELRs of all partitions, even if the value stays the same.
+    // Setting `min.insync.replicas` for the cluster clears the ELRs of all partitions, even if the
+    // value stays the same.
     needed.retain(|(key, value)| {
         let is_same = |config: &ConfigEntry| {
             config.name == *key && config.value == *value && config.source == own_source
@@ -207,7 +224,9 @@ async fn alter(
         key != "min.insync.replicas" || !current.iter().any(is_same)
     });
     if !dry_run && !needed.is_empty() {
-        client.alter_configs(&resource.resource, &needed, false).await?;
+        client
+            .alter_configs(&resource.resource, &needed, false)
+            .await?;
     }
     let changed = changes.into_iter().map(|(key, value)| {
         let source = match value {
@@ -269,7 +288,8 @@ fn source_after_reset(configs: &[ConfigEntry], key: &str, own: ConfigSource) -> 
 }
 
 impl Resource {
-    /// Fails if the resource belongs to a broker that is not running, instead of retrying requests to it until the timeout.
+    /// Fails if the resource belongs to a broker that is not running, instead of retrying requests
+    /// to it until the timeout.
     fn check_broker(&self, client: &Client) -> Result<(), CommandError> {
         let ConfigResource { kind, name } = &self.resource;
         match name.parse() {
@@ -285,7 +305,8 @@ impl FromStr for Resource {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let form = "expected a resource such as topic/orders, broker/1, broker/default or group/NAME";
+        let form =
+            "expected a resource such as topic/orders, broker/1, broker/default or group/NAME";
         let (kind, name) = text.split_once(['/', ':']).ok_or(form)?;
         let kind = match kind {
             "topic" => ResourceKind::Topic,
@@ -315,11 +336,20 @@ mod tests {
     fn resources_have_a_kind_and_a_name() {
         let parse = |text: &str| text.parse::<Resource>().ok().map(|parsed| parsed.resource);
         let resource = |kind, name| Some(ConfigResource::new(kind, name));
-        assert_eq!(parse("topic/orders"), resource(ResourceKind::Topic, "orders"));
+        assert_eq!(
+            parse("topic/orders"),
+            resource(ResourceKind::Topic, "orders")
+        );
         assert_eq!(parse("group:a/b"), resource(ResourceKind::Group, "a/b"));
         assert_eq!(parse("group/a/b"), resource(ResourceKind::Group, "a/b"));
         assert_eq!(parse("broker/default"), resource(ResourceKind::Broker, ""));
-        for invalid in ["orders", "topic/", "table/a", "broker/one", "logger/default"] {
+        for invalid in [
+            "orders",
+            "topic/",
+            "table/a",
+            "broker/one",
+            "logger/default",
+        ] {
             assert_eq!(parse(invalid), None, "{invalid}");
         }
     }

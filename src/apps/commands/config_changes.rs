@@ -7,8 +7,9 @@ use ottla_client_operations::configs;
 use super::output::Output;
 use super::{CommandError, Confirm};
 
-/// Validates changes, and asks for confirmation if they can delete records. A value of `None` resets a config. Returns
-/// the current configs, which are empty if the user may change them but not read them.
+/// Validates changes, and asks for confirmation if they can delete records. A value of `None`
+/// resets a config. Returns the current configs, which are empty if the user may change them but
+/// not read them.
 pub async fn check(
     client: &Client,
     output: Output,

@@ -26,8 +26,9 @@ impl Confirm {
         self.dry_run
     }
 
-    /// Prints `lines`, which describe the changes, and asks for confirmation. A dry run prints the changes as the result
-    /// of the command and returns false. Without a terminal, `--yes` is required.
+    /// Prints `lines`, which describe the changes, and asks for confirmation. A dry run prints the
+    /// changes as the result of the command and returns false. Without a terminal, `--yes` is
+    /// required.
     pub fn ask<T: Serialize + ?Sized>(
         self,
         client: &Client,
@@ -47,7 +48,8 @@ impl Confirm {
             }
             return Ok(true);
         }
-        // Print to standard error, so that the user sees the changes even if standard output is redirected.
+        // Print to standard error, so that the user sees the changes even if standard output is
+        // redirected.
         lines.iter().for_each(|line| eprintln!("{line}"));
         if !stdin().is_terminal() {
             let why = "confirm the changes with --yes, or only show them with --dry-run";
@@ -59,7 +61,8 @@ impl Confirm {
     }
 }
 
-/// Asks a question on standard error. Fails with [`CommandError::Declined`] unless the answer is yes.
+/// Asks a question on standard error. Fails with [`CommandError::Declined`] unless the answer is
+/// yes.
 pub fn prompt(question: &str) -> Result<(), CommandError> {
     eprint!("{question} [y/N] ");
     let mut answer = String::new();

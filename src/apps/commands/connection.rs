@@ -1,4 +1,5 @@
-//! Connection options, the connection to the cluster, and the arguments shared by all `ottla NOUN VERB` commands.
+//! Connection options, the connection to the cluster, and the arguments shared by all
+//! `ottla NOUN VERB` commands.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -14,10 +15,12 @@ use tokio::runtime::Builder;
 use super::output::Output;
 use super::{CommandError, profile};
 
-/// Timeout of an operation including its retries, unless the configuration sets `default.api.timeout.ms`. Kafka's
-/// tools wait for a minute, which is too long for interactive use.
+/// Timeout of an operation including its retries, unless the configuration sets
+/// `default.api.timeout.ms`. Kafka's tools wait for a minute, which is too long for interactive
+/// use.
 const API_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time for which the first connection is retried. It is short, because a refused connection usually means a wrong address.
+/// Time for which the first connection is retried. It is short, because a refused connection
+/// usually means a wrong address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const BOOTSTRAP_SERVERS: &str = "bootstrap.servers";
 const DEFAULT_BROKERS: &str = "localhost:9092";
@@ -29,8 +32,8 @@ const PROFILE_VARIABLE: &str = "OTTLA_PROFILE";
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Connection")]
 pub struct Connection {
-    /// Brokers to connect to first. The others are found through them. Default: bootstrap.servers of the profile or of
-    /// the config file, or else localhost:9092. The default port is 9092.
+    /// Brokers to connect to first. The others are found through them. Default: bootstrap.servers
+    /// of the profile or of the config file, or else localhost:9092. The default port is 9092.
     #[arg(
         short = 'b',
         long,
@@ -40,8 +43,8 @@ pub struct Connection {
         global = true
     )]
     brokers: Option<String>,
-    /// Use the settings in ~/.config/ottla/NAME.properties, which has the format of --config. Default:
-    /// default.properties, if it exists.
+    /// Use the settings in ~/.config/ottla/NAME.properties, which has the format of --config.
+    /// Default: default.properties, if it exists.
     #[arg(long, value_name = "NAME", env = PROFILE_VARIABLE, global = true)]
     profile: Option<String>,
     /// Properties file with the settings of the client, as for Kafka's tools.
@@ -50,14 +53,16 @@ pub struct Connection {
         visible_alias = "command-config",
         value_name = "FILE",
         env = CONFIG_VARIABLE,
-        // clap's default path parser would reject an empty environment variable, which should count as unset.
+        // clap's default path parser would reject an empty environment variable, which should count
+        // as unset.
         value_parser = OsStringValueParser::new().map(PathBuf::from),
         global = true
     )]
     config: Option<PathBuf>,
-    /// Set or override a setting of the client. Can be repeated. To log in: -X security.protocol=SASL_SSL
-    /// -X sasl.mechanism=SCRAM-SHA-512 -X sasl.username=NAME -X sasl.password=SECRET. Other users of the machine can see
-    /// arguments, so keep passwords in a profile.
+    /// Set or override a setting of the client. Can be repeated. To log in: -X
+    /// security.protocol=SASL_SSL -X sasl.mechanism=SCRAM-SHA-512 -X sasl.username=NAME -X
+    /// sasl.password=SECRET. Other users of the machine can see arguments, so keep passwords in a
+    /// profile.
     #[arg(short = 'X', long = "set", value_name = "KEY=VALUE", value_parser = key_value, global = true)]
     settings: Vec<(String, String)>,
 }
@@ -65,12 +70,16 @@ pub struct Connection {
 impl Connection {
     /// Settings of the client from the file and the command line.
     pub fn client_config(&self) -> Result<ClientConfig, CommandError> {
-        // Detect `--config key=value`: Kafka's tools use it for topic configs, but here `--config` names a properties file.
+        // Detect `--config key=value`: Kafka's tools use it for topic configs, but here `--config`
+        // names a properties file.
         let file = self.config.as_deref().filter(|file| !file.exists());
-        if let Some(setting) = file.and_then(Path::to_str).filter(|text| text.contains('=')) {
+        if let Some(setting) = file
+            .and_then(Path::to_str)
+            .filter(|text| text.contains('='))
+        {
             return Err(CommandError::Usage(format!(
-                "--config is the properties file of the client, and there is no file {setting}.\n\
-                 To set a config of a topic, use -c {setting}"
+                "--config is the properties file of the client, and there is no file \
+                 {setting}.\nTo set a config of a topic, use -c {setting}"
             )));
         }
         let environment = |name: &str| std::env::var(name).ok();
@@ -105,13 +114,15 @@ impl Connection {
             .map_err(CommandError::Bootstrap)
     }
 
-    /// Fails if `--set` is given a topic config. Users of rpk may try this, because rpk's `--set` sets topic configs.
+    /// Fails if `--set` is given a topic config. Users of rpk may try this, because rpk's `--set`
+    /// sets topic configs.
     fn refuse_topic_config(&self, key: &str) -> Result<(), CommandError> {
         match self.settings.iter().find(|(name, _)| name == key) {
             Some((_, value)) if ottla_config::find(Scope::Topic, key).is_some() => {
                 Err(CommandError::Usage(format!(
-                    "--set (-X) is for settings of the client, and {key} is a config of topics.\n\
-                 To set it with 'ottla topic create' or 'ottla topic alter', use -c {key}={value}"
+                    "--set (-X) is for settings of the client, and {key} is a config of \
+                     topics.\nTo set it with 'ottla topic create' or 'ottla topic alter', use -c \
+                     {key}={value}"
                 )))
             }
             _ => Ok(()),
@@ -132,15 +143,16 @@ impl Connection {
             (true, false) => Ok(Some(config.clone())),
             (false, true) => profile::find(profile).map(Some),
             _ => Err(CommandError::Usage(format!(
-                "a config file and a profile are selected; use either --config ({CONFIG_VARIABLE}) or --profile \
-                 ({PROFILE_VARIABLE})"
+                "a config file and a profile are selected; use either --config \
+                 ({CONFIG_VARIABLE}) or --profile ({PROFILE_VARIABLE})"
             ))),
         }
     }
 
     fn brokers<'a>(&'a self, config: &'a ClientConfig) -> &'a str {
         let configured = config.get(BOOTSTRAP_SERVERS);
-        // If `--config` or `--profile` is on the command line, `bootstrap.servers` in that file overrides `OTTLA_BROKERS`.
+        // If `--config` or `--profile` is on the command line, `bootstrap.servers` in that file
+        // overrides `OTTLA_BROKERS`.
         let selected = configured.filter(|_| {
             let is_option = |brokers: &String| is_option(BROKERS_VARIABLE, brokers);
             (self.has_config_option() || self.has_profile_option())
@@ -162,7 +174,8 @@ impl Connection {
     }
 }
 
-/// Adds Kafka's default port to the addresses without one. A number alone is a port without a host, and stays invalid.
+/// Adds Kafka's default port to the addresses without one. A number alone is a port without a host,
+/// and stays invalid.
 pub fn with_default_port(brokers: &str) -> String {
     let complete = |address: &str| {
         let has_port = address.contains(':') && !address.ends_with(']');
@@ -175,7 +188,8 @@ pub fn with_default_port(brokers: &str) -> String {
     join(brokers.split(',').map(str::trim).map(complete), ",")
 }
 
-/// Returns the value of an option or of its environment variable. An empty variable counts as unset.
+/// Returns the value of an option or of its environment variable. An empty variable counts as
+/// unset.
 fn given<'a, T: AsRef<OsStr>>(variable: &str, value: &'a Option<T>) -> Option<&'a T> {
     let value = value.as_ref()?;
     (!value.as_ref().is_empty() || is_option(variable, value)).then_some(value)
@@ -199,12 +213,14 @@ pub struct Noun<V: Subcommand> {
 
 /// Subcommands of a noun, such as `list` and `create` for `ottla topic`.
 pub trait Verbs: Subcommand {
-    /// Returns the time to wait for the first broker, if the verb waits for a cluster that is starting.
+    /// Returns the time to wait for the first broker, if the verb waits for a cluster that is
+    /// starting.
     fn connect_timeout(&self) -> Option<Duration> {
         None
     }
 
-    fn run(self, client: &Client, output: Output) -> impl Future<Output = Result<(), CommandError>>;
+    fn run(self, client: &Client, output: Output)
+    -> impl Future<Output = Result<(), CommandError>>;
 }
 
 impl<V: Verbs> Noun<V> {
@@ -219,8 +235,8 @@ impl<V: Verbs> Noun<V> {
     }
 }
 
-/// Runs the asynchronous part of a command. A second thread sends and receives records while the command reads its
-/// input or prints.
+/// Runs the asynchronous part of a command. A second thread sends and receives records while the
+/// command reads its input or prints.
 pub fn block_on<T>(work: impl Future<Output = Result<T, CommandError>>) -> Result<T, CommandError> {
     let runtime = Builder::new_multi_thread()
         .worker_threads(1)

@@ -11,8 +11,8 @@ use ottla_peers::PeerError;
 
 /// Reason why a command fails. The message says what to do if that is not obvious.
 ///
-/// Exit codes: 1 if the cluster refuses the request or it fails, 2 for invalid arguments, 3 if no broker can be
-/// reached, 4 if the user declines.
+/// Exit codes: 1 if the cluster refuses the request or it fails, 2 for invalid arguments, 3 if no
+/// broker can be reached, 4 if the user declines.
 #[derive(Debug)]
 pub enum CommandError {
     /// The first connection to the cluster has failed.
@@ -29,7 +29,8 @@ pub enum CommandError {
 }
 
 impl CommandError {
-    /// Prints the error of a command, and returns the exit code. `permissions` describes the ACLs that the command requires.
+    /// Prints the error of a command, and returns the exit code. `permissions` describes the ACLs
+    /// that the command requires.
     pub fn report(result: Result<(), Self>, permissions: &str) -> ExitCode {
         let Err(error) = result else {
             return ExitCode::SUCCESS;
@@ -57,7 +58,8 @@ impl CommandError {
     pub fn is_denied(&self) -> bool {
         match self {
             Self::Bootstrap(error) | Self::Client(error) => error.is_denied(),
-            // Errors of several resources are joined into one message, so their error codes are no longer available.
+            // Errors of several resources are joined into one message, so their error codes are no
+            // longer available.
             Self::Failed(message) => message.to_lowercase().contains("authorization failed"),
             _ => false,
         }
@@ -65,7 +67,11 @@ impl CommandError {
 }
 
 /// Describes a permission, such as `read on topic:orders`. `kind` is the type of the resources.
-pub fn permission(operations: &str, kind: &str, names: impl IntoIterator<Item: std::fmt::Display>) -> String {
+pub fn permission(
+    operations: &str,
+    kind: &str,
+    names: impl IntoIterator<Item: std::fmt::Display>,
+) -> String {
     let resources = names.into_iter().map(|name| format!("{kind}:{name}"));
     format!("{operations} on {}", join(resources, ", "))
 }
@@ -115,23 +121,25 @@ fn advice(error: &ClientError, is_bootstrap: bool) -> Option<&'static str> {
     Some(match error {
         ClientError::TimedOut { last, .. } => return advice(last, is_bootstrap),
         ClientError::Peer(PeerError::Connect { .. }) if !is_bootstrap => {
-            "The first connection succeeded, and the cluster advertises this address for a broker. Check that the broker \
-             is running, and that this machine can reach the address in its advertised.listeners."
+            "The first connection succeeded, and the cluster advertises this address for a broker. \
+             Check that the broker is running, and that this machine can reach the address in its \
+             advertised.listeners."
         }
         ClientError::NotForwarded(_) => {
-            "A majority of the controllers must be running; check them with: ottla cluster health. A requested change may \
-             still be applied later."
+            "A majority of the controllers must be running; check them with: ottla cluster health. \
+             A requested change may still be applied later."
         }
         ClientError::Records { .. } => {
-            "The replica on this broker may be damaged, even if the cluster is reported as healthy. Find and repair the damage \
-             with: ottla scrub TOPIC"
+            "The replica on this broker may be damaged, even if the cluster is reported as \
+             healthy. Find and repair the damage with: ottla scrub TOPIC"
         }
         ClientError::Peer(PeerError::Login { .. }) => {
-            "Check the credentials: sasl.mechanism, and sasl.username and sasl.password or sasl.jaas.config."
+            "Check the credentials: sasl.mechanism, and sasl.username and sasl.password or \
+             sasl.jaas.config."
         }
         ClientError::Peer(error) if error.is_about_client_certificate() => {
-            "The broker requires a client certificate that it trusts, and that is neither expired nor revoked. Check \
-             ssl.keystore.location and the log of the broker."
+            "The broker requires a client certificate that it trusts, and that is neither expired \
+             nor revoked. Check ssl.keystore.location and the log of the broker."
         }
         ClientError::Peer(PeerError::Tls { .. }) => {
             "Does this port use TLS? Check security.protocol and ssl.truststore.location."
@@ -141,7 +149,8 @@ fn advice(error: &ClientError, is_bootstrap: bool) -> Option<&'static str> {
         }
         _ if !is_unreachable(error) => return None,
         ClientError::Peer(PeerError::Disconnected { .. } | PeerError::Wire { .. }) => {
-            "Does this port require SASL or TLS? Set security.protocol and the credentials with -X; --help has an example."
+            "Does this port require SASL or TLS? Set security.protocol and the credentials with \
+             -X; --help has an example."
         }
         _ => "Is the broker running? Select another one with --brokers HOST:PORT.",
     })
@@ -175,7 +184,10 @@ impl From<OperationError> for CommandError {
         match error {
             OperationError::Client(error) => Self::Client(error),
             OperationError::Invalid(message) => Self::Usage(message),
-            OperationError::UnknownTopic { name, similar: None } => missing("topic", &name),
+            OperationError::UnknownTopic {
+                name,
+                similar: None,
+            } => missing("topic", &name),
             OperationError::UnknownTopic {
                 similar: Some(ref similar),
                 ..
@@ -205,7 +217,8 @@ impl From<MaintenanceError> for CommandError {
                 Self::Usage(format!("{error}. List all with: ottla cluster info"))
             }
             MaintenanceError::Unavailable(_) => Self::Failed(format!(
-                "{error}\nAdd replicas or controllers, or accept the interruption with --allow-unavailable."
+                "{error}\nAdd replicas or controllers, or accept the interruption with \
+                 --allow-unavailable."
             )),
             MaintenanceError::Pending(reason) => Self::Failed(reason),
         }
@@ -240,8 +253,14 @@ mod tests {
     #[test]
     fn a_refused_client_certificate_has_its_own_advice() {
         for (alert, expected) in [
-            (AlertDescription::CertificateRevoked, "ssl.keystore.location"),
-            (AlertDescription::CertificateRequired, "ssl.keystore.location"),
+            (
+                AlertDescription::CertificateRevoked,
+                "ssl.keystore.location",
+            ),
+            (
+                AlertDescription::CertificateRequired,
+                "ssl.keystore.location",
+            ),
             (AlertDescription::ProtocolVersion, "security.protocol"),
         ] {
             let error = ClientError::Peer(PeerError::Tls {
@@ -250,7 +269,10 @@ mod tests {
                     port: 9092,
                 },
                 listener: "SSL".to_owned(),
-                source: io::Error::new(io::ErrorKind::InvalidData, rustls::Error::AlertReceived(alert)),
+                source: io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    rustls::Error::AlertReceived(alert),
+                ),
             });
             assert!(advice(&error, true).unwrap().contains(expected), "{error}");
         }

@@ -43,8 +43,8 @@ pub enum Verb {
         /// Names of the groups.
         #[arg(required = true, value_name = "GROUP")]
         groups: Vec<String>,
-        /// Observe the offsets for this long first. Rates need 15s, and detecting a stuck group needs 1m. Not necessary with
-        /// Ottla's brokers and describe on the cluster.
+        /// Observe the offsets for this long first. Rates need 15s, and detecting a stuck group
+        /// needs 1m. Not necessary with Ottla's brokers and describe on the cluster.
         #[arg(long, value_name = "DURATION", value_parser = parse_seconds)]
         observe: Option<Duration>,
     },
@@ -61,7 +61,8 @@ pub enum Verb {
         /// Names of the groups.
         #[arg(required = true, value_name = "GROUP")]
         groups: Vec<String>,
-        /// Only delete the committed offsets for this topic, which the members must not subscribe to. Can be repeated.
+        /// Only delete the committed offsets for this topic, which the members must not subscribe
+        /// to. Can be repeated.
         #[arg(short, long = "topic", value_name = "TOPIC")]
         topics: Vec<String>,
         #[command(flatten)]
@@ -85,10 +86,8 @@ fn kind(name: &str) -> Result<GroupKind, &'static str> {
 
 fn state(name: &str) -> Result<GroupState, &'static str> {
     match GroupState::parse(&name.replace('-', "")) {
-        GroupState::Unknown => Err(
-            "expected stable, empty, dead, assigning, reconciling, not-ready, preparing-rebalance or \
-             completing-rebalance",
-        ),
+        GroupState::Unknown => Err("expected stable, empty, dead, assigning, reconciling, \
+                                    not-ready, preparing-rebalance or completing-rebalance"),
         state => Ok(state),
     }
 }
@@ -113,7 +112,9 @@ impl Verb {
                 permission("describe", "group", groups) + "; describe on the topics"
             }
             Self::Seek(seek) => permission("read", "group", [&seek.group]) + "; read on the topics",
-            Self::Delete { groups, topics, .. } if topics.is_empty() => permission("delete", "group", groups),
+            Self::Delete { groups, topics, .. } if topics.is_empty() => {
+                permission("delete", "group", groups)
+            }
             Self::Delete { groups, topics, .. } => {
                 format!(
                     "{}; {}",
@@ -174,7 +175,13 @@ async fn describe(
     }
     let query = Observations::query();
     let ((), activity) = tokio::join!(
-        groups::add_time_lag(client, &mut views, groups::RESPONSE_TIMEOUT, |_| true, |_| true),
+        groups::add_time_lag(
+            client,
+            &mut views,
+            groups::RESPONSE_TIMEOUT,
+            |_| true,
+            |_| true
+        ),
         ClusterActivity::read(client, &query, |_| {}),
     );
     // Without the permission for the brokers' observations, the verdict depends on the samples.
@@ -207,16 +214,23 @@ async fn describe_each(client: &Client, ids: &[String]) -> Result<Vec<GroupView>
     Ok(views)
 }
 
-/// Formats the total lag of a group. Partitions without a committed offset are excluded, because their lag depends on the
-/// consumers' `auto.offset.reset`.
+/// Formats the total lag of a group. Partitions without a committed offset are excluded, because
+/// their lag depends on the consumers' `auto.offset.reset`.
 fn total_lag(view: &GroupView) -> String {
     let errors = view
         .partitions
         .iter()
         .filter_map(|partition| partition.lag_error.as_deref());
     let errors: Vec<&str> = errors.collect();
-    let has_offsets = view.partitions.iter().any(|partition| partition.offset.is_some());
-    let bound = if view.has_compacted_lag() { "up to " } else { "" };
+    let has_offsets = view
+        .partitions
+        .iter()
+        .any(|partition| partition.offset.is_some());
+    let bound = if view.has_compacted_lag() {
+        "up to "
+    } else {
+        ""
+    };
     match view.known_lag() {
         None if !has_offsets => "unknown, because the group has no committed offsets".to_owned(),
         None => format!("unknown ({})", reasons(errors)),
@@ -254,7 +268,10 @@ fn total_time_lag(view: &GroupView) -> String {
 
 /// Formats the effect of retention on the unread records, if there is one.
 fn retention(view: &GroupView) -> Option<String> {
-    let deleted = view.partitions.iter().filter_map(|partition| partition.deleted);
+    let deleted = view
+        .partitions
+        .iter()
+        .filter_map(|partition| partition.deleted);
     match (deleted.fold(0, i64::saturating_add), view.expires_in_ms) {
         (deleted @ 1.., _) => Some(format!(
             "has deleted {}",
@@ -354,7 +371,9 @@ fn print_partitions(view: &GroupView) {
         .column("CLIENT", |(_, member)| {
             or_dash(member.map(|member| &member.client_id))
         })
-        .column("HOST", |(_, member)| or_dash(member.map(|member| &member.host)))
+        .column("HOST", |(_, member)| {
+            or_dash(member.map(|member| &member.host))
+        })
         .column("MEMBER", |(_, member)| {
             or_dash(member.map(|member| member.instance_id.as_ref().unwrap_or(&member.id)))
         })

@@ -57,7 +57,9 @@ pub async fn delete(
         }
     }
     output.print(&deleted, || {
-        deleted.iter().for_each(|offsets| println!("deleted {offsets}"));
+        deleted
+            .iter()
+            .for_each(|offsets| println!("deleted {offsets}"));
     })?;
     fail_if_any(&failures)
 }
@@ -65,7 +67,9 @@ pub async fn delete(
 impl Offsets<'_> {
     async fn delete(&self, client: &Client) -> Result<(), ClientError> {
         let result: Result<(), ApiError> = if self.is_share {
-            let results = client.delete_share_offsets(self.group, &[self.topic]).await?;
+            let results = client
+                .delete_share_offsets(self.group, &[self.topic])
+                .await?;
             results.into_iter().try_for_each(|(_, result)| result)
         } else {
             let partitions = self
@@ -83,6 +87,10 @@ impl Offsets<'_> {
 
 impl std::fmt::Display for Offsets<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "the offsets of group {} for topic {}", self.group, self.topic)
+        write!(
+            f,
+            "the offsets of group {} for topic {}",
+            self.group, self.topic
+        )
     }
 }

@@ -26,8 +26,8 @@ Examples:
 pub struct Seek {
     /// Group to move.
     pub group: String,
-    /// New position: start, end, a time (UTC, or @MILLIS since 1970), a duration before now, an offset, or +N or -N
-    /// records from the current one.
+    /// New position: start, end, a time (UTC, or @MILLIS since 1970), a duration before now, an
+    /// offset, or +N or -N records from the current one.
     #[arg(
         long,
         value_name = "POSITION",
@@ -37,8 +37,8 @@ pub struct Seek {
         conflicts_with = "from_file"
     )]
     to: Option<GroupPosition>,
-    /// Only move the group in this topic or in some of its partitions. Can be repeated. Default: all topics with
-    /// committed offsets.
+    /// Only move the group in this topic or in some of its partitions. Can be repeated. Default:
+    /// all topics with committed offsets.
     #[arg(
         short,
         long = "topic",
@@ -61,7 +61,9 @@ fn position(text: &str) -> Result<GroupPosition, String> {
         (_, Ok(count)) if text.starts_with(['+', '-']) => Ok(GroupPosition::ShiftBy(count)),
         (_, Ok(offset)) => Ok(GroupPosition::Offset(offset)),
         _ => parse_time(text).map(GroupPosition::Time).map_err(|_| {
-            "expected start, end, an offset, +N, -N, a duration such as 2h, or a time such as 2026-12-01T10:00".to_owned()
+            "expected start, end, an offset, +N, -N, a duration such as 2h, or a time such as \
+             2026-12-01T10:00"
+                .to_owned()
         }),
     }
 }
@@ -74,7 +76,9 @@ impl Seek {
                 position,
                 topics: self.topics.clone(),
             },
-            None => Target::Offsets(read_offsets(self.from_file.as_deref().unwrap_or(Path::new("")))?),
+            None => Target::Offsets(read_offsets(
+                self.from_file.as_deref().unwrap_or(Path::new("")),
+            )?),
         };
         let plan = SeekPlan::new(client, id, &target).await?;
         if let Some(GroupPosition::Offset(offset)) = self.to {
@@ -102,7 +106,10 @@ fn table(moves: &[Move]) -> Vec<String> {
         .column("OLD", |row| or_dash(row.old_offset))
         .column("NEW", |row| row.new_offset)
         .column("CHANGE", |row| {
-            or_dash(row.old_offset.map(|old| format!("{:+}", row.new_offset - old)))
+            or_dash(
+                row.old_offset
+                    .map(|old| format!("{:+}", row.new_offset - old)),
+            )
         });
     if moves.iter().any(|row| row.note.is_some()) {
         table = table.column("NOTE", |row| row.note.as_deref().unwrap_or_default());

@@ -1,10 +1,12 @@
-//! Interactive client commands: `ottla topic list`, `ottla produce`, `ottla group describe` and so on. They work with any
-//! Kafka cluster.
+//! Interactive client commands: `ottla topic list`, `ottla produce`, `ottla group describe` and so
+//! on. They work with any Kafka cluster.
 //!
-//! Most commands have the form `ottla NOUN VERB`, with one module per noun. `connection` contains the shared options,
-//! `output` prints tables, JSON or YAML, and `confirm` prompts before changes that lose data.
+//! Most commands have the form `ottla NOUN VERB`, with one module per noun. `connection` contains
+//! the shared options, `output` prints tables, JSON or YAML, and `confirm` prompts before changes
+//! that lose data.
 
-// The print macros of the client escape control characters, and replace those of the standard library.
+// The print macros of the client escape control characters, and replace those of the standard
+// library.
 #[macro_use]
 extern crate ottla_client;
 
@@ -82,7 +84,8 @@ pub enum Command {
     /// Show and change the configs of topics, brokers and groups.
     #[command(alias = "configs", after_help = config::EXAMPLES)]
     Config(Noun<config::Verb>),
-    /// Show the id, the nodes and the health of a cluster, restart all nodes, and unregister brokers.
+    /// Show the id, the nodes and the health of a cluster, restart all nodes, and unregister
+    /// brokers.
     Cluster(Noun<cluster::Verb>),
     /// Remove brokers or log directories, or prepare a node for a restart.
     #[command(after_help = broker::EXAMPLES)]
@@ -151,7 +154,8 @@ impl Command {
         CommandError::report(result, &permissions)
     }
 
-    /// Checks the operations of a new ACL and the password file of a new user, without a connection to the cluster.
+    /// Checks the operations of a new ACL and the password file of a new user, without a connection
+    /// to the cluster.
     pub fn validate(&self) -> Result<(), CommandError> {
         match self {
             Self::Acl(Noun {
@@ -166,7 +170,8 @@ impl Command {
         }
     }
 
-    /// Describes the ACLs that the command requires, in the terms of `ottla acl`. The errors of brokers do not name them.
+    /// Describes the ACLs that the command requires, in the terms of `ottla acl`. The errors of
+    /// brokers do not name them.
     fn permissions(&self) -> String {
         let fixed = match self {
             Self::Topic(noun) => return noun.verb.permissions(),
@@ -185,21 +190,26 @@ impl Command {
                 verb: cluster::Verb::Roll(_),
                 ..
             }) => {
-                "describe, describe-configs, alter and alter-configs on cluster; describe and describe-configs on all topics"
+                "describe, describe-configs, alter and alter-configs on cluster; describe and \
+                 describe-configs on all topics"
             }
             Self::Balance(noun) => noun.verb.permissions(),
             Self::Reassign(_) => {
-                "describe on cluster; for changes, alter on cluster; for --throttle, also alter-configs on cluster and on all topics"
+                "describe on cluster; for changes, alter on cluster; for --throttle, also \
+                 alter-configs on cluster and on all topics"
             }
             Self::Cluster(_) | Self::Acl(_) | Self::User(_) => {
                 "describe on cluster; for changes, alter on cluster"
             }
             Self::Client(_) | Self::LogDirs(_) => "describe on cluster",
-            Self::Txn(_) => "describe on the transactional id; to abort, write on it or alter on cluster",
+            Self::Txn(_) => {
+                "describe on the transactional id; to abort, write on it or alter on cluster"
+            }
             Self::Quota(_) => "describe-configs on cluster; for changes, alter-configs on cluster",
             Self::Token(_) => "describe on the token, or describe-tokens on its owner",
             Self::Bench(_) => {
-                "write on the topic; without --topic, create, write and delete on topic:ottla-bench-*"
+                "write on the topic; without --topic, create, write and delete on \
+                 topic:ottla-bench-*"
             }
             Self::Top(_) => "describe on the topics and the groups",
         };

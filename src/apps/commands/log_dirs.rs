@@ -18,7 +18,12 @@ Examples:
   ottla log-dirs --partitions -o json")]
 pub struct LogDirs {
     /// Only these brokers.
-    #[arg(id = "broker_ids", long = "broker", value_name = "ID", value_delimiter = ',')]
+    #[arg(
+        id = "broker_ids",
+        long = "broker",
+        value_name = "ID",
+        value_delimiter = ','
+    )]
     brokers: Vec<i32>,
     /// Only replicas of these topics, each with its size.
     #[arg(short, long = "topic", value_name = "TOPIC", value_delimiter = ',')]
@@ -57,7 +62,11 @@ impl LogDirs {
                         .column("SIZE", |replica| size(replica.bytes))
                         .column("LAG", |replica| replica.lag)
                         .column("DIRECTORY", |replica| {
-                            let note = if replica.future { " (being moved here)" } else { "" };
+                            let note = if replica.future {
+                                " (being moved here)"
+                            } else {
+                                ""
+                            };
                             format!("{}{note}", replica.path)
                         })
                 });

@@ -19,8 +19,8 @@ pub enum NameKind {
     Profile,
 }
 
-/// Returns all names of a kind. `command` supplies the connection options. The result is empty if the cluster does not
-/// respond in time.
+/// Returns all names of a kind. `command` supplies the connection options. The result is empty if
+/// the cluster does not respond in time.
 pub fn names(kind: NameKind, command: &ArgMatches) -> Vec<String> {
     if kind == NameKind::Profile {
         return profile::names();
@@ -32,7 +32,8 @@ pub fn names(kind: NameKind, command: &ArgMatches) -> Vec<String> {
     // Dropping the runtime normally would wait for a slow DNS lookup.
     runtime.shutdown_background();
     let mut names = names.ok().and_then(Result::ok).unwrap_or_default();
-    // Skip names with control characters: the shell would print them raw, and split a name at a line feed.
+    // Skip names with control characters: the shell would print them raw, and split a name at a
+    // line feed.
     names.retain(|name| escape_line(name) == **name);
     names
 }

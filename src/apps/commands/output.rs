@@ -26,9 +26,15 @@ pub enum Format {
 }
 
 impl Output {
-    /// Prints a result: calls `text` for the table format, and serializes `value` for JSON and YAML.
-    pub fn print<T: Serialize + ?Sized>(self, value: &T, text: impl FnOnce()) -> Result<(), CommandError> {
-        let value = || serde_json::to_value(value).map_err(|error| CommandError::Failed(error.to_string()));
+    /// Prints a result: calls `text` for the table format, and serializes `value` for JSON and
+    /// YAML.
+    pub fn print<T: Serialize + ?Sized>(
+        self,
+        value: &T,
+        text: impl FnOnce(),
+    ) -> Result<(), CommandError> {
+        let value =
+            || serde_json::to_value(value).map_err(|error| CommandError::Failed(error.to_string()));
         match self.format {
             Format::Table => text(),
             Format::Json => println!("{:#}", value()?),
@@ -90,7 +96,9 @@ impl<'a, T> Table<'a, T> {
     pub fn lines(&self) -> Vec<String> {
         let is_number = |cell: &String| {
             // Sizes with a unit, such as `1.5 KiB`, also count as numbers.
-            let number = cell.strip_suffix('B').and_then(|size| size.split(' ').next());
+            let number = cell
+                .strip_suffix('B')
+                .and_then(|size| size.split(' ').next());
             cell.is_empty() || cell == "-" || number.unwrap_or(cell).parse::<f64>().is_ok()
         };
         let mut lines = vec![String::new(); self.items.len() + 1];
@@ -107,7 +115,10 @@ impl<'a, T> Table<'a, T> {
                 }
             }
         }
-        lines.iter().map(|line| line.trim_end().to_owned()).collect()
+        lines
+            .iter()
+            .map(|line| line.trim_end().to_owned())
+            .collect()
     }
 }
 
@@ -121,7 +132,8 @@ pub fn ids(ids: &[i32]) -> String {
     join(ids, ",")
 }
 
-/// Formats a value as YAML. Strings other than plain words are quoted as in JSON, which is valid YAML.
+/// Formats a value as YAML. Strings other than plain words are quoted as in JSON, which is valid
+/// YAML.
 fn yaml(value: &Value) -> String {
     let mut text = String::new();
     write_yaml(&mut text, value, 0);
@@ -177,15 +189,19 @@ mod tests {
         let table = Table::new(&rows)
             .column("TOPIC", |row| row.0)
             .column("PARTITIONS", |row| row.1);
-        let lines = ["TOPIC   PARTITIONS", "orders          12", "a                3"];
+        let lines = [
+            "TOPIC   PARTITIONS",
+            "orders          12",
+            "a                3",
+        ];
         assert_eq!(table.lines(), lines);
     }
 
     #[test]
     fn yaml_is_nested_by_indentation() {
         let value = json!([{"name": "a", "partitions": [{"id": 0, "isr": [1, 2]}]}, {"name": "on"}, {"name": "x: y"}]);
-        let text = "- name: a\n  partitions:\n    - id: 0\n      isr:\n        - 1\n        - 2\n- name: \"on\"\n\
-                    - name: \"x: y\"\n";
+        let text = "- name: a\n  partitions:\n    - id: 0\n      isr:\n        - 1\n        - \
+                    2\n- name: \"on\"\n- name: \"x: y\"\n";
         assert_eq!(yaml(&value), text);
     }
 }

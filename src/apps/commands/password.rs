@@ -22,8 +22,8 @@ pub fn read_new(user: &str) -> Result<String, CommandError> {
 
 pub fn read_file(path: &Path) -> Result<String, CommandError> {
     let text = std::fs::read_to_string(path);
-    let text =
-        text.map_err(|error| CommandError::Usage(format!("cannot read {}: {error}", path.display())))?;
+    let text = text
+        .map_err(|error| CommandError::Usage(format!("cannot read {}: {error}", path.display())))?;
     not_empty(text.lines().next().unwrap_or_default())
 }
 

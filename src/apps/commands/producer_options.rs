@@ -6,10 +6,12 @@ use ottla_storage::batch::{Codec, Compression};
 
 #[derive(Args, Clone, Copy, Debug)]
 pub struct ProducerOptions {
-    /// Compression of the records. Default: compression.type in the client's settings, or else none.
+    /// Compression of the records. Default: compression.type in the client's settings, or else
+    /// none.
     #[arg(short = 'z', long, value_enum)]
     compression: Option<CodecName>,
-    /// Replicas that must have a record before it counts as written. Default: acks in the client's settings, or else all.
+    /// Replicas that must have a record before it counts as written. Default: acks in the client's
+    /// settings, or else all.
     #[arg(long, value_enum)]
     acks: Option<Acks>,
 }

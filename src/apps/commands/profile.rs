@@ -32,8 +32,15 @@ pub fn find_default() -> Option<PathBuf> {
 /// Returns the names of all profiles.
 pub fn names() -> Vec<String> {
     let entries = directory().and_then(|directory| fs::read_dir(directory).ok());
-    let files = entries.into_iter().flatten().flatten().map(|entry| entry.path());
-    let files = files.filter(|file| file.extension().is_some_and(|extension| extension == EXTENSION));
+    let files = entries
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path());
+    let files = files.filter(|file| {
+        file.extension()
+            .is_some_and(|extension| extension == EXTENSION)
+    });
     let mut names: Vec<String> = files
         .filter_map(|file| Some(file.file_stem()?.to_str()?.to_owned()))
         .collect();

@@ -105,7 +105,9 @@ impl Verbs for Verb {
         match self {
             Self::List { entity } => list(client, output, &entity.parts()).await,
             Self::Set { entity, limits } => {
-                let changes = limits.iter().map(|(name, value)| (name.clone(), Some(*value)));
+                let changes = limits
+                    .iter()
+                    .map(|(name, value)| (name.clone(), Some(*value)));
                 let entity = entity.required()?;
                 client
                     .alter_quotas(&entity, &changes.collect::<Vec<_>>(), false)
@@ -201,7 +203,11 @@ impl Entity {
     fn parts(self) -> QuotaEntity {
         let parts = [
             (QuotaEntityKind::User, self.user, self.user_defaults),
-            (QuotaEntityKind::ClientId, self.client_id, self.client_defaults),
+            (
+                QuotaEntityKind::ClientId,
+                self.client_id,
+                self.client_defaults,
+            ),
             (QuotaEntityKind::Ip, self.ip, self.ip_defaults),
         ];
         let given = parts

@@ -8,7 +8,9 @@ use clap::{Args, Subcommand};
 use ottla_client::Client;
 use ottla_client::partitions::reassignment_plan::{Assignment, Plan};
 use ottla_client_operations::OperationError;
-use ottla_client_operations::balancer::{self, Driver, Observation, Request, Targets, describe_blocked};
+use ottla_client_operations::balancer::{
+    self, Driver, Observation, Request, Targets, describe_blocked,
+};
 use ottla_client_operations::reassignment::{self, Change, Move};
 use serde::Deserialize;
 use tokio::time::sleep;
@@ -30,11 +32,13 @@ Examples:
   ottla reassign status
   ottla reassign cancel orders
 
-'ottla balance run', 'ottla broker decommission' and 'ottla topic alter --replication-factor' need no plan file.";
+'ottla balance run', 'ottla broker decommission' and 'ottla topic alter --replication-factor' need \
+                            no plan file.";
 
 #[derive(Subcommand)]
 pub enum Verb {
-    /// Print a plan that spreads topics evenly over brokers and racks, with as few copies as possible.
+    /// Print a plan that spreads topics evenly over brokers and racks, with as few copies as
+    /// possible.
     Plan {
         /// Topics to move. Default: all, including internal topics.
         #[arg(value_name = "TOPIC")]
@@ -68,8 +72,9 @@ pub struct Apply {
     /// The plan, or - for standard input.
     #[arg(value_name = "FILE")]
     plan: PathBuf,
-    /// Maximum rate of the copies for each broker, such as 50MiB. The command waits for the moves. An Ottla broker then
-    /// removes the throttles. In a cluster without one, this command does; run it again after an interruption.
+    /// Maximum rate of the copies for each broker, such as 50MiB. The command waits for the moves.
+    /// An Ottla broker then removes the throttles. In a cluster without one, this command does; run
+    /// it again after an interruption.
     #[arg(long, alias = "rate", value_name = "BYTES_PER_SECOND", value_parser = balance::rate)]
     throttle: Option<u64>,
     /// Wait until the moves are complete.
@@ -107,23 +112,28 @@ async fn plan(
 ) -> Result<(), CommandError> {
     let plan = match balancer::plan_topics(client, names, to, factor).await {
         Err(OperationError::BrokerNotRunning { id, .. }) => {
-            let message = format!("broker {id} is not running. List all with: ottla cluster brokers");
+            let message =
+                format!("broker {id} is not running. List all with: ottla cluster brokers");
             return Err(CommandError::Failed(message));
         }
         plan => plan?,
     };
     for blocked in &plan.blocked {
-        eprintln!("warning: the plan is incomplete: {}", describe_blocked(blocked));
+        eprintln!(
+            "warning: the plan is incomplete: {}",
+            describe_blocked(blocked)
+        );
     }
     let plan = reassignment::assignments(&plan);
-    let plan =
-        serde_json::to_string_pretty(&plan).map_err(|error| CommandError::Failed(error.to_string()))?;
+    let plan = serde_json::to_string_pretty(&plan)
+        .map_err(|error| CommandError::Failed(error.to_string()))?;
     println!("{plan}");
     Ok(())
 }
 
 fn read(path: &Path) -> Result<Plan, CommandError> {
-    let invalid = |why: &dyn std::fmt::Display| CommandError::Usage(format!("{}: {why}", path.display()));
+    let invalid =
+        |why: &dyn std::fmt::Display| CommandError::Usage(format!("{}: {why}", path.display()));
     let mut text = String::new();
     if path == Path::new("-") {
         stdin().read_to_string(&mut text)?;
@@ -262,15 +272,18 @@ async fn cancel(
         return Ok(());
     }
     reassignment::cancel(client, &cancelled).await?;
-    // Without an Ottla broker, this command removes the throttles of 'apply'. It must not continue a request instead.
+    // Without an Ottla broker, this command removes the throttles of 'apply'. It must not continue
+    // a request instead.
     if let Ok(state) = balance::observe(client).await
         && state.driver.is_none()
         && state.requests.is_empty()
         && !state.status.running.iter().any(|running| running.is_own)
     {
-        follow(client, Driver::for_command(&state.observation, &[]), |progress| {
-            Request::default().stage(progress)
-        })
+        follow(
+            client,
+            Driver::for_command(&state.observation, &[]),
+            |progress| Request::default().stage(progress),
+        )
         .await?;
     }
     output.print(&cancelled, || println!("cancelled"))

@@ -66,7 +66,8 @@ impl Encoding {
         }
     }
 
-    /// Returns the encoding to use for a key or value. Data that was decoded to JSON is not JSON-encoded a second time.
+    /// Returns the encoding to use for a key or value. Data that was decoded to JSON is not
+    /// JSON-encoded a second time.
     fn of(self, decoding: &Decoding) -> Self {
         match (self, decoding) {
             (Self::Json, Decoding::Json) => Self::Plain,
@@ -150,7 +151,8 @@ fn parse(text: &str, fields: &str) -> Result<RecordFormat, String> {
                         let encoding = Encoding::parse(name);
                         Part::Field(
                             field,
-                            encoding.ok_or_else(|| format!("unknown encoding %{field}{{{name}}}"))?,
+                            encoding
+                                .ok_or_else(|| format!("unknown encoding %{field}{{{name}}}"))?,
                         )
                     }
                 });
@@ -193,7 +195,9 @@ fn escape(text: &str) -> Result<(u8, &str), String> {
             let byte = digits.ok_or("expected two hexadecimal digits after \\x")?;
             return Ok((byte, text.get(3..).unwrap_or_default()));
         }
-        _ => return Err("unknown escape sequence; known are \\n \\t \\r \\0 \\\\ \\x1f".to_owned()),
+        _ => {
+            return Err("unknown escape sequence; known are \\n \\t \\r \\0 \\\\ \\x1f".to_owned());
+        }
     };
     Ok((byte, text.get(1..).unwrap_or_default()))
 }
@@ -224,7 +228,11 @@ impl RecordFormat {
     pub fn write(&self, consumed: &DecodedRecord, number: u64, out: &mut Vec<u8>) {
         let record = &consumed.record;
         let batch = match &consumed.batch {
-            AnyBatch::Current(header) => (header.leader_epoch, header.producer_id, header.producer_epoch),
+            AnyBatch::Current(header) => (
+                header.leader_epoch,
+                header.producer_id,
+                header.producer_epoch,
+            ),
             AnyBatch::Legacy(_) => (-1, -1, -1),
         };
         for part in &self.0 {
@@ -248,7 +256,9 @@ impl RecordFormat {
                     continue;
                 }
                 'k' => {
-                    encoding.of(&consumed.key).write_bytes(record.key.as_deref(), out);
+                    encoding
+                        .of(&consumed.key)
+                        .write_bytes(record.key.as_deref(), out);
                     continue;
                 }
                 's' | 'v' => {
@@ -311,7 +321,8 @@ fn write_headers(consumed: &ConsumedRecord, out: &mut Vec<u8>) {
     }
 }
 
-/// Formats a timestamp in UTC, such as `2026-12-01T10:00:00.000Z`. An out-of-range timestamp is printed as a number.
+/// Formats a timestamp in UTC, such as `2026-12-01T10:00:00.000Z`. An out-of-range timestamp is
+/// printed as a number.
 pub fn format_timestamp(timestamp_ms: i64) -> String {
     Timestamp::from_millisecond(timestamp_ms)
         .map_or_else(|_| timestamp_ms.to_string(), |time| format!("{time:.3}"))
@@ -358,7 +369,10 @@ mod tests {
     fn records_are_formatted() {
         for (text, expected) in [
             (r"%t %p %o %k %s\n", "orders 3 7 key va\"lue\n"),
-            (r"%T %d\t%K %S", "1796119200000 2026-12-01T10:00:00.000Z\t3 6"),
+            (
+                r"%T %d\t%K %S",
+                "1796119200000 2026-12-01T10:00:00.000Z\t3 6",
+            ),
             ("%h|%H|%h{%k:%v;}", "a=1,b=NULL|2|a:1;b:;"),
             ("%k{hex} %k{base64} %v{json}", r#"6b6579 a2V5 "va\"lue""#),
             ("%o{big16}%%%{%}%i", "\0\u{7}%{}1"),

@@ -74,7 +74,8 @@ pub enum InputError {
 /// Timestamp of records that have none, as in topics of Kafka before 0.10.
 const NO_TIMESTAMP: i64 = -1;
 
-/// A line of JSON input. Keys and values are kept as raw JSON, because parsing would reformat numbers and reorder fields.
+/// A line of JSON input. Keys and values are kept as raw JSON, because parsing would reformat
+/// numbers and reorder fields.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct JsonRecord<'a> {
@@ -144,7 +145,9 @@ fn json_record(line: &[u8]) -> Result<InputRecord<'_>, InputError> {
     }
     Ok(InputRecord {
         partition: record.partition,
-        timestamp: record.timestamp.filter(|timestamp| *timestamp != NO_TIMESTAMP),
+        timestamp: record
+            .timestamp
+            .filter(|timestamp| *timestamp != NO_TIMESTAMP),
         key: part("key", record.key, record.key_base64)?,
         value: part("value", record.value, record.value_base64)?,
         headers: record.headers.map(headers).transpose()?.unwrap_or_default(),
@@ -171,7 +174,8 @@ fn headers(json: &RawValue) -> Result<Vec<(Bytes<'_>, Option<Bytes<'_>>)>, Input
     headers.collect()
 }
 
-/// Returns the bytes of a key or value. Strings are written without quotes, and other JSON as it is in the input.
+/// Returns the bytes of a key or value. Strings are written without quotes, and other JSON as it is
+/// in the input.
 fn part<'a>(
     name: &'static str,
     json: Option<&'a RawValue>,
@@ -221,7 +225,8 @@ mod tests {
         assert_eq!(record.key.as_deref(), Some(&[1, 2][..]));
         assert_eq!(record.value, Some(bytes(r#"{"a":1}"#)));
         assert_eq!(record.headers, [(bytes("h"), None)]);
-        let record = InputFormat::Json.parse(br#"{"value":null,"headers":{"h":"x"},"partition":2}"#);
+        let record =
+            InputFormat::Json.parse(br#"{"value":null,"headers":{"h":"x"},"partition":2}"#);
         let record = record.expect("valid");
         assert_eq!((record.value, record.partition), (None, Some(2)));
         assert_eq!(record.headers, [(bytes("h"), Some(bytes("x")))]);

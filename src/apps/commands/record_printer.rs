@@ -10,7 +10,9 @@ use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, Args, Command, ValueEnum};
 use ottla_client::{ConsumedRecord, terminal};
 use ottla_client_filter::Expression;
-use ottla_client_operations::records::{HeaderFilter, RecordFilter, RecordMatcher, Undecodable, Verdict};
+use ottla_client_operations::records::{
+    HeaderFilter, RecordFilter, RecordMatcher, Undecodable, Verdict,
+};
 use ottla_client_serdes::{DecodedRecord, Decoding, SchemaDecoder};
 use ottla_pattern::{JavaPattern, Limits, PatternError};
 use tokio::io::Interest;
@@ -34,11 +36,13 @@ pub struct RecordOptions {
     /// Only print records whose value matches.
     #[arg(long, value_name = "REGEX", value_parser = search_pattern)]
     value: Option<JavaPattern>,
-    /// Only print records that have this header, optionally with a value that matches. Can be repeated.
+    /// Only print records that have this header, optionally with a value that matches. Can be
+    /// repeated.
     #[arg(long, value_name = "NAME[=REGEX]", value_parser = header_filter)]
     header: Vec<HeaderFilter>,
-    /// Only print records for which this expression is true, such as 'value.customer.id == 17 && key != null'. It is a
-    /// subset of CEL over key, value, headers, partition, offset and timestamp.
+    /// Only print records for which this expression is true, such as 'value.customer.id == 17 &&
+    /// key != null'. It is a subset of CEL over key, value, headers, partition, offset and
+    /// timestamp.
     #[arg(long = "where", value_name = "EXPRESSION")]
     expression: Option<Expression>,
     /// Format of the records.
@@ -76,11 +80,17 @@ impl TypedValueParser for OutputParser {
         parsed.map_err(|mut error| {
             let text = value.to_string_lossy();
             let tip = match text.parse::<i64>() {
-                Ok(count @ ..0) => format!("to print the last records, use --last {}", count.unsigned_abs()),
+                Ok(count @ ..0) => format!(
+                    "to print the last records, use --last {}",
+                    count.unsigned_abs()
+                ),
                 Err(_) if !["beginning", "start", "end"].contains(&&*text) => return error,
                 _ => format!("to choose where to start, use --from {text}"),
             };
-            error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+            error.insert(
+                ContextKind::Suggested,
+                ContextValue::StyledStrs(vec![tip.into()]),
+            );
             error
         })
     }
@@ -187,7 +197,9 @@ impl<W: Write> RecordPrinter<W> {
             return Ok(());
         }
         let records = count(self.undecoded, "record");
-        Err(CommandError::Failed(format!("{records} could not be decoded")))
+        Err(CommandError::Failed(format!(
+            "{records} could not be decoded"
+        )))
     }
 }
 
@@ -210,16 +222,19 @@ fn not_written(error: io::Error) -> io::Error {
     )
 }
 
-/// Waits until the reader of standard output closes the pipe, so that the command exits even if no new records arrive.
+/// Waits until the reader of standard output closes the pipe, so that the command exits even if no
+/// new records arrive.
 pub async fn output_closed() {
-    // The unchecked constructor leaves the descriptor in blocking mode. That is fine, because it is only polled for errors.
+    // The unchecked constructor leaves the descriptor in blocking mode. That is fine, because it is
+    // only polled for errors.
     if let Ok(output) = stdout().as_fd().try_clone_to_owned()
         && let Ok(output) = Sender::from_owned_fd_unchecked(output)
         && output.ready(Interest::ERROR).await.is_ok()
     {
         return;
     }
-    // Standard output cannot be polled, for example because it is a regular file, which has no reader that could close it.
+    // Standard output cannot be polled, for example because it is a regular file, which has no
+    // reader that could close it.
     std::future::pending().await
 }
 
@@ -254,7 +269,9 @@ fn dump(consumed: &DecodedRecord) -> String {
 mod tests {
     use clap::Parser;
     use ottla_base::TopicPartition;
-    use ottla_storage::batch::{AnyBatch, BatchBuilder, BatchHeader, BatchOptions, records, records_shared};
+    use ottla_storage::batch::{
+        AnyBatch, BatchBuilder, BatchHeader, BatchOptions, records, records_shared,
+    };
 
     use super::*;
     use crate::record_input::InputFormat;
@@ -285,14 +302,20 @@ mod tests {
             };
             let consumed = DecodedRecord::from(consumed);
             let line = consumed.to_json();
-            let read = InputFormat::Json.parse(line.as_bytes()).expect("valid input");
+            let read = InputFormat::Json
+                .parse(line.as_bytes())
+                .expect("valid input");
             let record = &consumed.record;
             assert_eq!(read.key.as_deref(), record.key.as_deref());
             assert_eq!(read.value.as_deref(), record.value.as_deref());
             let headers = read.headers.iter();
-            let headers: Vec<_> = headers.map(|(key, value)| (&**key, value.as_deref())).collect();
+            let headers: Vec<_> = headers
+                .map(|(key, value)| (&**key, value.as_deref()))
+                .collect();
             let expected: Vec<_> = record.headers.iter().collect();
-            let expected = expected.iter().map(|(key, value)| (&**key, value.as_deref()));
+            let expected = expected
+                .iter()
+                .map(|(key, value)| (&**key, value.as_deref()));
             assert_eq!(headers, expected.collect::<Vec<_>>());
         }
     }
@@ -327,7 +350,9 @@ mod tests {
             batch: AnyBatch::parse(&bytes).expect("a valid batch"),
         };
         let mut printer = RecordPrinter::new(Program::parse_from(["test"]).records, FullDisk);
-        let result = printer.print(&consumed.into()).and_then(|()| printer.flush());
+        let result = printer
+            .print(&consumed.into())
+            .and_then(|()| printer.flush());
         assert_eq!(
             result.expect_err("the disk is full").kind(),
             io::ErrorKind::StorageFull

@@ -1,4 +1,5 @@
-//! `ottla repair`: shows damaged records and the quarantine, and accepts the loss of those that no replica has.
+//! `ottla repair`: shows damaged records and the quarantine, and accepts the loss of those that no
+//! replica has.
 
 use clap::Args;
 use ottla_client::Client;
@@ -19,9 +20,12 @@ Examples:
   ottla repair orders --accept-loss         # drop the records that no replica has
   ottla repair orders -p 3 --accept-loss --dry-run
 
-Brokers repair damaged records from other replicas by themselves. A range is 'repairing', 'waiting' for an unreachable
-replica or for disk space, or 'lost' if every replica is damaged there. Consumers and followers stop at a lost
-range until you accept the loss, or restore the segment from a backup while the broker is stopped. The quarantine of each
+Brokers repair damaged records from other replicas by themselves. A range is 'repairing', \
+                        'waiting' for an unreachable
+replica or for disk space, or 'lost' if every replica is damaged there. Consumers and followers \
+                        stop at a lost
+range until you accept the loss, or restore the segment from a backup while the broker is stopped. \
+                        The quarantine of each
 log directory keeps the files that a repair, a recovery or an accepted loss has replaced.")]
 pub struct Repair {
     /// Only these topics.
@@ -30,7 +34,8 @@ pub struct Repair {
     /// Only this partition.
     #[arg(short, long, value_name = "NUMBER", requires = "topics")]
     partition: Option<i32>,
-    /// Drop the lost records of the topics for good, so that consumers and followers continue after them.
+    /// Drop the lost records of the topics for good, so that consumers and followers continue after
+    /// them.
     #[arg(long, requires = "topics")]
     accept_loss: bool,
     #[command(flatten)]
@@ -59,8 +64,12 @@ impl Repair {
             }
             let mut report = repairs::damage(&client, &selection).await?;
             let is_selected = |partition| self.partition.is_none_or(|index| index == partition);
-            report.damage.retain(|row| is_selected(row.offsets.partition));
-            report.quarantine.retain(|row| is_selected(row.file.partition));
+            report
+                .damage
+                .retain(|row| is_selected(row.offsets.partition));
+            report
+                .quarantine
+                .retain(|row| is_selected(row.file.partition));
             if self.accept_loss {
                 self.accept(&client, &selection, &report.damage).await?;
             } else {
@@ -92,11 +101,14 @@ impl Repair {
     ) -> Result<(), CommandError> {
         let lost = repairs::plan_losses(selection, damage);
         if lost.is_empty() && !damage.is_empty() {
-            let why = "the damaged records are not lost yet: another replica may have them. Show them with: ottla repair";
+            let why = "the damaged records are not lost yet: another replica may have them. Show \
+                       them with: ottla repair";
             return Err(CommandError::Failed(why.to_owned()));
         }
         if lost.is_empty() {
-            return self.output.print(&lost, || println!("No records are lost."));
+            return self
+                .output
+                .print(&lost, || println!("No records are lost."));
         }
         let line = |DamageRow { offsets, .. }: &DamageRow| {
             let range = offsets_text(offsets);
@@ -112,7 +124,8 @@ impl Repair {
                 println!("dropped {}", count(lost.len(), "range"));
                 if selection.brokers.len() > 1 {
                     println!(
-                        "Other replicas follow within 30 seconds, and may show the state 'lost' until then."
+                        "Other replicas follow within 30 seconds, and may show the state 'lost' \
+                         until then."
                     );
                 }
             })?;
@@ -139,7 +152,8 @@ fn print_damage(damage: &[DamageRow]) {
     if let Some(lost) = damage.iter().find(|row| row.state == DamageState::Lost) {
         let topic = &lost.offsets.topic;
         println!(
-            "Restore the lost records from a backup while the broker is stopped, or drop them with: ottla repair {topic} --accept-loss"
+            "Restore the lost records from a backup while the broker is stopped, or drop them \
+             with: ottla repair {topic} --accept-loss"
         );
     }
 }
@@ -159,10 +173,14 @@ fn print_quarantine(report: &DamageReport) {
         .column("PATH", |row| &row.file.path)
         .print();
     if report.omitted_quarantine > 0 {
-        println!("Not shown: {}.", count(report.omitted_quarantine, "older file"));
+        println!(
+            "Not shown: {}.",
+            count(report.omitted_quarantine, "older file")
+        );
     }
     println!(
-        "The brokers delete these files later. To use one, see \"Restore a segment\" in docs/operating/lost-records.md."
+        "The brokers delete these files later. To use one, see \"Restore a segment\" in \
+         docs/operating/lost-records.md."
     );
 }
 
@@ -171,9 +189,12 @@ pub fn offsets_text(offsets: &Offsets) -> String {
     format!("{}-{}", offsets.first_offset, offsets.last_offset)
 }
 
-/// Returns a failure for each broker that was not checked. Brokers of Apache Kafka only cause a warning, unless there are no others.
+/// Returns a failure for each broker that was not checked. Brokers of Apache Kafka only cause a
+/// warning, unless there are no others.
 pub fn report_unchecked(unchecked: &[Unchecked], selection: &Selection) -> Vec<String> {
-    let unsupported = unchecked.iter().filter(|unchecked| unchecked.is_unsupported);
+    let unsupported = unchecked
+        .iter()
+        .filter(|unchecked| unchecked.is_unsupported);
     let has_ottla_broker = unsupported.count() < selection.brokers.len();
     let mut failures = Vec::new();
     for unchecked in unchecked {

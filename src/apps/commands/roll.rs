@@ -21,14 +21,19 @@ pub const HELP: &str = "\
 Examples:
   ottla cluster roll --exec 'ssh {host} sudo systemctl restart ottla'
   ottla cluster roll --exec 'kubectl delete pod ottla-{id}' --by-rack --yes
-  ottla cluster roll --exec 'ssh {host} \"systemctl disable --now kafka && systemctl enable --now ottla\"'
+  ottla cluster roll --exec 'ssh {host} \"systemctl disable --now kafka && systemctl enable --now \
+                        ottla\"'
 
-For each broker and controller, the roll waits until all partitions and the quorum stay available without the
-node, begins its maintenance, and runs the command. It then waits until the node has restarted and is in all
+For each broker and controller, the roll waits until all partitions and the quorum stay available \
+                        without the
+node, begins its maintenance, and runs the command. It then waits until the node has restarted and \
+                        is in all
 its ISRs, and returns its leaders. The active controller is last.
 
-The roll stops if the command fails or a wait times out. To continue after that or after Ctrl-C, run it again
-with the --nodes that it has printed last; without them, it restarts all nodes. Run only one roll at a time.";
+The roll stops if the command fails or a wait times out. To continue after that or after Ctrl-C, \
+                        run it again
+with the --nodes that it has printed last; without them, it restarts all nodes. Run only one roll \
+                        at a time.";
 
 const EXIT_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// Time for the commands to end after the roll has stopped. Ctrl-C reaches them too.
@@ -36,7 +41,8 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 pub struct RollOptions {
-    /// Shell command that restarts one node. {id}, {host} and {rack} are replaced by the values of the node.
+    /// Shell command that restarts one node. {id}, {host} and {rack} are replaced by the values of
+    /// the node.
     #[arg(long, value_name = "COMMAND")]
     exec: String,
     /// Restart only these nodes. Default: all brokers and controllers.
@@ -45,8 +51,8 @@ pub struct RollOptions {
     /// Restart the brokers of a rack at the same time, as far as that is safe.
     #[arg(long)]
     by_rack: bool,
-    /// Accept an interruption of partitions with no more replicas than min.insync.replicas, and of a quorum of 1 or 2
-    /// controllers.
+    /// Accept an interruption of partitions with no more replicas than min.insync.replicas, and of
+    /// a quorum of 1 or 2 controllers.
     #[arg(long)]
     allow_unavailable: bool,
     /// Maximum time of each wait: until a node can be stopped, has restarted, and has caught up.
@@ -69,7 +75,8 @@ struct Runner<'a> {
     roll: Roll,
     planned: &'a [Planned],
     timeout: Duration,
-    /// The commands whose restart has not been seen yet, by node id. They are never killed, because that could leave a node stopped.
+    /// The commands whose restart has not been seen yet, by node id. They are never killed, because
+    /// that could leave a node stopped.
     children: Vec<(i32, Child)>,
 }
 
@@ -150,15 +157,23 @@ impl Runner<'_> {
                 .iter()
                 .filter(|planned| ids.contains(&planned.node.id))
             {
-                self.children.push((planned.node.id, spawn(&planned.command)?));
+                self.children
+                    .push((planned.node.id, spawn(&planned.command)?));
             }
             let commands = async {
                 let ended = timeout(limit, wait_for_exits(&mut self.children)).await;
-                let still_running =
-                    || CommandError::Failed("--timeout has expired: the command has not ended".to_owned());
+                let still_running = || {
+                    CommandError::Failed(
+                        "--timeout has expired: the command has not ended".to_owned(),
+                    )
+                };
                 ended.map_err(|_| still_running())?
             };
-            let restarted = async { step.restarted(client, waiting(limit)).await.map_err(timed_out) };
+            let restarted = async {
+                step.restarted(client, waiting(limit))
+                    .await
+                    .map_err(timed_out)
+            };
             tokio::try_join!(commands, restarted)?;
             self.children.clear();
             self.roll
@@ -185,8 +200,8 @@ impl Runner<'_> {
         if !self.children.iter_mut().all(|(_, child)| has_failed(child)) {
             let ids = join(self.children.iter().map(|(id, _)| id), ",");
             eprintln!(
-                "warning: the restart may be incomplete, so the maintenance continues. Check that the node is running, and then end \
-                 it with: ottla broker maintenance end {ids}"
+                "warning: the restart may be incomplete, so the maintenance continues. Check that \
+                 the node is running, and then end it with: ottla broker maintenance end {ids}"
             );
         } else if let Err(error) = self.roll.abandon(self.client).await {
             eprintln!("warning: failed to end the maintenance, which will expire: {error}");
@@ -205,7 +220,8 @@ impl Runner<'_> {
     }
 }
 
-/// The output of the command goes to standard error, because standard output is for the result of the roll.
+/// The output of the command goes to standard error, because standard output is for the result of
+/// the roll.
 fn spawn(command: &str) -> Result<Child, CommandError> {
     let mut shell = Command::new("/bin/sh");
     let child = shell
@@ -235,14 +251,22 @@ async fn wait_for_exits(children: &mut [(i32, Child)]) -> Result<(), CommandErro
     super::error::fail_if_any(&failures)
 }
 
-/// Returns the command of each node. Two nodes must not have the same one, because it might stop both.
+/// Returns the command of each node. Two nodes must not have the same one, because it might stop
+/// both.
 fn plan_commands(template: &str, nodes: &[RollNode]) -> Result<Vec<Planned>, String> {
     let mut ids = BTreeMap::new();
     let planned = nodes.iter().map(|node| {
         let command = substitute(template, node)?;
         match ids.insert(command.clone(), node.id) {
-            Some(other) => Err(format!("--exec is the same command for the nodes {other} and {}; use {{id}} or {{host}} to select one node", node.id)),
-            None => Ok(Planned { node: node.clone(), command }),
+            Some(other) => Err(format!(
+                "--exec is the same command for the nodes {other} and {}; use {{id}} or {{host}} \
+                 to select one node",
+                node.id
+            )),
+            None => Ok(Planned {
+                node: node.clone(),
+                command,
+            }),
         }
     });
     planned.collect()
@@ -250,8 +274,9 @@ fn plan_commands(template: &str, nodes: &[RollNode]) -> Result<Vec<Planned>, Str
 
 /// Replaces the placeholders. Other braces, and variables of the shell such as `${id}`, stay.
 ///
-/// The values come from the network. Quotes would not make them safe, because a command such as `ssh` passes its arguments to a
-/// second shell, and reads a leading `-` as an option. Values that are not plain words are therefore rejected.
+/// The values come from the network. Quotes would not make them safe, because a command such as
+/// `ssh` passes its arguments to a second shell, and reads a leading `-` as an option. Values that
+/// are not plain words are therefore rejected.
 fn substitute(template: &str, node: &RollNode) -> Result<String, String> {
     let id = node.id.to_string();
     let values = [
@@ -268,12 +293,15 @@ fn substitute(template: &str, node: &RollNode) -> Result<String, String> {
         let (name, value) = match placeholder {
             None => ("{", "{"),
             Some((name, None)) => {
-                return Err(format!("--exec contains {name}, which node {id} does not have"));
+                return Err(format!(
+                    "--exec contains {name}, which node {id} does not have"
+                ));
             }
             Some((name, Some(value))) if is_plain_word(value) => (*name, value.as_str()),
             Some((name, Some(value))) => {
                 return Err(format!(
-                    "{name} of node {id} is {value:?}, which is not safe in a shell command; use {{id}} instead"
+                    "{name} of node {id} is {value:?}, which is not safe in a shell command; use \
+                     {{id}} instead"
                 ));
             }
         };
@@ -304,7 +332,10 @@ mod tests {
 
     #[test]
     fn only_placeholders_are_replaced() {
-        let command = substitute("ssh {host} 'f() { r {id}{id} ${id}; }' {", &node(4, "fd00::1"));
+        let command = substitute(
+            "ssh {host} 'f() { r {id}{id} ${id}; }' {",
+            &node(4, "fd00::1"),
+        );
         assert_eq!(command.unwrap(), "ssh fd00::1 'f() { r 44 ${id}; }' {");
         assert!(
             substitute("{rack}", &node(4, "a"))
@@ -327,7 +358,10 @@ mod tests {
             "",
         ] {
             assert!(substitute("ssh {host}", &node(1, host)).is_err(), "{host}");
-            assert_eq!(substitute("restart {id}", &node(1, host)).unwrap(), "restart 1");
+            assert_eq!(
+                substitute("restart {id}", &node(1, host)).unwrap(),
+                "restart 1"
+            );
         }
     }
 

@@ -14,8 +14,8 @@ const ENCODED: Parts = Parts {
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Schema registry")]
 pub struct SchemaOptions {
-    /// Decode keys or values with the schema registry, and print them as JSON: Avro, Protobuf and JSON Schema. Without
-    /// a value, both are decoded if they were written with a schema registry.
+    /// Decode keys or values with the schema registry, and print them as JSON: Avro, Protobuf and
+    /// JSON Schema. Without a value, both are decoded if they were written with a schema registry.
     #[arg(long, value_name = "key,value", num_args = 0..=1, require_equals = true, default_missing_value = "auto",
         value_parser = parts)]
     use_schema_registry: Option<Parts>,
@@ -60,15 +60,21 @@ pub fn kcat_parts(text: &str) -> Result<Parts, String> {
         Some((part, format)) => (single_part(part), format),
         None => (Some(ENCODED), text),
     };
-    // The format name is only validated. The schema type in the registry decides how the data is decoded.
+    // The format name is only validated. The schema type in the registry decides how the data is
+    // decoded.
     let parts = parts.filter(|_| ["avro", "protobuf", "json"].contains(&format));
     parts.ok_or_else(|| {
         "expected avro, protobuf or json, after key= or value= if only one is decoded".to_owned()
     })
 }
 
-/// Combines `--use-schema-registry`, `-s` and `--schema-registry`. Returns `None` if none of them is given.
-pub fn selected_parts(parts: Option<Parts>, kcat_parts: &[Parts], url: Option<&str>) -> Option<Parts> {
+/// Combines `--use-schema-registry`, `-s` and `--schema-registry`. Returns `None` if none of them
+/// is given.
+pub fn selected_parts(
+    parts: Option<Parts>,
+    kcat_parts: &[Parts],
+    url: Option<&str>,
+) -> Option<Parts> {
     let parts = parts.iter().chain(kcat_parts).copied().reduce(union);
     parts.or(url.map(|_| ENCODED))
 }
@@ -88,7 +94,8 @@ impl From<OpenError> for CommandError {
     fn from(error: OpenError) -> Self {
         match error {
             OpenError::MissingUrl => Self::Usage(
-                "select the schema registry with --schema-registry URL or the setting schema.registry.url"
+                "select the schema registry with --schema-registry URL or the setting \
+                 schema.registry.url"
                     .to_owned(),
             ),
             OpenError::InvalidUrl => Self::Usage(error.to_string()),

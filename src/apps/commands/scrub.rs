@@ -1,4 +1,5 @@
-//! `ottla scrub`: verifies the replicas on the disks of the brokers, or compares them with each other.
+//! `ottla scrub`: verifies the replicas on the disks of the brokers, or compares them with each
+//! other.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -17,7 +18,8 @@ use super::repair::{offsets_text, report_unchecked};
 use super::{CommandError, Connection};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
-/// The finding that is no failure, because all replicas of a topic that was once compacted have gaps.
+/// The finding that is no failure, because all replicas of a topic that was once compacted have
+/// gaps.
 const OFFSET_GAP: &str = "offset_gap";
 
 #[derive(Args)]
@@ -27,15 +29,22 @@ Examples:
   ottla scrub orders --broker 2
   ottla scrub orders --compare       # also works with brokers of Apache Kafka
 
-The brokers read the replicas from their disks, verify checksums, offsets, leader epochs and indexes, and repair what
-they find. They continue after Ctrl-C, until they are done or another scrub starts. The exit code is 1 if there is
+The brokers read the replicas from their disks, verify checksums, offsets, leader epochs and \
+                        indexes, and repair what
+they find. They continue after Ctrl-C, until they are done or another scrub starts. The exit code \
+                        is 1 if there is
 damage or a difference, or if a replica cannot be checked.")]
 pub struct Scrub {
     /// Topics to check. Default: all.
     #[arg(value_name = "TOPIC")]
     topics: Vec<String>,
     /// Only the replicas on these brokers.
-    #[arg(id = "broker_ids", long = "broker", value_name = "ID", value_delimiter = ',')]
+    #[arg(
+        id = "broker_ids",
+        long = "broker",
+        value_name = "ID",
+        value_delimiter = ','
+    )]
     brokers: Vec<i32>,
     /// Fetch the records of all replicas to this machine and compare them. Changes nothing.
     #[arg(long, requires = "topics", conflicts_with = "broker_ids")]
@@ -73,13 +82,19 @@ impl Scrub {
             read.borrow_mut().insert(broker, bytes);
             if printed_at.get().elapsed() >= PROGRESS_INTERVAL {
                 printed_at.set(Instant::now());
-                eprintln!("scrubbing: {} read", bytes_text(read.borrow().values().sum()));
+                eprintln!(
+                    "scrubbing: {} read",
+                    bytes_text(read.borrow().values().sum())
+                );
             }
         };
         let report = repairs::scrub(client, selection, progress).await?;
         self.output.print(&report, || print_report(&report))?;
         let mut failures = report_unchecked(&report.unchecked, selection);
-        let damaged = report.findings.iter().filter(|found| found.kind != OFFSET_GAP);
+        let damaged = report
+            .findings
+            .iter()
+            .filter(|found| found.kind != OFFSET_GAP);
         let problems = damaged.count() + usize::try_from(report.omitted_findings).unwrap_or(0);
         if problems > 0 {
             failures.push(format!("the scrub found {}", count(problems, "problem")));
@@ -89,7 +104,8 @@ impl Scrub {
 
     async fn compare(&self, client: &Client, selection: &Selection) -> Result<(), CommandError> {
         let comparison = replica_comparison::compare(client, &selection.topics).await?;
-        self.output.print(&comparison, || print_comparison(&comparison))?;
+        self.output
+            .print(&comparison, || print_comparison(&comparison))?;
         let unchecked = comparison
             .unchecked
             .iter()
@@ -105,7 +121,10 @@ impl Scrub {
 
 fn print_report(report: &ScrubReport) {
     let replicas = count(usize::try_from(report.replicas).unwrap_or(0), "replica");
-    let (brokers, read) = (count(report.brokers, "broker"), bytes_text(report.read_bytes));
+    let (brokers, read) = (
+        count(report.brokers, "broker"),
+        bytes_text(report.read_bytes),
+    );
     if report.findings.is_empty() && report.omitted_findings == 0 {
         return println!("Scrubbed {replicas} on {brokers} ({read}), and found no damage.");
     }
@@ -118,12 +137,16 @@ fn print_report(report: &ScrubReport) {
         .column("FINDING", |row| row.kind.replace('_', " "))
         .print();
     if report.omitted_findings > 0 {
-        println!("The logs of the brokers list {} more.", report.omitted_findings);
+        println!(
+            "The logs of the brokers list {} more.",
+            report.omitted_findings
+        );
     }
     println!("The brokers repair these segments. Show what remains with: ottla repair");
     if report.findings.iter().any(|found| found.kind == OFFSET_GAP) {
         println!(
-            "An offset gap is filled if another replica has the records. A topic that was once compacted keeps its gaps."
+            "An offset gap is filled if another replica has the records. A topic that was once \
+             compacted keeps its gaps."
         );
     }
 }
@@ -134,13 +157,19 @@ fn print_comparison(comparison: &Comparison) {
         bytes_text(comparison.read_bytes),
     );
     if comparison.partitions == 0 {
-        return println!("There is nothing to compare, because no partition has more than one replica.");
+        return println!(
+            "There is nothing to compare, because no partition has more than one replica."
+        );
     }
     if comparison.differences.is_empty() && !comparison.unchecked.is_empty() {
-        return println!("Compared only parts of {partitions} ({read}), and found no difference in them.");
+        return println!(
+            "Compared only parts of {partitions} ({read}), and found no difference in them."
+        );
     }
     if comparison.differences.is_empty() {
-        return println!("Compared the replicas of {partitions} ({read}), and found no difference.");
+        return println!(
+            "Compared the replicas of {partitions} ({read}), and found no difference."
+        );
     }
     println!("Compared the replicas of {partitions} ({read}).");
     Table::new(&comparison.differences)
@@ -156,8 +185,9 @@ fn print_comparison(comparison: &Comparison) {
         })
         .print();
     println!(
-        "Run 'ottla scrub TOPIC' and compare again: Ottla's brokers repair damaged batches, wrong leader epochs, and gaps in\n\
-         topics without compaction. If a difference remains, decide which replica is right, and replace the others.\n\
-         See \"Fix a difference\" in docs/operating/scrubbing.md."
+        "Run 'ottla scrub TOPIC' and compare again: Ottla's brokers repair damaged batches, wrong \
+         leader epochs, and gaps in\ntopics without compaction. If a difference remains, decide \
+         which replica is right, and replace the others.\nSee \"Fix a difference\" in \
+         docs/operating/scrubbing.md."
     );
 }

@@ -10,7 +10,8 @@ use ottla_client::time::now_ms;
 
 use super::CommandError;
 
-/// Smallest numbers that are suspected to be Unix timestamps in seconds and in milliseconds. Both are in September 2001.
+/// Smallest numbers that are suspected to be Unix timestamps in seconds and in milliseconds. Both
+/// are in September 2001.
 const SECONDS_MIN: i64 = 1_000_000_000;
 const MILLISECONDS_MIN: i64 = SECONDS_MIN * 1000;
 
@@ -24,9 +25,14 @@ pub fn parse_time(text: &str) -> Result<i64, String> {
     }
     let ago = duration_ms(text).map(|duration_ms| now_ms() - duration_ms);
     let timestamp = || text.strip_prefix('@')?.parse().ok();
-    ago.or_else(|| date_ms(text)).or_else(timestamp).ok_or_else(|| {
-        format!("'{text}' is not a time. Examples: now, 2h, 1d12h, 2026-12-01, 2026-12-01T10:00, 2026-12-01T10:00+02:00, @MILLIS")
-    })
+    ago.or_else(|| date_ms(text))
+        .or_else(timestamp)
+        .ok_or_else(|| {
+            format!(
+                "'{text}' is not a time. Examples: now, 2h, 1d12h, 2026-12-01, 2026-12-01T10:00, \
+                 2026-12-01T10:00+02:00, @MILLIS"
+            )
+        })
 }
 
 /// Fails if an offset is after the end of all partitions and looks like a time.
@@ -44,7 +50,9 @@ pub fn offset_after_end(offset: i64) -> CommandError {
         SECONDS_MIN.. => format!("If this is a time in seconds, use @{offset}000"),
         _ => "For the end of each partition, use 'end'".to_owned(),
     };
-    CommandError::Usage(format!("all partitions end before offset {offset}. {advice}"))
+    CommandError::Usage(format!(
+        "all partitions end before offset {offset}. {advice}"
+    ))
 }
 
 /// Parses a duration between 100 ms and one hour. A number without a unit is in seconds.
@@ -67,7 +75,8 @@ pub fn duration_or_number(text: &str, unit: &str) -> Option<Duration> {
 
 /// Parses a duration of days, hours, minutes and seconds, such as `1d12h`.
 pub fn duration_ms(text: &str) -> Option<i64> {
-    // Reject other formats that jiff accepts: signed durations, and `10:00:00`, which looks like a time of day.
+    // Reject other formats that jiff accepts: signed durations, and `10:00:00`, which looks like a
+    // time of day.
     if !text.chars().all(|c| c.is_ascii_alphanumeric() || c == '.') {
         return None;
     }
@@ -143,7 +152,14 @@ mod tests {
             assert_eq!(date_ms(text), ten, "{text}");
         }
         assert_eq!(date_ms("2026-12-01"), ten.map(|ten| ten - 36_000_000));
-        for text in ["", "yesterday", "2026-12", "2026-12-01T10", "2026-13-01", "10:00"] {
+        for text in [
+            "",
+            "yesterday",
+            "2026-12",
+            "2026-12-01T10",
+            "2026-13-01",
+            "10:00",
+        ] {
             assert_eq!(date_ms(text), None, "{text}");
         }
     }

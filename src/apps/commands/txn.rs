@@ -6,7 +6,9 @@ use clap::Subcommand;
 use ottla_base::TopicPartition;
 use ottla_client::Client;
 use ottla_client::time::now_ms;
-use ottla_client::transactions::{AbortTarget, OpenTransaction, TransactionFilter, TransactionListing};
+use ottla_client::transactions::{
+    AbortTarget, OpenTransaction, TransactionFilter, TransactionListing,
+};
 use ottla_client_operations::transactions;
 use serde::Serialize;
 
@@ -30,7 +32,8 @@ pub enum Verb {
         /// List transactions that no coordinator will end.
         #[arg(long)]
         hanging: bool,
-        /// With --hanging: ignore transactions that have been open for less. A number is in minutes.
+        /// With --hanging: ignore transactions that have been open for less. A number is in
+        /// minutes.
         #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = super::times::parse_minutes, requires = "hanging")]
         min_age: Duration,
     },
@@ -103,13 +106,17 @@ impl Verbs for Verb {
                 let start = start_offset.unwrap_or_default();
                 abort_hanging(client, output, partition, start, confirm).await
             }
-            Self::Abort { id, confirm, .. } => abort(client, output, &id.unwrap_or_default(), confirm).await,
+            Self::Abort { id, confirm, .. } => {
+                abort(client, output, &id.unwrap_or_default(), confirm).await
+            }
         }
     }
 }
 
 async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
-    let mut found = client.list_transactions(&TransactionFilter::default()).await?;
+    let mut found = client
+        .list_transactions(&TransactionFilter::default())
+        .await?;
     found.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
     let listed = |found: TransactionListing| Listed {
         id: found.transactional_id,
@@ -127,7 +134,11 @@ async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
     })
 }
 
-async fn list_hanging(client: &Client, output: Output, min_age: Duration) -> Result<(), CommandError> {
+async fn list_hanging(
+    client: &Client,
+    output: Output,
+    min_age: Duration,
+) -> Result<(), CommandError> {
     let topics = client.all_topics().await?;
     let found = client.hanging_transactions(&topics, None, min_age).await?;
     let rows: Vec<Hanging> = found.into_iter().map(hanging).collect();
@@ -156,7 +167,11 @@ async fn describe(client: &Client, output: Output, id: &str) -> Result<(), Comma
     let described = Described {
         id: id.to_owned(),
         open_for_ms: found.start_ms.map(|start| now_ms() - start),
-        partitions: found.partitions.iter().map(TopicPartition::to_string).collect(),
+        partitions: found
+            .partitions
+            .iter()
+            .map(TopicPartition::to_string)
+            .collect(),
         state: found.state,
         producer_id: found.producer_id,
         producer_epoch: found.producer_epoch,
@@ -183,8 +198,14 @@ async fn describe(client: &Client, output: Output, id: &str) -> Result<(), Comma
     })
 }
 
-async fn abort(client: &Client, output: Output, id: &str, confirm: Confirm) -> Result<(), CommandError> {
-    // Describe the transaction first, which fails for an unknown id. `terminate_transaction` would create that id.
+async fn abort(
+    client: &Client,
+    output: Output,
+    id: &str,
+    confirm: Confirm,
+) -> Result<(), CommandError> {
+    // Describe the transaction first, which fails for an unknown id. `terminate_transaction` would
+    // create that id.
     let found = client.describe_transaction(id).await?;
     let partitions = count(found.partitions.len(), "partition");
     let change = format!(
@@ -213,12 +234,15 @@ async fn abort_hanging(
 ) -> Result<(), CommandError> {
     let open = transactions::starting_at(client, partition, start).await?;
     let (id, partition) = (open.producer.producer_id.0, &open.partition);
-    let change = format!("abort the transaction of producer {id} in {partition}, from offset {start}");
+    let change =
+        format!("abort the transaction of producer {id} in {partition}, from offset {start}");
     let target = AbortTarget::from(&open);
     let aborted = [hanging(open)];
     if confirm.ask(client, output, &aborted, &[change])? {
         client.abort_transaction(&target).await?;
-        output.print(&aborted, || println!("aborted the transaction of producer {id}"))?;
+        output.print(&aborted, || {
+            println!("aborted the transaction of producer {id}")
+        })?;
     }
     Ok(())
 }
@@ -226,6 +250,7 @@ async fn abort_hanging(
 /// Parses a partition as Kafka prints it, such as `orders-0`.
 fn partition(text: &str) -> Result<TopicPartition, String> {
     let parts = text.rsplit_once('-');
-    let partition = parts.and_then(|(topic, index)| Some(TopicPartition::new(topic, index.parse().ok()?)));
+    let partition =
+        parts.and_then(|(topic, index)| Some(TopicPartition::new(topic, index.parse().ok()?)));
     partition.ok_or_else(|| "expected TOPIC-NUMBER, such as orders-0".to_owned())
 }

@@ -16,8 +16,8 @@ const SIZES: [(&str, i64); 9] = [
     ("G", 1 << 30),
 ];
 
-/// Parses `KEY=VALUE`. If the key ends in `.ms` or `.bytes`, converts a value with a unit to milliseconds or bytes. Other
-/// values are passed to the broker unchanged.
+/// Parses `KEY=VALUE`. If the key ends in `.ms` or `.bytes`, converts a value with a unit to
+/// milliseconds or bytes. Other values are passed to the broker unchanged.
 pub fn config(text: &str) -> Result<(String, String), String> {
     let (key, value) = key_value(text)?;
     let (converted, units) = match key.rsplit('.').next() {
@@ -25,7 +25,8 @@ pub fn config(text: &str) -> Result<(String, String), String> {
         Some("bytes") => (size_bytes(&value), SIZES.map(|(unit, _)| unit).join(", ")),
         _ => return Ok((key, value)),
     };
-    let has_unit = value.starts_with(|c: char| c.is_ascii_digit()) && value.ends_with(char::is_alphabetic);
+    let has_unit =
+        value.starts_with(|c: char| c.is_ascii_digit()) && value.ends_with(char::is_alphabetic);
     match converted {
         Some(number) => Ok((key, number.to_string())),
         None if has_unit => Err(format!(
@@ -63,7 +64,11 @@ mod tests {
         assert_eq!(value("segment.bytes=256MiB"), "268435456");
         assert_eq!(value("max.message.bytes=2MB"), "2000000");
         assert!(config("retention.bytes=9999999999G").is_err());
-        assert!(config("retention.ms=1w").unwrap_err().contains("d, h, m, s"));
+        assert!(
+            config("retention.ms=1w")
+                .unwrap_err()
+                .contains("d, h, m, s")
+        );
         assert_eq!(value("cleanup.policy=7d"), "7d");
     }
 }

@@ -101,7 +101,8 @@ impl Verbs for Verb {
             } => {
                 if !replace && find(client, &name).await?.is_some() {
                     return Err(CommandError::Failed(format!(
-                        "user {name} already exists. Change the password with: ottla user passwd {name}"
+                        "user {name} already exists. Change the password with: ottla user passwd \
+                         {name}"
                     )));
                 }
                 let mechanisms = mechanism.map_or(users::MECHANISMS.to_vec(), |one| vec![one]);
@@ -134,7 +135,10 @@ impl Verbs for Verb {
 fn row(name: &str, mechanisms: &[Mechanism]) -> Row {
     Row {
         name: name.to_owned(),
-        mechanisms: mechanisms.iter().map(|mechanism| mechanism.name()).collect(),
+        mechanisms: mechanisms
+            .iter()
+            .map(|mechanism| mechanism.name())
+            .collect(),
     }
 }
 
@@ -163,8 +167,13 @@ async fn find(client: &Client, name: &str) -> Result<Option<ScramCredentials>, C
 
 /// Returns the mechanisms of a user. It is an error if the user does not exist.
 async fn existing(client: &Client, name: &str) -> Result<Vec<Mechanism>, CommandError> {
-    let credentials = find(client, name).await?.ok_or_else(|| missing("user", name))?;
-    Ok(credentials.into_iter().map(|(mechanism, _)| mechanism).collect())
+    let credentials = find(client, name)
+        .await?
+        .ok_or_else(|| missing("user", name))?;
+    Ok(credentials
+        .into_iter()
+        .map(|(mechanism, _)| mechanism)
+        .collect())
 }
 
 async fn set_password(

@@ -1,4 +1,5 @@
-//! `ottla cluster make-dynamic`, `add-controller` and `remove-controller`: changes of the voters (KIP-853).
+//! `ottla cluster make-dynamic`, `add-controller` and `remove-controller`: changes of the voters
+//! (KIP-853).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +18,8 @@ use super::output::Output;
 use crate::times::wait_time;
 
 const KRAFT_VERSION: &str = "kraft.version";
-/// Maximum lag of a voter that counts as caught up: the default of `controller.quorum.fetch.timeout.ms`.
+/// Maximum lag of a voter that counts as caught up: the default of
+/// `controller.quorum.fetch.timeout.ms`.
 const LAG_MAX_MS: i64 = 2000;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -36,13 +38,17 @@ pub struct RemoveController {
 impl RemoveController {
     pub async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
         let quorum = client.describe_quorum().await?;
-        let is_selected = |id: i32| self.id == Some(id) || self.from_id.is_some_and(|first| id >= first);
-        let (mut removed, kept): (Vec<_>, Vec<_>) =
-            quorum.voters.iter().partition(|voter| is_selected(voter.id));
+        let is_selected =
+            |id: i32| self.id == Some(id) || self.from_id.is_some_and(|first| id >= first);
+        let (mut removed, kept): (Vec<_>, Vec<_>) = quorum
+            .voters
+            .iter()
+            .partition(|voter| is_selected(voter.id));
         if let Some(id) = self.id.filter(|_| removed.is_empty()) {
             return Err(CommandError::Failed(format!("node {id} is not a voter")));
         }
-        // Remove lagging voters first, so that each step can be committed, and the leader last, so that there is only one election.
+        // Remove lagging voters first, so that each step can be committed, and the leader last, so
+        // that there is only one election.
         removed.sort_by_key(|voter| (voter.id == quorum.leader, voter.last_caught_up_ms));
         let latest_ms = quorum.leader().and_then(|leader| leader.last_caught_up_ms);
         let is_current = |caught_up_ms: Option<i64>| {
@@ -56,7 +62,8 @@ impl RemoveController {
             .count();
         if !removed.is_empty() && current * 2 <= kept.len() {
             return Err(CommandError::Failed(format!(
-                "the quorum would lose its majority: {current} of the {} remaining voters are caught up",
+                "the quorum would lose its majority: {current} of the {} remaining voters are \
+                 caught up",
                 kept.len()
             )));
         }
@@ -70,7 +77,8 @@ impl RemoveController {
         }
         for voter in removed {
             match client.remove_voter(voter.id, voter.directory).await {
-                // Either a retry has followed the removal, or the directory id is outdated. The check below detects the latter.
+                // Either a retry has followed the removal, or the directory id is outdated. The
+                // check below detects the latter.
                 Err(error) if error.code() == Some(ErrorCode::VoterNotFound) => {}
                 result => result?,
             }
@@ -116,14 +124,22 @@ impl AddController {
         let mut voters = voter_ids(&quorum);
         if !voters.contains(&self.id) {
             // The leader also lists the previous directory of the node for a while.
-            let observers = quorum.observers.iter().filter(|observer| observer.id == self.id);
-            let missing =
-                || CommandError::Failed(format!("node {} does not fetch the metadata log", self.id));
+            let observers = quorum
+                .observers
+                .iter()
+                .filter(|observer| observer.id == self.id);
+            let missing = || {
+                CommandError::Failed(format!("node {} does not fetch the metadata log", self.id))
+            };
             let observer = observers
                 .max_by_key(|observer| observer.last_fetch_ms)
                 .ok_or_else(missing)?;
             client
-                .add_voter(self.id, observer.directory, std::slice::from_ref(&self.endpoint))
+                .add_voter(
+                    self.id,
+                    observer.directory,
+                    std::slice::from_ref(&self.endpoint),
+                )
                 .await?;
             voters.push(self.id);
         }

@@ -1,9 +1,9 @@
 //! Host names under which the console accepts requests.
 //!
-//! A malicious web page can make its own host name resolve to this machine and send requests here through a user's
-//! browser (DNS rebinding). The browser then still sends the host name of that page. Therefore the console only accepts
-//! names that belong to this node: IP addresses, which cannot be rebound, `localhost`, and the names in the node's
-//! configuration.
+//! A malicious web page can make its own host name resolve to this machine and send requests here
+//! through a user's browser (DNS rebinding). The browser then still sends the host name of that
+//! page. Therefore the console only accepts names that belong to this node: IP addresses, which
+//! cannot be rebound, `localhost`, and the names in the node's configuration.
 
 use std::net::IpAddr;
 
@@ -19,12 +19,20 @@ impl HostNames {
         let advertised = listeners
             .clone()
             .filter_map(|listener| Some(listener.advertised.as_ref()?.host.clone()));
-        let of_url = settings.url.as_deref().and_then(|url| url.split('/').nth(2));
+        let of_url = settings
+            .url
+            .as_deref()
+            .and_then(|url| url.split('/').nth(2));
         let names = settings
             .allowed_hosts
             .iter()
             .cloned()
-            .chain(settings.listeners.iter().map(|listener| listener.host.clone()))
+            .chain(
+                settings
+                    .listeners
+                    .iter()
+                    .map(|listener| listener.host.clone()),
+            )
             .chain(listeners.map(|listener| listener.host.clone()))
             .chain(advertised)
             .chain(of_url.map(|host| without_port(host).to_owned()))
@@ -33,9 +41,10 @@ impl HostNames {
         Self(names.map(|name| name.to_lowercase()).collect())
     }
 
-    /// Returns whether requests for this host are accepted. `host` is the value of the request's `Host` header, with or
-    /// without a port. On connections that do not use the loopback interface, names without a dot are also accepted:
-    /// they belong to machines in the local network and to containers.
+    /// Returns whether requests for this host are accepted. `host` is the value of the request's
+    /// `Host` header, with or without a port. On connections that do not use the loopback
+    /// interface, names without a dot are also accepted: they belong to machines in the local
+    /// network and to containers.
     pub fn allow(&self, host: &str, is_from_outside: bool) -> bool {
         let name = without_port(host).to_lowercase();
         let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
@@ -47,7 +56,9 @@ impl HostNames {
 
 fn without_port(host: &str) -> &str {
     match host.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|b| b.is_ascii_digit()) && !name.ends_with(':') => name,
+        Some((name, port)) if port.bytes().all(|b| b.is_ascii_digit()) && !name.ends_with(':') => {
+            name
+        }
         _ => host,
     }
 }

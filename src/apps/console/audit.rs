@@ -1,6 +1,7 @@
 //! The audit log: one line for each change and each export. Log levels do not apply to it.
 //!
-//! A client without any permission can cause refusals and choose their texts, so their number and size are limited.
+//! A client without any permission can cause refusals and choose their texts, so their number and
+//! size are limited.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -28,7 +29,8 @@ const REFUSAL_PERIOD: Duration = Duration::from_secs(60);
 const OWNERS_MAX: usize = 20;
 const OTHER_NETWORKS: Owner = Owner::Network(IpAddr::V6(Ipv6Addr::UNSPECIFIED));
 
-/// The user and the outcome of an attempt. The `Debug` format escapes control characters, so a name cannot forge a line.
+/// The user and the outcome of an attempt. The `Debug` format escapes control characters, so a name
+/// cannot forge a line.
 pub struct Attempt<'a> {
     pub refusals: &'a Arc<RefusalCounts>,
     pub owner: &'a Owner,
@@ -70,7 +72,8 @@ impl Attempt<'_> {
         );
     }
 
-    /// `range` describes the offsets of an export that has started. Its valid filter has a limited size, and is logged in full.
+    /// `range` describes the offsets of an export that has started. Its valid filter has a limited
+    /// size, and is logged in full.
     pub fn log_export(&self, topic: &str, filter: &str, range: &str) {
         if !self.claim_line() {
             return;
@@ -94,7 +97,8 @@ impl Attempt<'_> {
 
     /// Counts a refusal. Returns whether the attempt gets a line of its own.
     fn claim_line(&self) -> bool {
-        !matches!(self.outcome, Outcome::Refused(_)) || self.refusals.add(self.owner) <= REFUSAL_LINES_MAX
+        !matches!(self.outcome, Outcome::Refused(_))
+            || self.refusals.add(self.owner) <= REFUSAL_LINES_MAX
     }
 
     fn result(&self, success: &'static str) -> Cow<'_, str> {
@@ -120,7 +124,8 @@ impl Attempt<'_> {
     }
 }
 
-/// The number of refused attempts of each owner in the current period, which starts with its first refusal.
+/// The number of refused attempts of each owner in the current period, which starts with its first
+/// refusal.
 #[derive(Default)]
 pub struct RefusalCounts(Mutex<HashMap<Owner, u64>>);
 
@@ -138,7 +143,9 @@ impl RefusalCounts {
             });
         }
         let owner = match owner {
-            Owner::Network(_) if counts.len() >= OWNERS_MAX && !counts.contains_key(owner) => OTHER_NETWORKS,
+            Owner::Network(_) if counts.len() >= OWNERS_MAX && !counts.contains_key(owner) => {
+                OTHER_NETWORKS
+            }
             _ => owner.clone(),
         };
         let count = counts.entry(owner).or_default();
@@ -148,7 +155,10 @@ impl RefusalCounts {
 
     fn end_period(&self) {
         let counts = take(&mut *self.0.lock());
-        for (owner, count) in counts.into_iter().filter(|(_, count)| *count > REFUSAL_LINES_MAX) {
+        for (owner, count) in counts
+            .into_iter()
+            .filter(|(_, count)| *count > REFUSAL_LINES_MAX)
+        {
             let client = match owner {
                 _ if owner == OTHER_NETWORKS => "other addresses".to_owned(),
                 Owner::Network(network) => network.to_string(),
@@ -185,7 +195,8 @@ mod tests {
     async fn further_addresses_share_one_count_until_the_period_ends() {
         let refusals = Arc::<RefusalCounts>::default();
         for _ in 0..2 {
-            let counts = (0..100).map(|number| refusals.add(&Owner::Network([10, 0, 0, number].into())));
+            let counts =
+                (0..100).map(|number| refusals.add(&Owner::Network([10, 0, 0, number].into())));
             assert_eq!(counts.max(), Some(80));
             assert_eq!(refusals.add(&Owner::Principal("User:a".into())), 1);
             sleep(REFUSAL_PERIOD * 2).await;

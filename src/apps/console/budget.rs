@@ -1,7 +1,9 @@
-//! The budget of the console: one limit in bytes for everything that the requests of users hold (decision 44).
+//! The budget of the console: one limit in bytes for everything that the requests of users hold
+//! (decision 44).
 //!
-//! A request reserves a fixed amount while it is in progress, which also limits the number of streams and of changes. It
-//! reserves more for each buffer whose size a client can choose. A reservation never waits: it succeeds, or the request fails.
+//! A request reserves a fixed amount while it is in progress, which also limits the number of
+//! streams and of changes. It reserves more for each buffer whose size a client can choose. A
+//! reservation never waits: it succeeds, or the request fails.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,7 +16,8 @@ use parking_lot::Mutex;
 
 use crate::error::Error;
 
-/// Fixed cost of a request: its connections, its client, and buffers that are too small for a reservation.
+/// Fixed cost of a request: its connections, its client, and buffers that are too small for a
+/// reservation.
 const REQUEST_BYTES: usize = 1 << 20;
 /// Estimate for the metadata, offsets and sizes that a request reads.
 const REQUEST_BYTES_PER_REPLICA: usize = 64;
@@ -34,7 +37,8 @@ struct Used {
     by_owner: HashMap<Owner, usize>,
 }
 
-/// The access of one request to the share of its owner. The request counts until the last clone is dropped.
+/// The access of one request to the share of its owner. The request counts until the last clone is
+/// dropped.
 #[derive(Clone)]
 pub struct Account {
     limit: Arc<Limit>,
@@ -55,7 +59,8 @@ impl Budget {
         })
     }
 
-    /// Admits a request in a cluster with this number of replicas. Fails if the share of the owner is used up.
+    /// Admits a request in a cluster with this number of replicas. Fails if the share of the owner
+    /// is used up.
     pub fn admit(self: &Arc<Self>, owner: Owner, replicas: usize) -> Result<Account, Error> {
         let limit = Arc::new(Limit {
             budget: self.clone(),
@@ -63,8 +68,8 @@ impl Budget {
             has_refused: AtomicBool::new(false),
         });
         let bytes = REQUEST_BYTES + replicas * REQUEST_BYTES_PER_REPLICA;
-        let request =
-            Memory::limited_by(limit.clone()).reserve(bytes.min(self.total_bytes / REQUESTS_MIN))?;
+        let request = Memory::limited_by(limit.clone())
+            .reserve(bytes.min(self.total_bytes / REQUESTS_MIN))?;
         Ok(Account {
             limit,
             _request: Arc::new(request),
@@ -73,8 +78,9 @@ impl Budget {
 }
 
 impl Limit {
-    /// An owner can hold as much as it leaves free: half of the budget if it is alone, and a third if there are two. Addresses
-    /// are cheap, so clients without a login together leave a quarter to the principals.
+    /// An owner can hold as much as it leaves free: half of the budget if it is alone, and a third
+    /// if there are two. Addresses are cheap, so clients without a login together leave a quarter
+    /// to the principals.
     fn available_bytes_with(&self, used: &Used) -> usize {
         let total_bytes = self.budget.total_bytes;
         let mut free_bytes = total_bytes - used.bytes;
@@ -131,7 +137,8 @@ impl Account {
         Ok(self.memory().reserve(bytes)?)
     }
 
-    /// Fails if a reservation of this request has failed. The client crates report that as a failure of a broker.
+    /// Fails if a reservation of this request has failed. The client crates report that as a
+    /// failure of a broker.
     pub fn check(&self) -> Result<(), Error> {
         if self.limit.has_refused.load(Ordering::Relaxed) {
             return Err(exhausted());
@@ -150,8 +157,8 @@ fn exhausted() -> Error {
     let key = keys::OTTLA_CONSOLE_MEMORY_BYTES;
     Error {
         message: format!(
-            "Your requests need more than your share of the console's memory on this node. Close other searches and try again, \
-             or increase {key}."
+            "Your requests need more than your share of the console's memory on this node. Close \
+             other searches and try again, or increase {key}."
         ),
         ..Error::too_many_requests("requests", 5)
     }
@@ -183,8 +190,9 @@ mod tests {
     #[test]
     fn any_number_of_addresses_leaves_a_quarter() {
         let budget = Budget::new(256 << 20);
-        let held =
-            Vec::from_iter((0..200).map(|number| fill(&budget, &Owner::Network([10, 0, 0, number].into()))));
+        let held = Vec::from_iter(
+            (0..200).map(|number| fill(&budget, &Owner::Network([10, 0, 0, number].into()))),
+        );
         assert_eq!(held[0].len(), 96);
         assert_eq!(fill(&budget, &principal(1)).len(), 32);
     }

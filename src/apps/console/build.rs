@@ -1,4 +1,5 @@
-//! Embeds the files of `web/`: writes the list that `web_files.rs` includes, and a compressed copy of each file.
+//! Embeds the files of `web/`: writes the list that `web_files.rs` includes, and a compressed copy
+//! of each file.
 
 use std::error::Error;
 use std::hash::{DefaultHasher, Hasher};
@@ -31,7 +32,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         let etag = format!("W/\"{:016x}\"", hasher.finish());
         let name = path.strip_prefix(&web)?;
         list.push_str(&format!(
-            "File {{ path: {name:?}, etag: {etag:?}, plain: include_bytes!({path:?}), gzip: include_bytes!({gzip:?}) }},\n"
+            "File {{ path: {name:?}, etag: {etag:?}, plain: include_bytes!({path:?}), gzip: \
+             include_bytes!({gzip:?}) }},\n"
         ));
     }
     list.push(']');

@@ -1,6 +1,7 @@
 //! The Kafka Connect clusters of the configuration, each with its latest list of connectors.
 //!
-//! Several pages need that list. A background task reads it on demand, so that a worker that hangs delays none of them.
+//! Several pages need that list. A background task reads it on demand, so that a worker that hangs
+//! delays none of them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +18,8 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::error::{Code, Error, sentence};
 
-/// Age up to which a list is current, and up to which it replaces a newer one that has not arrived yet.
+/// Age up to which a list is current, and up to which it replaces a newer one that has not arrived
+/// yet.
 const CURRENT_AGE_MAX: Duration = Duration::from_secs(2);
 const FALLBACK_AGE_MAX: Duration = Duration::from_secs(60);
 /// The topics need one request for each connector, so they are read less often than the states.
@@ -66,10 +68,13 @@ impl Cluster {
     fn open(name: &str, settings: &ConnectCluster) -> Self {
         let service = &settings.service;
         let password = service.password.as_deref().unwrap_or_default();
-        let basic = |user: &String| format!("Basic {}", BASE64.encode(format!("{user}:{password}")));
+        let basic =
+            |user: &String| format!("Basic {}", BASE64.encode(format!("{user}:{password}")));
         let authorization = service.username.as_ref().map(basic);
         let client = Connect::open(&key(name, "url"), service.location.clone(), authorization)
-            .inspect_err(|error| tracing::warn!(%error, "the console cannot use a Kafka Connect cluster"));
+            .inspect_err(
+                |error| tracing::warn!(%error, "the console cannot use a Kafka Connect cluster"),
+            );
         Self {
             name: name.to_owned(),
             settings: settings.clone(),
@@ -81,8 +86,9 @@ impl Cluster {
     pub fn client(&self) -> Result<&Connect, Error> {
         self.client.as_ref().ok_or_else(|| {
             let name = &self.name;
-            let why =
-                format!("The settings of Connect cluster {name} are invalid. See the log of this node.");
+            let why = format!(
+                "The settings of Connect cluster {name} are invalid. See the log of this node."
+            );
             Error::new(Code::Unavailable, why)
         })
     }
@@ -93,7 +99,8 @@ impl Cluster {
             return Ok(());
         }
         let why = format!(
-            "Creating and editing connectors is switched off, because their settings can run code on the workers. Set {}=true.",
+            "Creating and editing connectors is switched off, because their settings can run code \
+             on the workers. Set {}=true.",
             key(&self.name, "edit")
         );
         Err(Error::new(Code::Disabled, why))
@@ -108,8 +115,9 @@ impl Cluster {
             ConnectError::Refused { status, message } => match status {
                 400 => Error::invalid(sentence(&message)),
                 403 if message.starts_with("Topic tracking is disabled") => {
-                    let why =
-                        format!("The workers of Connect cluster {name} have topic.tracking.enable=false.");
+                    let why = format!(
+                        "The workers of Connect cluster {name} have topic.tracking.enable=false."
+                    );
                     Error::new(Code::Disabled, why)
                 }
                 401 | 403 => {
@@ -125,19 +133,22 @@ impl Cluster {
                 let why = format!("Connect cluster {name} does not respond: {error}");
                 Error::new(Code::Unavailable, sentence(&why))
             }
-            ConnectError::InvalidResponse { .. } => {
-                Error::new(Code::Unavailable, format!("{text} Check {}.", key(name, "url")))
-            }
+            ConnectError::InvalidResponse { .. } => Error::new(
+                Code::Unavailable,
+                format!("{text} Check {}.", key(name, "url")),
+            ),
         }
     }
 
-    /// Returns the current list if it arrives within `wait` of the start of its request, and otherwise the previous one.
-    /// Does not wait for a cluster whose previous request has failed.
+    /// Returns the current list if it arrives within `wait` of the start of its request, and
+    /// otherwise the previous one. Does not wait for a cluster whose previous request has failed.
     pub async fn listing(self: &Arc<Self>, wait: Duration) -> Outcome {
         let refresh = self.refresh();
         let outcome = match refresh.previous {
             Some(Err(_)) => refresh.outcome.now_or_never(),
-            _ => timeout_at(refresh.started_at + wait, refresh.outcome).await.ok(),
+            _ => timeout_at(refresh.started_at + wait, refresh.outcome)
+                .await
+                .ok(),
         };
         outcome.or(refresh.previous).unwrap_or_else(|| {
             let why = format!("Connect cluster {} has not responded yet.", self.name);
@@ -171,7 +182,10 @@ impl Cluster {
 
     async fn read(self: Arc<Self>, previous: Option<Arc<Listing>>) -> Outcome {
         let client = self.client()?;
-        let connectors = client.connectors().await.map_err(|error| self.error(error))?;
+        let connectors = client
+            .connectors()
+            .await
+            .map_err(|error| self.error(error))?;
         let reusable = previous.filter(|previous| {
             previous.topics_read_at.elapsed() < TOPICS_AGE_MAX
                 && previous.connectors.len() == connectors.len()

@@ -11,7 +11,8 @@ use serde::{Serialize, Serializer};
 
 use crate::json;
 
-/// Limit for the message in a response. It can quote the request, and the budget does not cover errors.
+/// Limit for the message in a response. It can quote the request, and the budget does not cover
+/// errors.
 const MESSAGE_BYTES_MAX: usize = 16 << 10;
 
 /// Kind of an error. `docs/developing/console-api.md` describes each.
@@ -143,7 +144,9 @@ impl From<&ClientError> for Error {
             ) => Code::NotFound,
             Some(ErrorCode::TopicAlreadyExists | ErrorCode::NonEmptyGroup) => Code::Conflict,
             Some(ErrorCode::UnknownServerError) => Code::Internal,
-            Some(_) if matches!(error, ClientError::Api(_)) && !error.is_temporary() => Code::InvalidRequest,
+            Some(_) if matches!(error, ClientError::Api(_)) && !error.is_temporary() => {
+                Code::InvalidRequest
+            }
             _ => Code::Unavailable,
         };
         Self {

@@ -1,5 +1,5 @@
-//! JSON of the API. Every `i64` is a string, because JavaScript rounds numbers above 2^53. Counts that are `usize` or have
-//! fewer bits stay numbers.
+//! JSON of the API. Every `i64` is a string, because JavaScript rounds numbers above 2^53. Counts
+//! that are `usize` or have fewer bits stay numbers.
 
 use std::io;
 
@@ -12,19 +12,32 @@ use serde_json::ser::{Formatter, Serializer};
 use crate::budget::Account;
 use crate::error::Error;
 
-/// Serializes a value. Use structs and not `serde_json::Value`, which does not keep the types of numbers.
+/// Serializes a value. Use structs and not `serde_json::Value`, which does not keep the types of
+/// numbers.
 pub fn to_vec(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    value.serialize(&mut Serializer::with_formatter(&mut bytes, QuoteLongs::default()))?;
+    value.serialize(&mut Serializer::with_formatter(
+        &mut bytes,
+        QuoteLongs::default(),
+    ))?;
     Ok(bytes)
 }
 
-/// Serializes a value, followed by `suffix`, to a buffer that counts towards the budget until it is sent.
+/// Serializes a value, followed by `suffix`, to a buffer that counts towards the budget until it is
+/// sent.
 ///
-/// A first pass measures the text. A buffer that grows would leave its smaller copies in the allocator, outside the budget.
-pub fn to_reserved(account: &Account, value: &impl Serialize, suffix: &[u8]) -> Result<Bytes, Error> {
+/// A first pass measures the text. A buffer that grows would leave its smaller copies in the
+/// allocator, outside the budget.
+pub fn to_reserved(
+    account: &Account,
+    value: &impl Serialize,
+    suffix: &[u8],
+) -> Result<Bytes, Error> {
     write_reserved(account, suffix, &|output| {
-        value.serialize(&mut Serializer::with_formatter(output, QuoteLongs::default()))
+        value.serialize(&mut Serializer::with_formatter(
+            output,
+            QuoteLongs::default(),
+        ))
     })
 }
 
@@ -49,7 +62,8 @@ fn write_reserved(
     Ok(reservation.attach(bytes.into()))
 }
 
-/// Counts the written bytes if it has no buffer. Both passes use this type, so each serializer is compiled once.
+/// Counts the written bytes if it has no buffer. Both passes use this type, so each serializer is
+/// compiled once.
 #[derive(Default)]
 struct Output {
     bytes: Option<Vec<u8>>,
@@ -113,7 +127,8 @@ impl Formatter for QuoteLongs {
     }
 }
 
-/// A 64-bit value in a request. It must be a string, because a number may already have been rounded.
+/// A 64-bit value in a request. It must be a string, because a number may already have been
+/// rounded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(description = ""))]
 pub struct Long(pub i64);
@@ -133,11 +148,19 @@ mod tests {
 
     #[test]
     fn longs_are_strings() {
-        let value = (i64::MAX, 1_i32, 2_usize, BTreeMap::from([(3_i64, Some(-4_i64))]));
+        let value = (
+            i64::MAX,
+            1_i32,
+            2_usize,
+            BTreeMap::from([(3_i64, Some(-4_i64))]),
+        );
         let expected = r#"["9223372036854775807",1,2,{"3":"-4"}]"#;
         assert_eq!(to_vec(&value).unwrap(), expected.as_bytes());
         let read = |text: &str| serde_json::from_str::<Long>(text).ok();
-        assert_eq!(read(r#""9007199254740993""#), Some(Long(9_007_199_254_740_993)));
+        assert_eq!(
+            read(r#""9007199254740993""#),
+            Some(Long(9_007_199_254_740_993))
+        );
         assert_eq!(read("9007199254740993"), None);
     }
 }

@@ -1,10 +1,11 @@
 //! Web console and its JSON API.
 //!
-//! The cluster's ACLs are the console's only permission model (decision 24). The broker does not depend on the console: a port
-//! in use or a slow client affects only the console.
+//! The cluster's ACLs are the console's only permission model (decision 24). The broker does not
+//! depend on the console: a port in use or a slow client affects only the console.
 //!
-//! Reading order: `server`, `budget`, `allowed_hosts`, `router` (checks, changes, streams and the path to the brokers), `audit`, `login`,
-//! `api` (the routes), `error`, `json`, `web_files` with `web/` (the page), `scan_threads`. The crate `http` has the sockets.
+//! Reading order: `server`, `budget`, `allowed_hosts`, `router` (checks, changes, streams and the
+//! path to the brokers), `audit`, `login`, `api` (the routes), `error`, `json`, `web_files` with
+//! `web/` (the page), `scan_threads`. The crate `http` has the sockets.
 
 mod allowed_hosts;
 mod api;

@@ -1,4 +1,5 @@
-//! Protobuf message types of the topics whose records have no schema id. Only the configuration names the file and the types.
+//! Protobuf message types of the topics whose records have no schema id. Only the configuration
+//! names the file and the types.
 
 use std::sync::Arc;
 
@@ -32,7 +33,10 @@ impl ProtobufTypes {
         let set = path.and_then(|path| read(path).map_err(warn).ok());
         let load = |(topic, name): &(String, String)| {
             let found = set.clone().and_then(|set| {
-                let message = set.message(name).map_err(|error| warn(error.to_string())).ok()?;
+                let message = set
+                    .message(name)
+                    .map_err(|error| warn(error.to_string()))
+                    .ok()?;
                 Some(ProtobufType { set, message })
             });
             (topic.clone(), found)
@@ -43,7 +47,8 @@ impl ProtobufTypes {
         }
     }
 
-    /// Returns the type of the keys or values of a topic. Fails if one is configured but could not be loaded.
+    /// Returns the type of the keys or values of a topic. Fails if one is configured but could not
+    /// be loaded.
     pub fn find(&self, topic: &str, is_key: bool) -> Result<Option<&ProtobufType>, Error> {
         let entries = if is_key { &self.keys } else { &self.values };
         let matches = |pattern: &str| match pattern.strip_suffix('*') {
@@ -52,8 +57,9 @@ impl ProtobufTypes {
         };
         match entries.iter().find(|(pattern, _)| matches(pattern)) {
             Some((_, None)) => {
-                let why =
-                    format!("Failed to load the Protobuf type of topic {topic}. See the log of this node.");
+                let why = format!(
+                    "Failed to load the Protobuf type of topic {topic}. See the log of this node."
+                );
                 Err(Error::new(Code::Unavailable, why))
             }
             entry => Ok(entry.and_then(|(_, found)| found.as_ref())),

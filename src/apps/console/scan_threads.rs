@@ -1,8 +1,9 @@
 //! Threads for the work that decompresses, decodes and matches records.
 //!
-//! Each poll of a scan runs on a blocking thread and needs one of at most two permits, for which the owners of the scans take
-//! turns. A scan that waits for a broker occupies no thread, and the threads that serve Kafka
-//! clients do none of the work. The handlers of routes run in the same way, with permits of their own.
+//! Each poll of a scan runs on a blocking thread and needs one of at most two permits, for which
+//! the owners of the scans take turns. A scan that waits for a broker occupies no thread, and the
+//! threads that serve Kafka clients do none of the work. The handlers of routes run in the same
+//! way, with permits of their own.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -22,7 +23,8 @@ use crate::router::{Item, ItemStream};
 
 const THREADS_MAX: usize = 2;
 
-/// The result of work on another thread. Without its type, the channels and futures that carry it are compiled once.
+/// The result of work on another thread. Without its type, the channels and futures that carry it
+/// are compiled once.
 pub type AnyValue = Box<dyn Any + Send>;
 
 /// Restores the type of a result.
@@ -55,7 +57,8 @@ impl ScanThreads {
         Self(Arc::new(BlockingPermits::new(threads)))
     }
 
-    /// Runs a scan, which should yield regularly. Dropping the future cancels the scan at the end of its turn.
+    /// Runs a scan, which should yield regularly. Dropping the future cancels the scan at the end
+    /// of its turn.
     pub async fn run<T: Send + 'static>(
         &self,
         owner: &Owner,
@@ -85,8 +88,8 @@ impl ScanThreads {
         }
     }
 
-    /// Returns the items that a scan sends, followed by its error. The scan waits while `capacity` items are queued, and is
-    /// cancelled when the stream is dropped.
+    /// Returns the items that a scan sends, followed by its error. The scan waits while `capacity`
+    /// items are queued, and is cancelled when the stream is dropped.
     pub fn stream<F>(
         &self,
         owner: Owner,
@@ -107,7 +110,8 @@ impl ScanThreads {
         receiver: mpsc::Receiver<Item>,
     ) -> ItemStream {
         let (threads, mut task) = (self.clone(), JoinSet::new());
-        // A stream is not polled while its browser does not read. Without a task, the scan could keep a permit meanwhile.
+        // A stream is not polled while its browser does not read. Without a task, the scan could
+        // keep a permit meanwhile.
         task.spawn(async move { threads.run(&owner, scan).await });
         let items = unfold((receiver, task), |(mut receiver, mut task)| async move {
             let item = match receiver.recv().await {

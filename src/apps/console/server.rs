@@ -19,15 +19,16 @@ pub struct Console {
 }
 
 impl Console {
-    /// Starts the server on the configured addresses. An address that is not available is logged and does not prevent
-    /// the start.
+    /// Starts the server on the configured addresses. An address that is not available is logged
+    /// and does not prevent the start.
     pub async fn open(settings: &ConsoleSettings, sources: Sources) -> Self {
         let mut console = Self {
             addresses: Vec::new(),
             tasks: JoinSet::new(),
         };
         if sources.node.config.is_broker {
-            let removal = remove_expired_subscriptions(sources.node.clone(), sources.service.clone());
+            let removal =
+                remove_expired_subscriptions(sources.node.clone(), sources.service.clone());
             console.tasks.spawn(removal);
         }
         if settings.listeners.is_empty() {
@@ -38,9 +39,12 @@ impl Console {
             return console;
         };
         let tls = settings.tls_listener.clone().map(|listener| Tls::Listener {
-            // As for Kafka clients, a certificate does not determine the principal on a SASL_SSL listener.
+            // As for Kafka clients, a certificate does not determine the principal on a SASL_SSL
+            // listener.
             is_certificate_login: listener.protocol == SecurityProtocol::Ssl,
-            identity: Arc::new(move || Some(sources.node.tls.identity(&listener.name)?.load_full())),
+            identity: Arc::new(move || {
+                Some(sources.node.tls.identity(&listener.name)?.load_full())
+            }),
         });
         let site = Site {
             router,
@@ -51,7 +55,10 @@ impl Console {
         for (listener, error) in failures {
             warn!(%listener, %error, "web console disabled: cannot listen on an address of ottla.console.listeners");
         }
-        Self { addresses, ..console }
+        Self {
+            addresses,
+            ..console
+        }
     }
 
     /// Returns the addresses on which the console listens.

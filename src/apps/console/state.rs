@@ -1,4 +1,5 @@
-//! State that all requests of the console share. It has no access to other brokers: see `router::Call`.
+//! State that all requests of the console share. It has no access to other brokers: see
+//! `router::Call`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,7 +39,8 @@ pub struct State {
     pub budget: Arc<Budget>,
     /// An observation and a plan of the balancer need hundreds of megabytes in a large cluster.
     pub plans: FairSemaphore,
-    /// Separate from `work_permits`, so that unauthenticated clients cannot delay the pages of users.
+    /// Separate from `work_permits`, so that unauthenticated clients cannot delay the pages of
+    /// users.
     pub login_permits: BlockingPermits,
     pub work_permits: BlockingPermits,
 }
@@ -78,9 +80,11 @@ fn open_registry(settings: &ConsoleSettings) -> Result<Arc<Registry>, Error> {
         let why = format!("No schema registry is configured. Set {key}.");
         return Err(Error::new(Code::Disabled, why));
     };
-    Registry::of_service(key, service).map(Arc::new).map_err(|error| {
-        tracing::warn!(%error, "the console cannot use the schema registry");
-        let why = "The settings of the schema registry are invalid. See the log of this node.";
-        Error::new(Code::Unavailable, why)
-    })
+    Registry::of_service(key, service)
+        .map(Arc::new)
+        .map_err(|error| {
+            tracing::warn!(%error, "the console cannot use the schema registry");
+            let why = "The settings of the schema registry are invalid. See the log of this node.";
+            Error::new(Code::Unavailable, why)
+        })
 }

@@ -1,4 +1,5 @@
-//! The files of the page. `build.rs` embeds them; during development, they can come from a directory.
+//! The files of the page. `build.rs` embeds them; during development, they can come from a
+//! directory.
 
 use std::path::Path;
 
@@ -33,13 +34,23 @@ struct File {
 }
 
 /// Returns the file at the path of a request, or `None` if there is none.
-pub async fn respond(directory: Option<&Path>, path: &str, headers: &HeaderMap) -> Option<Response> {
+pub async fn respond(
+    directory: Option<&Path>,
+    path: &str,
+    headers: &HeaderMap,
+) -> Option<Response> {
     let path = relative(path)?;
     let (_, extension) = path.rsplit_once('.')?;
     let &(_, content_type) = TYPES.iter().find(|(known, _)| *known == extension)?;
     let response = match directory {
-        Some(directory) => tokio::fs::read(directory.join(path)).await.ok()?.into_response(),
-        None => FILES.iter().find(|file| file.path == path)?.respond(headers),
+        Some(directory) => tokio::fs::read(directory.join(path))
+            .await
+            .ok()?
+            .into_response(),
+        None => FILES
+            .iter()
+            .find(|file| file.path == path)?
+            .respond(headers),
     };
     Some(([(header::CONTENT_TYPE, content_type)], response).into_response())
 }
@@ -120,12 +131,19 @@ mod tests {
         assert_eq!(embedded, listed);
     }
 
-    /// Returns the files that the page `path` links to, or that the module `path` imports before it runs.
+    /// Returns the files that the page `path` links to, or that the module `path` imports before it
+    /// runs.
     fn dependencies(path: &str) -> Vec<String> {
         let text = str::from_utf8(file(path).plain).unwrap();
         let prefixes = [" href=\"", " src=\"", " from \"", "import.meta.resolve(\""];
-        let lines = text.lines().filter(|line| !line.trim_start().starts_with('*'));
-        let links = lines.flat_map(|line| prefixes.iter().filter_map(move |prefix| line.split_once(prefix)));
+        let lines = text
+            .lines()
+            .filter(|line| !line.trim_start().starts_with('*'));
+        let links = lines.flat_map(|line| {
+            prefixes
+                .iter()
+                .filter_map(move |prefix| line.split_once(prefix))
+        });
         let links = links.filter_map(|(_, rest)| rest.split('"').next());
         let links = links.filter(|link| path == "index.html" || link.starts_with('.'));
         links.map(|link| resolve(path, link)).collect()
@@ -166,7 +184,13 @@ mod tests {
     fn paths_stay_inside_the_directory() {
         assert_eq!(relative("/"), Some("index.html"));
         assert_eq!(relative("/screens/topics.js"), Some("screens/topics.js"));
-        for path in ["/../a.js", "/a/../../a.js", "//etc/a.txt", "/.git/a.txt", "a.js"] {
+        for path in [
+            "/../a.js",
+            "/a/../../a.js",
+            "//etc/a.txt",
+            "/.git/a.txt",
+            "a.js",
+        ] {
             assert_eq!(relative(path), None, "{path}");
         }
     }

@@ -1,4 +1,5 @@
-//! Runs the applications of the demo. Each instance is an ordinary client that logs in with the user of its application.
+//! Runs the applications of the demo. Each instance is an ordinary client that logs in with the
+//! user of its application.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -8,8 +9,8 @@ use anyhow::Result;
 use ottla_client::producer::{Record, TopicWriter};
 use ottla_client::time::now_ms;
 use ottla_client::{
-    Client, ClientSettings, ConsumedRecord, ConsumerEvent, ConsumerSettings, GroupConsumer, Producer,
-    ProducerSettings, Subscription,
+    Client, ClientSettings, ConsumedRecord, ConsumerEvent, ConsumerSettings, GroupConsumer,
+    Producer, ProducerSettings, Subscription,
 };
 use ottla_config::ClientConfig;
 use tokio::sync::Notify;
@@ -40,7 +41,8 @@ const DEFAULTS: &[(&str, &str)] = &[
 ];
 
 pub struct Application {
-    /// Name of its user, its group and its transactional id. The client ids also have the number of the instance.
+    /// Name of its user, its group and its transactional id. The client ids also have the number of
+    /// the instance.
     pub name: &'static str,
     pub instances: usize,
     pub settings: &'static [(&'static str, &'static str)],
@@ -130,8 +132,8 @@ impl Instance {
         Ok(())
     }
 
-    /// Runs the application, and restarts it after errors. Changes in the console, such as a deleted ACL, can cause them.
-    /// `enter_key` stops a stuck consumer, and starts it again.
+    /// Runs the application, and restarts it after errors. Changes in the console, such as a
+    /// deleted ACL, can cause them. `enter_key` stops a stuck consumer, and starts it again.
     pub async fn run(mut self, enter_key: Arc<Notify>) -> Infallible {
         loop {
             let ended = match &self.application.role {
@@ -155,7 +157,12 @@ impl Instance {
     }
 
     /// Sends the next record of a source. Returns the time until the following one.
-    async fn send_next(&mut self, source: &Source, topic: &TopicWriter<i64>, time_ms: i64) -> Duration {
+    async fn send_next(
+        &mut self,
+        source: &Source,
+        topic: &TopicWriter<i64>,
+        time_ms: i64,
+    ) -> Duration {
         self.send(topic, &(source.create)(self.sequence), time_ms, None)
             .await;
         self.sequence = self.sequence.wrapping_add(1);
@@ -170,8 +177,13 @@ impl Instance {
             create: false,
         };
         let (settings, group) = (ConsumerSettings::new(&self.config)?, self.application.name);
-        let mut consumer =
-            GroupConsumer::new(client.clone(), settings, &self.config, Some(group), subscription)?;
+        let mut consumer = GroupConsumer::new(
+            client.clone(),
+            settings,
+            &self.config,
+            Some(group),
+            subscription,
+        )?;
         let outputs = self.outputs(&client, processor).await?;
         let transactional = outputs.producer.as_ref();
         let transactional = transactional.filter(|_| self.config.get("transactional.id").is_some());
@@ -194,8 +206,14 @@ impl Instance {
         }
     }
 
-    /// Leaves the group, because only the offsets of an empty group can be changed. Then waits until they have changed.
-    async fn stop(&self, client: &Client, mut consumer: GroupConsumer, enter_key: &Notify) -> Result<()> {
+    /// Leaves the group, because only the offsets of an empty group can be changed. Then waits
+    /// until they have changed.
+    async fn stop(
+        &self,
+        client: &Client,
+        mut consumer: GroupConsumer,
+        enter_key: &Notify,
+    ) -> Result<()> {
         let group = self.application.name;
         consumer.commit(consumer.positions()).await?;
         let committed = client.group_offsets(group).await?;
@@ -212,7 +230,12 @@ impl Instance {
     }
 
     /// Returns false if the record must be tried again.
-    async fn process(&self, processor: &Processor, outputs: &Outputs, consumed: &ConsumedRecord) -> bool {
+    async fn process(
+        &self,
+        processor: &Processor,
+        outputs: &Outputs,
+        consumed: &ConsumedRecord,
+    ) -> bool {
         let record = &consumed.record;
         if !processor.delay.is_zero() {
             sleep(processor.delay).await;
@@ -220,10 +243,16 @@ impl Instance {
         match (processor.process)(record.value.as_deref().unwrap_or_default()) {
             Ok(event) => {
                 if let (Some(event), Some(topic)) = (event, &outputs.results) {
-                    // Like Kafka Streams, keep the timestamp of the input. Back-dated records thereby fill the whole pipeline.
+                    // Like Kafka Streams, keep the timestamp of the input. Back-dated records
+                    // thereby fill the whole pipeline.
                     let trace = record.headers.slices().find(|(key, _)| *key == b"trace-id");
-                    self.send(topic, &event, record.timestamp, trace.and_then(|(_, id)| id))
-                        .await;
+                    self.send(
+                        topic,
+                        &event,
+                        record.timestamp,
+                        trace.and_then(|(_, id)| id),
+                    )
+                    .await;
                 }
             }
             Err(error) => match &outputs.dead_letters {
@@ -237,7 +266,13 @@ impl Instance {
         true
     }
 
-    async fn send(&self, topic: &TopicWriter<i64>, event: &Event, time_ms: i64, trace_id: Option<&[u8]>) {
+    async fn send(
+        &self,
+        topic: &TopicWriter<i64>,
+        event: &Event,
+        time_ms: i64,
+        trace_id: Option<&[u8]>,
+    ) {
         let new_id = format!("{:016x}", fastrand::u64(..));
         let record = Record {
             partition: None,
@@ -252,17 +287,29 @@ impl Instance {
         topic.send(record, time_ms).await;
     }
 
-    /// Copies a record, and adds the headers of the `DeadLetterPublishingRecoverer` of Spring for Apache Kafka.
-    async fn send_dead_letter(&self, topic: &TopicWriter<i64>, consumed: &ConsumedRecord, reason: &str) {
+    /// Copies a record, and adds the headers of the `DeadLetterPublishingRecoverer` of Spring for
+    /// Apache Kafka.
+    async fn send_dead_letter(
+        &self,
+        topic: &TopicWriter<i64>,
+        consumed: &ConsumedRecord,
+        reason: &str,
+    ) {
         let ConsumedRecord {
             partition, record, ..
         } = consumed;
         let added: [(&str, &[u8]); 6] = [
             ("kafka_dlt-exception-message", reason.as_bytes()),
             ("kafka_dlt-original-topic", partition.topic.as_bytes()),
-            ("kafka_dlt-original-partition", &partition.partition.to_be_bytes()),
+            (
+                "kafka_dlt-original-partition",
+                &partition.partition.to_be_bytes(),
+            ),
             ("kafka_dlt-original-offset", &record.offset.to_be_bytes()),
-            ("kafka_dlt-original-timestamp", &record.timestamp.to_be_bytes()),
+            (
+                "kafka_dlt-original-timestamp",
+                &record.timestamp.to_be_bytes(),
+            ),
             (
                 "kafka_dlt-original-consumer-group",
                 self.application.name.as_bytes(),
@@ -285,7 +332,8 @@ impl Instance {
         Ok(Arc::new(Client::connect(settings).await?))
     }
 
-    /// Opens a producer that ignores failed records. The console shows the errors. The context of a record is its timestamp.
+    /// Opens a producer that ignores failed records. The console shows the errors. The context of a
+    /// record is its timestamp.
     async fn producer(&self, client: Arc<Client>) -> Result<Producer<i64>> {
         let (settings, journal) = (ProducerSettings::new(&self.config)?, self.journal.clone());
         Ok(Producer::open(client, settings, move |completed| journal.add(completed)).await?)
@@ -294,7 +342,9 @@ impl Instance {
     async fn outputs(&self, client: &Arc<Client>, processor: &Processor) -> Result<Outputs> {
         let mut outputs = Outputs::default();
         if let Some(output) = processor.output {
-            let producer = outputs.producer.insert(self.producer(client.clone()).await?);
+            let producer = outputs
+                .producer
+                .insert(self.producer(client.clone()).await?);
             outputs.results = Some(producer.topic(output).await?);
             if let Some(topic) = processor.dead_letters {
                 outputs.dead_letters = Some(producer.topic(topic).await?);
@@ -311,7 +361,8 @@ struct Outputs {
     dead_letters: Option<TopicWriter<i64>>,
 }
 
-/// Returns a factor between 0.55 and 1.45 for all rates: the sum of two waves with periods of about 7 and 1.5 minutes.
+/// Returns a factor between 0.55 and 1.45 for all rates: the sum of two waves with periods of about
+/// 7 and 1.5 minutes.
 fn demand(time_ms: i64) -> f64 {
     let seconds = time_ms as f64 / 1000.0;
     1.0 + 0.3 * (seconds / 67.0).sin() + 0.15 * (seconds / 15.0).sin()

@@ -1,7 +1,7 @@
 //! The brokers of the demo. They run in this process and listen only on the loopback interface.
 //!
-//! The applications log in on a listener of their own and are subject to ACLs. The PLAINTEXT listener is open, so that commands
-//! and other clients work without settings.
+//! The applications log in on a listener of their own and are subject to ACLs. The PLAINTEXT
+//! listener is open, so that commands and other clients work without settings.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
@@ -109,7 +109,9 @@ impl Cluster {
             console_port,
             password: Uuid::new_v4().simple().to_string(),
         };
-        let configs: Vec<_> = (1..=BROKERS).map(|id| plan.format(id)).collect::<Result<_>>()?;
+        let configs: Vec<_> = (1..=BROKERS)
+            .map(|id| plan.format(id))
+            .collect::<Result<_>>()?;
         let brokers = try_join_all(configs.into_iter().map(Broker::open)).await?;
         let first = brokers.first().context("no broker has started")?;
         let address = |listener: &str| {
@@ -120,7 +122,10 @@ impl Cluster {
         };
         Ok(Self {
             clients: address("PLAINTEXT")?,
-            console: *first.console().first().context("the console has not started")?,
+            console: *first
+                .console()
+                .first()
+                .context("the console has not started")?,
             application_login: Login {
                 bootstrap: address("SHOP")?.to_string(),
                 password: plan.password,
@@ -178,15 +183,21 @@ impl Plan<'_> {
             _ => (0, String::new()),
         };
         let mut roles = "broker";
-        let mut listeners = format!("PLAINTEXT://{HOST}:{port},SHOP://{HOST}:0,INTERNAL://{HOST}:0");
+        let mut listeners =
+            format!("PLAINTEXT://{HOST}:{port},SHOP://{HOST}:0,INTERNAL://{HOST}:0");
         if let Some(voter) = self.voters.iter().find(|voter| voter.id == id) {
             roles = "broker,controller";
             listeners += &format!(",CONTROLLER://{HOST}:{}", voter.port);
         }
-        let voters = self.voters.iter().map(|voter| format!("{HOST}:{}", voter.port));
-        // The applications use PLAIN, because a debug build needs much CPU time for each SCRAM login.
+        let voters = self
+            .voters
+            .iter()
+            .map(|voter| format!("{HOST}:{}", voter.port));
+        // The applications use PLAIN, because a debug build needs much CPU time for each SCRAM
+        // login.
         let users = APPLICATIONS.iter();
-        let users = users.map(|application| format!("user_{}=\"{}\"", application.name, self.password));
+        let users =
+            users.map(|application| format!("user_{}=\"{}\"", application.name, self.password));
         let module = "org.apache.kafka.common.security.plain.PlainLoginModule";
         let own = [
             ("node.id", id.to_string()),
@@ -202,8 +213,12 @@ impl Plan<'_> {
                 format!("{module} required {};", join(users, " ")),
             ),
         ];
-        let shared = SETTINGS.iter().map(|(key, value)| (*key, (*value).to_owned()));
-        let all = shared.chain(own).map(|(key, value)| (key.to_owned(), value));
+        let shared = SETTINGS
+            .iter()
+            .map(|(key, value)| (*key, (*value).to_owned()));
+        let all = shared
+            .chain(own)
+            .map(|(key, value)| (key.to_owned(), value));
         Ok(BrokerConfig::load(&Source {
             file: None,
             overrides: &all.collect::<Vec<_>>(),
@@ -212,7 +227,8 @@ impl Plan<'_> {
     }
 }
 
-/// Returns the requested port, which must be free. Otherwise returns the default port if it is free, or 0 for any free port.
+/// Returns the requested port, which must be free. Otherwise returns the default port if it is
+/// free, or 0 for any free port.
 pub fn choose_port(requested: Option<u16>, default: u16) -> Result<u16> {
     let port = requested.unwrap_or(default);
     match TcpListener::bind((HOST, port)) {

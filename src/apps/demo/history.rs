@@ -1,7 +1,8 @@
-//! The charts of the minutes before the start, computed from the back-dated records that the brokers have acknowledged.
+//! The charts of the minutes before the start, computed from the back-dated records that the
+//! brokers have acknowledged.
 //!
-//! A record counts as written at its timestamp. If a group has committed a later offset, it also counts as read at that time.
-//! Latencies, requests and disks have no earlier values.
+//! A record counts as written at its timestamp. If a group has committed a later offset, it also
+//! counts as read at that time. Latencies, requests and disks have no earlier values.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +22,8 @@ use super::shop::{APPLICATIONS, BEHIND};
 
 /// Period that the back-dated records cover.
 const PERIOD_MS: i64 = 15 * 60_000;
-/// After this time, the demo starts anyway. The remaining back-dated records then appear as a peak in the charts.
+/// After this time, the demo starts anyway. The remaining back-dated records then appear as a peak
+/// in the charts.
 const CATCH_UP_WAIT_MAX: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -60,7 +62,9 @@ impl Journal {
     }
 
     pub fn add(&self, completed: Completed<'_, i64>) {
-        if let (Ok(first_offset), Some(partitions)) = (completed.result, &mut *self.partitions.lock()) {
+        if let (Ok(first_offset), Some(partitions)) =
+            (completed.result, &mut *self.partitions.lock())
+        {
             let partition = TopicPartition::new(completed.topic, completed.partition);
             let records = (first_offset..).zip(completed.contexts);
             let records = records.map(|(offset, time_ms)| Written { offset, time_ms });
@@ -68,7 +72,8 @@ impl Journal {
         }
     }
 
-    /// Waits until the applications have processed the back-dated records, and gives each broker its history.
+    /// Waits until the applications have processed the back-dated records, and gives each broker
+    /// its history.
     pub async fn fill_charts(&self, cluster: &Cluster) -> Result<()> {
         let client = cluster.connect_as_operator().await?;
         let _ = timeout(CATCH_UP_WAIT_MAX, self.wait_for_groups(&client)).await;
@@ -107,7 +112,8 @@ impl Journal {
         }
     }
 
-    /// Returns whether a group has committed offsets, and has read the back-dated records unless it never catches up.
+    /// Returns whether a group has committed offsets, and has read the back-dated records unless it
+    /// never catches up.
     fn is_ready(&self, group: &str, topic: &str, offsets: &CommittedOffsets) -> bool {
         let partitions = self.partitions.lock();
         let mut inputs = partitions
@@ -118,7 +124,9 @@ impl Journal {
             let mut back_dated = records
                 .iter()
                 .filter(|record| record.time_ms < self.first_ms + PERIOD_MS);
-            let committed = offsets.get(partition).map_or(0, |committed| committed.offset);
+            let committed = offsets
+                .get(partition)
+                .map_or(0, |committed| committed.offset);
             back_dated.all(|record| record.offset < committed)
         });
         !offsets.is_empty() && (has_caught_up || BEHIND.contains(&group))
@@ -147,7 +155,11 @@ async fn leaders(client: &Client, cluster: &Cluster) -> Result<BTreeMap<TopicPar
             let topic = client.topic(&stored.name).await?;
             for replica in stored.partitions {
                 let (index, size_bytes) = (replica.partition_index, replica.partition_size);
-                if topic.partition(index).and_then(|partition| partition.leader) == Some(broker) {
+                if topic
+                    .partition(index)
+                    .and_then(|partition| partition.leader)
+                    == Some(broker)
+                {
                     leaders.insert(
                         TopicPartition::new(&*topic.name, index),
                         Leader { broker, size_bytes },
@@ -173,7 +185,11 @@ impl Past {
         for start_ms in (first_ms..=now_ms).step_by(SAMPLE_INTERVAL_MS as usize) {
             let end_ms = start_ms + SAMPLE_INTERVAL_MS;
             history.advance(end_ms);
-            for (partition, leader) in self.leaders.iter().filter(|(_, leader)| leader.broker == broker) {
+            for (partition, leader) in self
+                .leaders
+                .iter()
+                .filter(|(_, leader)| leader.broker == broker)
+            {
                 self.record_traffic(&mut history, partition, leader, start_ms);
             }
             let groups = self
@@ -182,7 +198,9 @@ impl Past {
                 .filter(|group| group.coordinator == broker && end_ms <= now_ms);
             history.record(
                 Subject::Group,
-                groups.map(|group| self.group_sample(group, end_ms)).collect(),
+                groups
+                    .map(|group| self.group_sample(group, end_ms))
+                    .collect(),
             );
         }
         // The broker adds the rest of the current interval when it ends.
@@ -191,7 +209,10 @@ impl Past {
     }
 
     fn records_before(&self, partition: &TopicPartition, time_ms: i64) -> &[Written] {
-        let records = self.partitions.get(partition).map_or(&[][..], Vec::as_slice);
+        let records = self
+            .partitions
+            .get(partition)
+            .map_or(&[][..], Vec::as_slice);
         &records[..records.partition_point(|record| record.time_ms < time_ms)]
     }
 
@@ -213,11 +234,18 @@ impl Past {
             .iter()
             .map(|group| group.count_read(partition, records))
             .sum();
-        let (written, record_bytes) = (records.len() as f64, leader.size_bytes as f64 / all.len() as f64);
+        let (written, record_bytes) = (
+            records.len() as f64,
+            leader.size_bytes as f64 / all.len() as f64,
+        );
         let values = [written, written * record_bytes, read * record_bytes];
         history.record(
             Subject::Node,
-            vec![sample(None, [NodeRecordsIn, NodeBytesIn, NodeBytesOut], values)],
+            vec![sample(
+                None,
+                [NodeRecordsIn, NodeBytesIn, NodeBytesOut],
+                values,
+            )],
         );
         let of_topic = sample(
             Some(&partition.topic),
@@ -249,7 +277,10 @@ impl Group {
             .offsets
             .get(partition)
             .map_or(0, |committed| committed.offset);
-        records.iter().filter(|record| record.offset < committed).count() as f64
+        records
+            .iter()
+            .filter(|record| record.offset < committed)
+            .count() as f64
     }
 }
 

@@ -1,7 +1,9 @@
-//! `ottla demo`: runs a temporary cluster with the traffic of a small shop, to try the console and the commands.
+//! `ottla demo`: runs a temporary cluster with the traffic of a small shop, to try the console and
+//! the commands.
 //!
-//! `cluster` starts the brokers, `shop` describes the topics, applications and records, and `application` runs each
-//! application as an ordinary client. `history` fills the charts from the back-dated records.
+//! `cluster` starts the brokers, `shop` describes the topics, applications and records, and
+//! `application` runs each application as an ordinary client. `history` fills the charts from the
+//! back-dated records.
 
 mod application;
 mod cluster;
@@ -30,7 +32,8 @@ use self::history::Journal;
 
 #[derive(clap::Args)]
 pub struct Demo {
-    /// Port of the first broker; 0 selects a free one [default: 9092, or a free port if that is in use]
+    /// Port of the first broker; 0 selects a free one [default: 9092, or a free port if that is in
+    /// use]
     #[arg(long)]
     port: Option<u16>,
     /// Port of the console; 0 selects a free one [default: 9644, or a free port if that is in use]
@@ -60,13 +63,15 @@ fn try_run(arguments: &Demo) -> Result<()> {
     created.with_context(|| format!("failed to create {}", dir.display()))?;
     let ended = runtime.block_on(serve(arguments, &dir));
     let removed = fs::remove_dir_all(&dir);
-    // The runtime is not dropped, because the threads of other nodes still use it if one node has failed to start.
+    // The runtime is not dropped, because the threads of other nodes still use it if one node has
+    // failed to start.
     std::mem::forget(runtime);
     ended.and(removed.with_context(|| format!("failed to remove {}", dir.display())))
 }
 
 async fn serve(arguments: &Demo, dir: &Path) -> Result<()> {
-    // Register the signal handlers before starting the cluster, so that its data is removed even after a signal during startup.
+    // Register the signal handlers before starting the cluster, so that its data is removed even
+    // after a signal during startup.
     let listen = |kind| signal(kind).context("failed to register signal handlers");
     let mut terminate = listen(SignalKind::terminate())?;
     let mut interrupt = listen(SignalKind::interrupt())?;
@@ -92,7 +97,12 @@ async fn run_shop(cluster: &Cluster, dir: &Path) -> Result<()> {
     created.context("failed to create the topics and ACLs")?;
     let journal = Arc::new(Journal::start());
     let mut instances = application::instances(&cluster.application_login, &journal);
-    let written = try_join_all(instances.iter_mut().map(application::Instance::write_history)).await;
+    let written = try_join_all(
+        instances
+            .iter_mut()
+            .map(application::Instance::write_history),
+    )
+    .await;
     written.context("failed to write the first records")?;
     let enter_key = watch_enter_key().context("failed to start a thread")?;
     let running = instances

@@ -12,7 +12,9 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_client::acls::{Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType};
+use ottla_client::acls::{
+    Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType,
+};
 use ottla_client::quotas::QuotaEntityKind;
 use ottla_client::{Client, NewTopic};
 use serde::{Deserialize, Serialize};
@@ -37,7 +39,8 @@ pub const REFUSED: &str = "review-service";
 /// The applications that never catch up.
 pub const BEHIND: [&str; 2] = ["accounting", "analytics"];
 const FIRST_ORDER: u32 = 100_000;
-/// Sequence number of the refund that is not valid JSON. It is about ten minutes old when the demo starts.
+/// Sequence number of the refund that is not valid JSON. It is about ten minutes old when the demo
+/// starts.
 const MALFORMED_REFUND: u32 = 115;
 
 pub const APPLICATIONS: &[Application] = &[
@@ -95,7 +98,8 @@ pub const APPLICATIONS: &[Application] = &[
     Application {
         name: "analytics",
         instances: 1,
-        // With large fetches, a partition would wait so long for its turn that the group would count as stuck.
+        // With large fetches, a partition would wait so long for its turn that the group would
+        // count as stuck.
         settings: &[
             ("auto.offset.reset", "by_duration:PT70S"),
             ("max.partition.fetch.bytes", "1024"),
@@ -117,7 +121,10 @@ pub const APPLICATIONS: &[Application] = &[
         name: "accounting",
         instances: 1,
         // Each retry fetches the records again.
-        settings: &[("max.partition.fetch.bytes", "1024"), ("fetch.min.bytes", "1")],
+        settings: &[
+            ("max.partition.fetch.bytes", "1024"),
+            ("fetch.min.bytes", "1"),
+        ],
         role: Role::Processor(Processor {
             process: book,
             ..reader("refunds")
@@ -189,7 +196,9 @@ fn acls(application: &Application) -> Vec<Acl> {
         },
     };
     match &application.role {
-        Role::Source(source) if application.name == REFUSED => vec![allow(Read, Topic, source.topic)],
+        Role::Source(source) if application.name == REFUSED => {
+            vec![allow(Read, Topic, source.topic)]
+        }
         Role::Source(source) => vec![allow(Write, Topic, source.topic)],
         Role::Processor(processor) => {
             let mut acls = vec![
@@ -294,7 +303,10 @@ fn order(number: u32) -> Event {
     let (name, country) = CUSTOMERS[id % CUSTOMERS.len()];
     let order = Order {
         order_id: FIRST_ORDER.wrapping_add(number),
-        total_cents: items.iter().map(|item| item.quantity * item.price_cents).sum(),
+        total_cents: items
+            .iter()
+            .map(|item| item.quantity * item.price_cents)
+            .sum(),
         customer: Customer {
             id,
             name: name.to_owned(),
@@ -327,7 +339,9 @@ fn pay(value: &[u8]) -> Result<Option<Event>> {
 }
 
 fn ship(value: &[u8]) -> Result<Option<Event>> {
-    let Payment { order_id, status, .. } = serde_json::from_slice(value)?;
+    let Payment {
+        order_id, status, ..
+    } = serde_json::from_slice(value)?;
     let shipment = json!({
         "order_id": order_id,
         "service": pick(&["standard", "standard", "express", "pickup"]),
@@ -364,7 +378,10 @@ fn refund(number: u32) -> Event {
     };
     let mut event = event(refund.order_id, &refund);
     if number == MALFORMED_REFUND {
-        event.value = format!("REFUND;{};12,50 EUR;imported from a spreadsheet", refund.order_id);
+        event.value = format!(
+            "REFUND;{};12,50 EUR;imported from a spreadsheet",
+            refund.order_id
+        );
     }
     event
 }

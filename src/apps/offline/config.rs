@@ -5,12 +5,15 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, bail};
 use ottla_config::{BrokerConfig, ContainerSettings, Source, StartError};
 
-pub fn load(file: Option<&Path>, overrides: &[(String, String)]) -> Result<BrokerConfig, StartError> {
+pub fn load(
+    file: Option<&Path>,
+    overrides: &[(String, String)],
+) -> Result<BrokerConfig, StartError> {
     load_with(file, overrides, &ContainerSettings::default())
 }
 
-/// Loads the configuration for a subcommand that does not start the node. Also returns the problems that prevent a
-/// start but do not affect the subcommand.
+/// Loads the configuration for a subcommand that does not start the node. Also returns the problems
+/// that prevent a start but do not affect the subcommand.
 pub fn load_for_tool(file: Option<&Path>) -> Result<(BrokerConfig, StartError), StartError> {
     BrokerConfig::load_for_tool(&Source {
         file,
@@ -42,7 +45,8 @@ pub fn directories(config: &BrokerConfig) -> Vec<PathBuf> {
     all
 }
 
-/// Replaces the address of a listener on all interfaces by one to which clients on this machine can connect.
+/// Replaces the address of a listener on all interfaces by one to which clients on this machine can
+/// connect.
 pub fn local_host(host: &str) -> &str {
     match host {
         "" | "0.0.0.0" | "::" => "localhost",
@@ -53,7 +57,9 @@ pub fn local_host(host: &str) -> &str {
 /// Parses the `key=value` of an `--override`.
 pub fn parse_override(text: &str) -> Result<(String, String)> {
     match text.split_once('=') {
-        Some((key, value)) if !key.trim().is_empty() => Ok((key.trim().to_owned(), value.to_owned())),
+        Some((key, value)) if !key.trim().is_empty() => {
+            Ok((key.trim().to_owned(), value.to_owned()))
+        }
         _ => bail!("an override must have the form key=value"),
     }
 }

@@ -1,4 +1,5 @@
-//! `ottla format`: formats the log directories of a new node, with the options and output of `kafka-storage.sh format`.
+//! `ottla format`: formats the log directories of a new node, with the options and output of
+//! `kafka-storage.sh format`.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -27,14 +28,15 @@ pub struct Format {
     print_bootstrap_metadata: bool,
 }
 
-// The optional arguments, which a container takes from variables. Clap would show a doc comment as the description of the command.
+// The optional arguments, which a container takes from variables. Clap would show a doc comment as
+// the description of the command.
 #[derive(clap::Parser, Default)]
 pub struct FormatArguments {
     /// Make this controller the only voter of a new quorum. More voters can be added later.
     #[arg(long, short, group = "quorum")]
     pub standalone: bool,
-    /// Initial voters of a new quorum, as a comma-separated list of `id@host:port:directory-id`. Must be the same on
-    /// every node.
+    /// Initial voters of a new quorum, as a comma-separated list of `id@host:port:directory-id`.
+    /// Must be the same on every node.
     #[arg(long, short = 'I', group = "quorum")]
     pub initial_controllers: Option<String>,
     /// Do not specify voters. Use this if the node joins an existing quorum.
@@ -49,8 +51,8 @@ pub struct FormatArguments {
     /// Initial level of a feature, as `name=level`. Can be repeated.
     #[arg(long, short)]
     feature: Vec<String>,
-    /// Initial SCRAM credential, as `SCRAM-SHA-256=[name=alice,password=secret]`. Can be repeated. Only takes effect
-    /// on the initial controllers of a new cluster.
+    /// Initial SCRAM credential, as `SCRAM-SHA-256=[name=alice,password=secret]`. Can be repeated.
+    /// Only takes effect on the initial controllers of a new cluster.
     #[arg(long, short = 'S')]
     pub add_scram: Vec<String>,
 }
@@ -107,7 +109,11 @@ pub fn format_new(
 }
 
 /// Formats the directories that are not formatted yet, for a static quorum.
-pub fn format_missing(config: &BrokerConfig, cluster_id: String, release_version: String) -> Result<()> {
+pub fn format_missing(
+    config: &BrokerConfig,
+    cluster_id: String,
+    release_version: String,
+) -> Result<()> {
     meta_copy::check_against_copies(config).map_err(explain)?;
     let options = FormatOptions {
         release_version: Some(release_version),
@@ -135,24 +141,26 @@ fn options(config: &BrokerConfig, cluster_id: String) -> FormatOptions {
 }
 
 fn try_run(command: &Format) -> Result<Vec<String>> {
-    // Do not validate credentials and key stores here: their passwords may be available only to the service that runs
-    // the node. Startup validates them.
+    // Do not validate credentials and key stores here: their passwords may be available only to the
+    // service that runs the node. Startup validates them.
     let (config, _) = config::load_for_tool(command.config.as_deref())?;
     let arguments = &command.options;
     let options = FormatOptions {
         initial_voters: initial_voters(arguments, &config)?,
         ..arguments.to_options(&config, command.cluster_id.clone())?
     };
-    // Many scripts run this command before each start, and would never reach the start that reports a damaged file.
+    // Many scripts run this command before each start, and would never reach the start that reports
+    // a damaged file.
     if arguments.ignore_formatted {
         meta_copy::check_against_copies(&config).map_err(explain)?;
     }
     let formatted = format(&options).map_err(explain)?;
-    let joins_quorum = !config.is_controller || config.voters.is_empty() && arguments.no_initial_controllers;
+    let joins_quorum =
+        !config.is_controller || config.voters.is_empty() && arguments.no_initial_controllers;
     if joins_quorum && !arguments.add_scram.is_empty() {
         eprintln!(
-            "Warning: --add-scram has no effect on this node. Use it for the initial controllers of a new cluster, or \
-             run 'ottla user create' in an existing one."
+            "Warning: --add-scram has no effect on this node. Use it for the initial controllers \
+             of a new cluster, or run 'ottla user create' in an existing one."
         );
     }
     Ok(report(&formatted, command.print_bootstrap_metadata))
@@ -172,7 +180,8 @@ fn bootstrap_metadata(formatted: &Formatted) -> String {
         .find(|(name, _)| name == "metadata.version")
         .map_or(0, |(_, level)| *level);
     format!(
-        "Bootstrap metadata: BootstrapMetadata(records=[{}], metadataVersionLevel={version}, source=format command)",
+        "Bootstrap metadata: BootstrapMetadata(records=[{}], metadataVersionLevel={version}, \
+         source=format command)",
         records.join(", ")
     )
 }
@@ -194,16 +203,20 @@ fn report(formatted: &Formatted, with_bootstrap_metadata: bool) -> Vec<String> {
 }
 
 fn feature_record(name: &str, level: i16) -> String {
-    format!("ApiMessageAndVersion(FeatureLevelRecord(name='{name}', featureLevel={level}) at version 0)")
+    format!(
+        "ApiMessageAndVersion(FeatureLevelRecord(name='{name}', featureLevel={level}) at version \
+         0)"
+    )
 }
 
 fn initial_voters(arguments: &FormatArguments, config: &BrokerConfig) -> Result<Vec<InitialVoter>> {
     let names_voters = arguments.standalone || arguments.initial_controllers.is_some();
     if !config.voters.is_empty() && names_voters {
         bail!(
-            "You cannot specify controller.quorum.voters and format the node with --initial-controllers or \
-             --standalone. If you want to use dynamic quorum, please remove controller.quorum.voters and specify \
-             controller.quorum.bootstrap.servers instead."
+            "You cannot specify controller.quorum.voters and format the node with \
+             --initial-controllers or --standalone. If you want to use dynamic quorum, please \
+             remove controller.quorum.voters and specify controller.quorum.bootstrap.servers \
+             instead."
         );
     }
     if let Some(text) = &arguments.initial_controllers {
@@ -215,8 +228,8 @@ fn initial_voters(arguments: &FormatArguments, config: &BrokerConfig) -> Result<
     }
     if config.is_controller && config.voters.is_empty() && !arguments.no_initial_controllers {
         bail!(
-            "Because controller.quorum.voters is not set on this controller, you must specify one of the following: \
-             --standalone, --initial-controllers, or --no-initial-controllers."
+            "Because controller.quorum.voters is not set on this controller, you must specify one \
+             of the following: --standalone, --initial-controllers, or --no-initial-controllers."
         );
     }
     Ok(Vec::new())
@@ -257,7 +270,10 @@ fn parse_voter(text: &str) -> Result<InitialVoter> {
     let id: i32 = id
         .parse()
         .context("Failed to parse node id in dynamic voter string.")?;
-    ensure!(id >= 0, "Invalid negative node id {id} in dynamic voter string.");
+    ensure!(
+        id >= 0,
+        "Invalid negative node id {id} in dynamic voter string."
+    );
     let (host, rest) = match rest.strip_prefix('[') {
         Some(rest) => rest
             .split_once("]:")
@@ -272,8 +288,8 @@ fn parse_voter(text: &str) -> Result<InitialVoter> {
     let port = port
         .parse()
         .context("Failed to parse port in dynamic voter string.")?;
-    let directory_id =
-        uuid_from_string(directory).context("Failed to parse directory ID in dynamic voter string.")?;
+    let directory_id = uuid_from_string(directory)
+        .context("Failed to parse directory ID in dynamic voter string.")?;
     Ok(InitialVoter {
         id,
         host: host.to_owned(),
@@ -300,7 +316,8 @@ mod tests {
 
     #[test]
     fn voters() {
-        let voters = parse_voters("1@host:9093:JEXY6aqzQY-32P5TStzaFg,2@[::1]:9094:MvDxzVmcRsaTz33bUuRU6A");
+        let voters =
+            parse_voters("1@host:9093:JEXY6aqzQY-32P5TStzaFg,2@[::1]:9094:MvDxzVmcRsaTz33bUuRU6A");
         let voters = voters.expect("two voters");
         assert_eq!(
             voters
@@ -336,7 +353,9 @@ mod tests {
             ("group.version".to_owned(), 1)
         );
         assert_eq!(
-            parse_feature("group.version").expect_err("a refusal").to_string(),
+            parse_feature("group.version")
+                .expect_err("a refusal")
+                .to_string(),
             "Can't parse feature=level string group.version: equals sign not found."
         );
     }

@@ -1,6 +1,8 @@
-//! Error report for full disks: the file system that is full, and the topics with old segments that can be deleted.
+//! Error report for full disks: the file system that is full, and the topics with old segments that
+//! can be deleted.
 //!
-//! A node needs a few kilobytes to start: it writes `quorum-state` and the metadata log before it serves.
+//! A node needs a few kilobytes to start: it writes `quorum-state` and the metadata log before it
+//! serves.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -11,7 +13,8 @@ use std::path::{Path, PathBuf};
 use ottla_base::platform::disk_space;
 use ottla_storage::names::{FileKind, PartitionDirName};
 
-/// File systems with less free space are reported as full, because large batches may not fit even if small files do.
+/// File systems with less free space are reported as full, because large batches may not fit even
+/// if small files do.
 const FULL_BELOW_BYTES: u64 = 1 << 20;
 const TOPICS_SHOWN: usize = 5;
 
@@ -34,19 +37,22 @@ pub fn report(log_dirs: &[PathBuf]) -> String {
 
 fn describe(dir: &Path, mount: &str, free: &str) -> String {
     let mut text = format!(
-        "\n{}: the file system {mount} is full ({free}). To start the node again, enlarge the file system or delete files.",
+        "\n{}: the file system {mount} is full ({free}). To start the node again, enlarge the \
+         file system or delete files.",
         dir.display()
     );
     let topics = old_segments(dir);
     if topics.is_empty() {
         text.push_str(
-            " No topic has old segments in this directory. Directories whose names end with -stray or -delete can be deleted. \
-             So can the directory of a partition that has other in-sync replicas or is expendable, except __cluster_metadata-0.",
-);
+            " No topic has old segments in this directory. Directories whose names end with \
+             -stray or -delete can be deleted. So can the directory of a partition that has other \
+             in-sync replicas or is expendable, except __cluster_metadata-0.",
+        );
         return text;
     }
     text.push_str(
-        "\nOld segments by topic (delete the lowest offsets first, each .log with its .index and .timeindex; their records are lost):",
+        "\nOld segments by topic (delete the lowest offsets first, each .log with its .index and \
+         .timeindex; their records are lost):",
     );
     for (topic, usage) in topics.iter().take(TOPICS_SHOWN) {
         let mib = usage.bytes.div_ceil(1 << 20);
@@ -56,9 +62,12 @@ fn describe(dir: &Path, mount: &str, free: &str) -> String {
             usage.first.display()
         );
     }
-    text.push_str("\nNever delete anything in __cluster_metadata-0, nor the newest segment of a partition. \
-         If other replicas have the deleted records, the broker stays out of the ISR until it has the space to fetch them. \
-         To delete them on all replicas, run `ottla topic trim` or reduce the retention.");
+    text.push_str(
+        "\nNever delete anything in __cluster_metadata-0, nor the newest segment of a partition. \
+         If other replicas have the deleted records, the broker stays out of the ISR until it has \
+         the space to fetch them. To delete them on all replicas, run `ottla topic trim` or \
+         reduce the retention.",
+    );
     text
 }
 
@@ -71,12 +80,14 @@ struct Usage {
     largest_partition_bytes: u64,
 }
 
-/// Inactive segments by topic, largest first. Internal topics are excluded, because the cluster needs their records.
+/// Inactive segments by topic, largest first. Internal topics are excluded, because the cluster
+/// needs their records.
 fn old_segments(dir: &Path) -> Vec<(String, Usage)> {
     let mut topics: BTreeMap<String, Usage> = BTreeMap::new();
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let name = entry.file_name();
-        let Some(PartitionDirName::Current(partition)) = name.to_str().and_then(PartitionDirName::parse)
+        let Some(PartitionDirName::Current(partition)) =
+            name.to_str().and_then(PartitionDirName::parse)
         else {
             continue;
         };
@@ -107,7 +118,9 @@ fn segments(partition: &Path) -> Vec<(i64, u64, PathBuf)> {
     let files = fs::read_dir(partition).into_iter().flatten().flatten();
     let mut segments: Vec<_> = files
         .filter_map(|file| match FileKind::parse(file.file_name().to_str()?)? {
-            (FileKind::Log, offset) => Some((offset, file.metadata().ok()?.blocks() * 512, file.path())),
+            (FileKind::Log, offset) => {
+                Some((offset, file.metadata().ok()?.blocks() * 512, file.path()))
+            }
             _ => None,
         })
         .collect();
@@ -126,7 +139,9 @@ fn mount_of(dir: &Path) -> String {
     let around = mounts.filter(|(_, point)| dir.starts_with(point));
     // If several file systems are mounted on the same directory, the last one is visible.
     let innermost = around.max_by_key(|(_, point)| point.len());
-    innermost.map_or_else(String::new, |(device, point)| format!("{device} on {point}"))
+    innermost.map_or_else(String::new, |(device, point)| {
+        format!("{device} on {point}")
+    })
 }
 
 #[cfg(test)]

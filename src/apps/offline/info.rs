@@ -28,13 +28,17 @@ pub fn run(arguments: &Info) -> ExitCode {
     };
     let config = Arc::new(config);
     if start.problems.is_empty()
-        && let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build()
+        && let Ok(runtime) = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
     {
         let refusals = runtime.block_on(Preflight::run(&config)).refusals;
-        start.problems.extend(refusals.iter().map(ToString::to_string));
+        start
+            .problems
+            .extend(refusals.iter().map(ToString::to_string));
     }
-    // Print the problems that would prevent a start, but do not fail: the service may have environment variables, such
-    // as KAFKA_OPTS, that this shell lacks.
+    // Print the problems that would prevent a start, but do not fail: the service may have
+    // environment variables, such as KAFKA_OPTS, that this shell lacks.
     for problem in &start.problems {
         eprintln!("a start would be refused: {problem}");
     }
@@ -99,7 +103,10 @@ fn read(path: &Path) -> Result<BTreeMap<String, String>> {
         .into_iter()
         .map(|entry| (entry.key, entry.value))
         .collect();
-    ensure!(metadata.contains_key("version"), "No version property found.");
+    ensure!(
+        metadata.contains_key("version"),
+        "No version property found."
+    );
     Ok(metadata)
 }
 
@@ -132,8 +139,8 @@ impl Report {
     }
 }
 
-/// Formats a headline (singular or plural) and the indented lines below it. Returns an empty string if there are no
-/// lines.
+/// Formats a headline (singular or plural) and the indented lines below it. Returns an empty string
+/// if there are no lines.
 fn section(headline: &str, [one, several]: [&str; 2], lines: &[String]) -> String {
     let ending = match lines.len() {
         0 => return String::new(),
@@ -167,7 +174,8 @@ mod tests {
         assert_eq!(
             clean.text(),
             format!(
-                "Found log directory:\n  {}\n\nFound metadata: {{cluster.id=x, node.id=1, version=1}}\n\n",
+                "Found log directory:\n  {}\n\nFound metadata: {{cluster.id=x, node.id=1, \
+                 version=1}}\n\n",
                 one.display()
             )
         );
@@ -178,7 +186,8 @@ mod tests {
         .expect("written");
         let report = inspect(&[one, two, three.clone()]);
         assert!(report.text().ends_with(&format!(
-            "Found problems:\n  Mismatched cluster IDs between storage directories.\n  {} does not exist\n\n",
+            "Found problems:\n  Mismatched cluster IDs between storage directories.\n  {} does \
+             not exist\n\n",
             three.display()
         )));
     }

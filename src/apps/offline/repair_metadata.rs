@@ -1,4 +1,5 @@
-//! `ottla repair-metadata`: repairs of a stopped node's KRaft files that need information or consent from the operator (decision 27).
+//! `ottla repair-metadata`: repairs of a stopped node's KRaft files that need information or
+//! consent from the operator (decision 27).
 
 use std::io::{IsTerminal as _, stdin};
 use std::path::PathBuf;
@@ -23,16 +24,19 @@ pub struct RepairMetadata {
     /// Write a damaged meta.properties again, with the id of this cluster.
     #[arg(long, group = "repair", value_name = "ID", allow_hyphen_values = true)]
     cluster_id: Option<String>,
-    /// Write a damaged quorum-state again. All other controllers must follow the leader of this epoch.
+    /// Write a damaged quorum-state again. All other controllers must follow the leader of this
+    /// epoch.
     #[arg(long, group = "repair", value_name = "EPOCH")]
     leader_epoch: Option<i32>,
-    /// Fetch damaged records of the metadata log from other controllers, which the intact records do not list.
+    /// Fetch damaged records of the metadata log from other controllers, which the intact records
+    /// do not list.
     #[arg(long, group = "repair")]
     fetch_from_quorum: bool,
     /// Give up damaged records of the metadata log. This can lose topics, configurations and ACLs.
     #[arg(long, group = "repair")]
     accept_loss: bool,
-    /// Prepare a node that was restored from a backup. Run it on every node before the first one starts.
+    /// Prepare a node that was restored from a backup. Run it on every node before the first one
+    /// starts.
     #[arg(long, group = "repair")]
     after_restore: bool,
     /// Do not ask for confirmation of --accept-loss.
@@ -82,14 +86,19 @@ fn try_run(arguments: &RepairMetadata) -> Result<String> {
 
 fn confirm() -> Result<(), CommandError> {
     if !stdin().is_terminal() {
-        return Err(CommandError::Usage("confirm the loss with --yes".to_owned()));
+        return Err(CommandError::Usage(
+            "confirm the loss with --yes".to_owned(),
+        ));
     }
     prompt("Continue?")
 }
 
 fn rewrite_meta_properties(config: &BrokerConfig, cluster_id: &str) -> Result<String> {
     let dirs = meta_copy::rewrite(config, cluster_id).map_err(explain)?;
-    ensure!(!dirs.is_empty(), "no meta.properties of this node is damaged");
+    ensure!(
+        !dirs.is_empty(),
+        "no meta.properties of this node is damaged"
+    );
     let lines = dirs
         .iter()
         .map(|dir| format!("Wrote meta.properties in {}.", dir.display()));

@@ -5,11 +5,13 @@ use std::io;
 
 use anyhow::anyhow;
 
-/// Adds advice to an error for missing permissions and read-only file systems. [`super::full_disk`] explains full
-/// disks.
+/// Adds advice to an error for missing permissions and read-only file systems. [`super::full_disk`]
+/// explains full disks.
 pub fn explain(error: impl Error + Send + Sync + 'static) -> anyhow::Error {
     let error = anyhow::Error::new(error);
-    let cause = error.chain().find_map(|cause| cause.downcast_ref::<io::Error>());
+    let cause = error
+        .chain()
+        .find_map(|cause| cause.downcast_ref::<io::Error>());
     match cause.and_then(|cause| advice(cause.kind())) {
         Some(advice) => anyhow!("{error}. {advice}"),
         None => error,
@@ -21,10 +23,13 @@ fn advice(kind: io::ErrorKind) -> Option<String> {
         io::ErrorKind::PermissionDenied => {
             let user = ottla_base::platform::user_id();
             Some(format!(
-                "Ottla runs as user {user}: start it as the owner of the directory, or change the owner with chown"
+                "Ottla runs as user {user}: start it as the owner of the directory, or change the \
+                 owner with chown"
             ))
         }
-        io::ErrorKind::ReadOnlyFilesystem => Some("Mount the file system with write access".to_owned()),
+        io::ErrorKind::ReadOnlyFilesystem => {
+            Some("Mount the file system with write access".to_owned())
+        }
         _ => None,
     }
 }

@@ -1,6 +1,7 @@
 //! Shell completion, including the names of topics, groups and profiles.
 //!
-//! The script for a shell passes the words before the cursor to `ottla complete`, which prints the candidates.
+//! The script for a shell passes the words before the cursor to `ottla complete`, which prints the
+//! candidates.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{Write as _, stdout};
@@ -87,7 +88,8 @@ pub(super) fn complete(arguments: Complete) -> ExitCode {
     let mut command = with_names(Cli::command(), &words);
     let directory = std::env::current_dir().ok();
     let index = words.len() - 1;
-    let candidates = find_candidates(&mut command, words, index, directory.as_deref()).unwrap_or_default();
+    let candidates =
+        find_candidates(&mut command, words, index, directory.as_deref()).unwrap_or_default();
     let is_option = |text: &OsStr| text.as_encoded_bytes().starts_with(b"-");
     let candidates = candidates
         .iter()
@@ -116,8 +118,8 @@ fn line(shell: Shell, candidate: &CompletionCandidate, replaced_from: usize) -> 
     }
 }
 
-/// Joins the words that bash has split at `:` and `=`, as in `localhost:9092`. Also returns the length of the part of
-/// the last word that bash does not replace.
+/// Joins the words that bash has split at `:` and `=`, as in `localhost:9092`. Also returns the
+/// length of the part of the last word that bash does not replace.
 fn join_words(split: Vec<OsString>) -> (Vec<OsString>, usize) {
     let is_separator = |word: &OsStr| word == ":" || word == "=";
     let mut words: Vec<OsString> = Vec::new();
@@ -149,7 +151,9 @@ fn with_names(command: clap::Command, words: &[OsString]) -> clap::Command {
     let command = command.mut_args(|argument| match name_kind(&argument) {
         Some(kind) => {
             let words = words.to_vec();
-            argument.add(ArgValueCandidates::new(move || name_candidates(kind, &words)))
+            argument.add(ArgValueCandidates::new(move || {
+                name_candidates(kind, &words)
+            }))
         }
         None => argument,
     });
@@ -169,7 +173,9 @@ fn name_kind(argument: &Arg) -> Option<NameKind> {
 
 /// Returns the existing names of this kind, from the cluster that the options in `words` select.
 fn name_candidates(kind: NameKind, words: &[OsString]) -> Vec<CompletionCandidate> {
-    let matches = Cli::command().ignore_errors(true).try_get_matches_from(words);
+    let matches = Cli::command()
+        .ignore_errors(true)
+        .try_get_matches_from(words);
     let matches = matches.ok();
     let Some((_, command)) = matches.as_ref().and_then(|matches| matches.subcommand()) else {
         return Vec::new();

@@ -1,5 +1,5 @@
-//! Handles commands and options that users know from other Kafka tools: as hidden aliases, or with a hint if Ottla's
-//! command behaves differently.
+//! Handles commands and options that users know from other Kafka tools: as hidden aliases, or with
+//! a hint if Ottla's command behaves differently.
 
 use clap::Parser as _;
 use clap::error::ErrorKind;
@@ -17,17 +17,30 @@ const ALIASES: &[(&str, &str)] = &[
     ("status", "cluster health"),
 ];
 
-/// Hints for unknown commands: the input, its probable purpose, and the Ottla command for that purpose.
+/// Hints for unknown commands: the input, its probable purpose, and the Ottla command for that
+/// purpose.
 const HINTS: &[(&str, &str, &str)] = &[
     ("start", "run a node", "ottla [server.properties]"),
-    ("tail", "print new records", "ottla consume TOPIC --from end"),
+    (
+        "tail",
+        "print new records",
+        "ottla consume TOPIC --from end",
+    ),
     (
         "maintenance",
         "prepare a node for a restart",
         "ottla broker maintenance",
     ),
-    ("roll", "restart all nodes, one at a time", "ottla cluster roll"),
-    ("decommission", "remove a broker", "ottla broker decommission ID"),
+    (
+        "roll",
+        "restart all nodes, one at a time",
+        "ottla cluster roll",
+    ),
+    (
+        "decommission",
+        "remove a broker",
+        "ottla broker decommission ID",
+    ),
     (
         "console",
         "start a node with the web console at http://localhost:9644",
@@ -50,15 +63,21 @@ const HINTS: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// Expands an alias in `arguments`, whose first element is the program name. Returns a hint as the error if the command
-/// is in `HINTS`.
+/// Expands an alias in `arguments`, whose first element is the program name. Returns a hint as the
+/// error if the command is in `HINTS`.
 pub(super) fn resolve(arguments: &mut Vec<String>) -> Result<(), String> {
-    if let Some((guess, purpose, command)) = HINTS.iter().find(|(guess, ..)| has_command(arguments, guess)) {
+    if let Some((guess, purpose, command)) = HINTS
+        .iter()
+        .find(|(guess, ..)| has_command(arguments, guess))
+    {
         return Err(format!(
             "there is no command '{guess}'. To {purpose}, use: {command}"
         ));
     }
-    if let Some((alias, command)) = ALIASES.iter().find(|(alias, _)| has_command(arguments, alias)) {
+    if let Some((alias, command)) = ALIASES
+        .iter()
+        .find(|(alias, _)| has_command(arguments, alias))
+    {
         arguments.splice(
             1..=alias.split(' ').count(),
             command.split(' ').map(str::to_owned),
@@ -86,11 +105,13 @@ fn lacks_verb(arguments: &[String]) -> bool {
 fn has_command(arguments: &[String], command: &str) -> bool {
     command.split(' ').zip(1..).all(|(word, index)| {
         let argument = arguments.get(index);
-        argument.is_some_and(|argument| argument == word || argument.strip_suffix('s') == Some(word))
+        argument
+            .is_some_and(|argument| argument == word || argument.strip_suffix('s') == Some(word))
     })
 }
 
-/// Turns `-t TOPIC` of kcat, or `--topic TOPIC` of Kafka's tools, into the first argument of the command.
+/// Turns `-t TOPIC` of kcat, or `--topic TOPIC` of Kafka's tools, into the first argument of the
+/// command.
 fn move_topic_first(arguments: &mut Vec<String>) {
     let mut options = arguments.iter().take_while(|argument| *argument != "--");
     let option = options.position(|argument| argument == "-t" || argument == "--topic");
@@ -107,7 +128,10 @@ mod tests {
     use crate::Cli;
 
     fn resolved(line: &str) -> Result<String, String> {
-        let mut arguments = format!("ottla {line}").split(' ').map(str::to_owned).collect();
+        let mut arguments = format!("ottla {line}")
+            .split(' ')
+            .map(str::to_owned)
+            .collect();
         resolve(&mut arguments)?;
         assert!(Cli::try_parse_from(&arguments).is_ok(), "{arguments:?}");
         Ok(arguments[1..].join(" "))

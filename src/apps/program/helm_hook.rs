@@ -1,6 +1,7 @@
 //! `ottla helm-hook`: runs the steps of one of the Helm chart's Jobs.
 //!
-//! The image has no shell, and Helm does not show the logs of init containers, so one process runs all steps.
+//! The image has no shell, and Helm does not show the logs of init containers, so one process runs
+//! all steps.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -26,7 +27,8 @@ struct Step {
     action: Action,
     /// Arguments of this program.
     args: Vec<String>,
-    /// Conditions on the files of the installed ConfigMap. A rollback renders no templates, so the chart cannot evaluate them.
+    /// Conditions on the files of the installed ConfigMap. A rollback renders no templates, so the
+    /// chart cannot evaluate them.
     if_exists: Option<PathBuf>,
     unless_exists: Option<PathBuf>,
     /// Whether the Job continues after a failure.
@@ -42,7 +44,8 @@ enum Action {
     Run,
     /// Checks the arguments without a connection to the cluster.
     Validate,
-    /// Fails if the configuration of the container has unknown settings. A node only logs a warning for them.
+    /// Fails if the configuration of the container has unknown settings. A node only logs a warning
+    /// for them.
     RejectUnknownSettings,
 }
 
@@ -64,7 +67,10 @@ pub(super) fn run(hook: &HelmHook) -> ExitCode {
 impl Step {
     fn applies(&self) -> bool {
         self.if_exists.as_ref().is_none_or(|path| path.exists())
-            && self.unless_exists.as_ref().is_none_or(|path| !path.exists())
+            && self
+                .unless_exists
+                .as_ref()
+                .is_none_or(|path| !path.exists())
     }
 
     fn execute(&self) -> Result<()> {
@@ -76,13 +82,19 @@ impl Step {
                 ensure!(status.success(), "'ottla {line}' failed ({status})");
             }
             Action::Validate => {
-                validate(&self.args).map_err(|error| anyhow!("'ottla {line}' would fail: {error}"))?;
+                validate(&self.args)
+                    .map_err(|error| anyhow!("'ottla {line}' would fail: {error}"))?;
             }
             Action::RejectUnknownSettings => {
                 let container = Container::of_process();
-                let config = config::load_with(container.file.as_deref(), &[], &container.settings)?;
+                let config =
+                    config::load_with(container.file.as_deref(), &[], &container.settings)?;
                 let unknown = config.unknown_settings();
-                ensure!(unknown.is_empty(), "unknown settings: {}", unknown.join(", "));
+                ensure!(
+                    unknown.is_empty(),
+                    "unknown settings: {}",
+                    unknown.join(", ")
+                );
             }
         }
         Ok(())

@@ -1,7 +1,8 @@
-//! Apache Kafka's names for the tools: `kafka-topics.sh ...` as a link to this program, or `ottla kafka-topics ...`.
+//! Apache Kafka's names for the tools: `kafka-topics.sh ...` as a link to this program, or
+//! `ottla kafka-topics ...`.
 //!
-//! Most tools are clients and are implemented in `ottla_tools`. The ones here start, stop and prepare a node, or read its
-//! files, and correspond to Ottla's own commands.
+//! Most tools are clients and are implemented in `ottla_tools`. The ones here start, stop and
+//! prepare a node, or read its files, and correspond to Ottla's own commands.
 
 use std::fs;
 use std::io;
@@ -63,21 +64,25 @@ pub(super) fn run(arguments: Vec<String>) -> Called {
     let code = ottla_tools::run(tool, rest);
     Called::Tool(code.unwrap_or_else(|| {
         eprintln!(
-            "{tool}: Ottla does not have this tool; `ottla install-tools --list` prints those that it has"
+            "{tool}: Ottla does not have this tool; `ottla install-tools --list` prints those \
+             that it has"
         );
         ExitCode::FAILURE
     }))
 }
 
-/// Translates a tool that is an alias into the arguments of its Ottla command. Returns `None` for other tools, and the
-/// unchanged arguments if they name no tool.
+/// Translates a tool that is an alias into the arguments of its Ottla command. Returns `None` for
+/// other tools, and the unchanged arguments if they name no tool.
 pub(super) fn to_command(arguments: &[String]) -> Option<Vec<String>> {
     let Some((tool, rest)) = tool_and_arguments(arguments) else {
         return Some(arguments.to_vec());
     };
     let (_, command) = COMMANDS.iter().find(|(name, _)| *name == tool)?;
     let words = ["ottla"].iter().chain(*command).copied();
-    let mut words: Vec<String> = words.map(str::to_owned).chain(rest.iter().cloned()).collect();
+    let mut words: Vec<String> = words
+        .map(str::to_owned)
+        .chain(rest.iter().cloned())
+        .collect();
     if tool == STORAGE && rest.first().is_some_and(|command| command == "format") {
         words.insert(2, "--print-bootstrap-metadata".to_owned());
     }
@@ -86,9 +91,13 @@ pub(super) fn to_command(arguments: &[String]) -> Option<Vec<String>> {
 
 fn tool_and_arguments(arguments: &[String]) -> Option<(&str, &[String])> {
     // A name with a dot is not a tool but a configuration file, such as kafka-1.properties.
-    let is_tool = |text: &String| tool_name(text).starts_with("kafka-") && !tool_name(text).contains('.');
+    let is_tool =
+        |text: &String| tool_name(text).starts_with("kafka-") && !tool_name(text).contains('.');
     let index = arguments.iter().take(2).position(is_tool)?;
-    Some((tool_name(arguments.get(index)?), arguments.get(index + 1..)?))
+    Some((
+        tool_name(arguments.get(index)?),
+        arguments.get(index + 1..)?,
+    ))
 }
 
 /// Removes the directory and `.sh`.
@@ -117,8 +126,8 @@ pub(super) struct InstallTools {
     list: bool,
 }
 
-/// Creates two links for each tool, with and without `.sh`. Existing files are kept, unless they are links to another
-/// version of this program.
+/// Creates two links for each tool, with and without `.sh`. Existing files are kept, unless they
+/// are links to another version of this program.
 pub(super) fn install(arguments: &InstallTools) -> ExitCode {
     let Some(directory) = arguments.directory.as_ref().filter(|_| !arguments.list) else {
         names().iter().for_each(|name| println!("{name}"));
@@ -142,7 +151,8 @@ pub(super) fn install(arguments: &InstallTools) -> ExitCode {
     }
 }
 
-/// Creates a symlink to the program at each path. Creates none if any path is taken by an unrelated file.
+/// Creates a symlink to the program at each path. Creates none if any path is taken by an unrelated
+/// file.
 fn link_all(paths: &[PathBuf], program: &Path) -> io::Result<()> {
     let is_own = |path: &Path| {
         let target = fs::read_link(path).ok();
@@ -164,7 +174,8 @@ fn link_all(paths: &[PathBuf], program: &Path) -> io::Result<()> {
         if is_own(path) {
             fs::remove_file(path)?;
         }
-        let failed = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
+        let failed =
+            |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
         symlink(program, path).map_err(failed)?;
     }
     Ok(())
@@ -213,7 +224,10 @@ mod tests {
 
     #[test]
     fn kafka_storage_does_not_start_a_node() {
-        for line in ["kafka-storage.sh", "ottla kafka-storage --config a.properties"] {
+        for line in [
+            "kafka-storage.sh",
+            "ottla kafka-storage --config a.properties",
+        ] {
             let called = run(line.split(' ').map(str::to_owned).collect());
             assert!(matches!(called, Called::Tool(_)), "{line}");
         }

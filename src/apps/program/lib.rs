@@ -1,6 +1,8 @@
-//! Parses the command line, and calls the crate that has the command: `startup`, `offline`, `demo`, `commands` or `tools`.
+//! Parses the command line, and calls the crate that has the command: `startup`, `offline`, `demo`,
+//! `commands` or `tools`.
 //!
-//! This crate has only the commands that need the whole command line, or parts of both a node and a client.
+//! This crate has only the commands that need the whole command line, or parts of both a node and a
+//! client.
 
 mod completion;
 mod guesses;
@@ -24,12 +26,14 @@ use ottla_offline::{dump_log, format, info, repair_metadata};
 use ottla_startup::{EXIT_INVALID_ARGUMENTS, check, kubernetes, ready, serve, strimzi};
 
 /// Error message for `-daemon`, an option of `kafka-server-start.sh`.
-const NO_DAEMON: &str = "-daemon is not supported: Ottla runs in the foreground. Use the systemd unit in docs/operating/migration.md, or: \
-                         nohup ottla server.properties > ottla.log 2>&1 &";
+const NO_DAEMON: &str = "-daemon is not supported: Ottla runs in the foreground. Use the systemd \
+                         unit in docs/operating/migration.md, or: nohup ottla server.properties > \
+                         ottla.log 2>&1 &";
 
 /// Parses the arguments, runs the command, and returns the exit code.
 pub fn main() -> ExitCode {
-    let arguments: Result<Vec<String>, _> = std::env::args_os().map(OsString::into_string).collect();
+    let arguments: Result<Vec<String>, _> =
+        std::env::args_os().map(OsString::into_string).collect();
     let arguments = match arguments {
         Ok(arguments) => arguments,
         Err(argument) => {
@@ -84,7 +88,8 @@ pub fn main() -> ExitCode {
         }
         Command::Cluster(command) => {
             write_errors::report_without_stack_trace();
-            // `consume` handles a closed pipe itself, because it must leave its group before it exits.
+            // `consume` handles a closed pipe itself, because it must leave its group before it
+            // exits.
             if !matches!(command, ottla_commands::Command::Consume(_)) {
                 write_errors::end_at_closed_pipe();
             }
@@ -93,10 +98,14 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Parses the arguments. A plain word that is not a file is a misspelled command, and the error suggests a similar one.
+/// Parses the arguments. A plain word that is not a file is a misspelled command, and the error
+/// suggests a similar one.
 fn parse(mut arguments: Vec<String>) -> Cli {
     move_command_first(&mut arguments);
-    let is_word = |text: &String| text.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
+    let is_word = |text: &String| {
+        text.bytes()
+            .all(|byte| byte.is_ascii_lowercase() || byte == b'-')
+    };
     let first = arguments.get(1).filter(|first| !first.starts_with('-'));
     if first.is_some_and(|first| is_word(first) && !Path::new(first).exists()) {
         if let Err(hint) = guesses::resolve(&mut arguments) {
@@ -116,7 +125,9 @@ fn parse(mut arguments: Vec<String>) -> Cli {
 /// Removes a malformed `KEY=VALUE` argument from its error, because it may contain a password.
 fn without_setting(mut error: clap::Error) -> clap::Error {
     let argument = error.get(ContextKind::InvalidArg).map(ToString::to_string);
-    if error.kind() == ErrorKind::ValueValidation && argument.is_some_and(|name| name.contains("KEY=VALUE")) {
+    if error.kind() == ErrorKind::ValueValidation
+        && argument.is_some_and(|name| name.contains("KEY=VALUE"))
+    {
         error.insert(
             ContextKind::InvalidValue,
             ContextValue::String("[hidden]".to_owned()),
@@ -125,7 +136,8 @@ fn without_setting(mut error: clap::Error) -> clap::Error {
     error
 }
 
-/// Moves the command before the options that select a cluster, as in `ottla -b HOST:PORT topic list`.
+/// Moves the command before the options that select a cluster, as in
+/// `ottla -b HOST:PORT topic list`.
 fn move_command_first(arguments: &mut [String]) {
     const OPTIONS: [&str; 6] = [
         "-b",
@@ -168,7 +180,8 @@ struct OnlyCommands {
     command: Command,
 }
 
-const EXIT_CODES: &str = "Exit codes: 0 success, 1 failure, 2 invalid arguments, 3 no broker can be reached, 4 declined by the user";
+const EXIT_CODES: &str = "Exit codes: 0 success, 1 failure, 2 invalid arguments, 3 no broker can \
+                          be reached, 4 declined by the user";
 
 /// A Kafka-compatible broker in a single binary. Runs a node if no command is given.
 #[derive(Parser)]
@@ -257,7 +270,8 @@ mod tests {
 
     #[test]
     fn serving_needs_no_subcommand() {
-        let cli = Cli::try_parse_from(["ottla", "server.properties", "--override", "a=b"]).expect("parsed");
+        let cli = Cli::try_parse_from(["ottla", "server.properties", "--override", "a=b"])
+            .expect("parsed");
         assert!(cli.command.is_none());
         assert_eq!(cli.serve.overrides(), [("a".to_owned(), "b".to_owned())]);
         let cli = Cli::try_parse_from(["ottla"]).expect("parsed");
@@ -266,7 +280,8 @@ mod tests {
 
     #[test]
     fn format_has_the_options_of_kafka_storage() {
-        let words = "ottla format -t abc -c s.properties -s -g -r 4.3 -f group.version=1 --feature a=2 -S x";
+        let words = "ottla format -t abc -c s.properties -s -g -r 4.3 -f group.version=1 \
+                     --feature a=2 -S x";
         assert!(Cli::try_parse_from(words.split(' ')).is_ok());
         let both = "ottla format -t abc -c s.properties -s -N";
         assert!(
@@ -282,7 +297,10 @@ mod tests {
             parsed("ottla -b host:1 -X a=b --profile=c topic list"),
             Some(Command::Cluster(_))
         ));
-        assert!(matches!(parsed("ottla -b host:1 ready"), Some(Command::Ready(_))));
+        assert!(matches!(
+            parsed("ottla -b host:1 ready"),
+            Some(Command::Ready(_))
+        ));
         assert!(matches!(parsed("ottla version"), Some(Command::Version)));
     }
 }

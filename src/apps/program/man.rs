@@ -21,8 +21,8 @@ pub(super) struct Man {
 pub(super) fn run(arguments: &Man) -> ExitCode {
     let mut program = Cli::command().disable_help_subcommand(true);
     program.build();
-    let written =
-        fs::create_dir_all(&arguments.directory).and_then(|()| write_pages(&program, &arguments.directory));
+    let written = fs::create_dir_all(&arguments.directory)
+        .and_then(|()| write_pages(&program, &arguments.directory));
     if let Err(error) = written {
         eprintln!("error: {}: {error}", arguments.directory.display());
         return ExitCode::FAILURE;
@@ -32,7 +32,10 @@ pub(super) fn run(arguments: &Man) -> ExitCode {
 
 /// Writes the page of a command and those of its subcommands.
 fn write_pages(command: &clap::Command, directory: &Path) -> io::Result<()> {
-    for subcommand in command.get_subcommands().filter(|command| !command.is_hide_set()) {
+    for subcommand in command
+        .get_subcommands()
+        .filter(|command| !command.is_hide_set())
+    {
         write_pages(subcommand, directory)?;
     }
     // Remove the examples before rendering, because clap_mangen would reflow their lines.
@@ -43,7 +46,10 @@ fn write_pages(command: &clap::Command, directory: &Path) -> io::Result<()> {
     let page = clap_mangen::Man::new(without_examples);
     let mut text = Vec::new();
     page.render(&mut text)?;
-    if let Some(examples) = command.get_after_long_help().or_else(|| command.get_after_help()) {
+    if let Some(examples) = command
+        .get_after_long_help()
+        .or_else(|| command.get_after_help())
+    {
         let examples = examples.to_string();
         let examples = examples.strip_prefix("Examples:\n").unwrap_or(&examples);
         let lines = examples.lines().map(|line| roman(format!("{line}\n")));

@@ -1,4 +1,5 @@
-//! `kafka-server-stop`: sends SIGTERM to the nodes that run on this machine, all of them or those with a role or id.
+//! `kafka-server-stop`: sends SIGTERM to the nodes that run on this machine, all of them or those
+//! with a role or id.
 
 use std::fs;
 use std::process::ExitCode;
@@ -27,7 +28,9 @@ pub(super) fn run(arguments: &[String]) -> ExitCode {
     let program = std::iter::once("kafka-server-stop");
     let selected = ServerStop::parse_from(program.chain(arguments.iter().map(String::as_str)));
     if fs::metadata("/proc/self").is_err() {
-        eprintln!("kafka-server-stop cannot find the nodes without /proc. Stop them with Ctrl-C or kill");
+        eprintln!(
+            "kafka-server-stop cannot find the nodes without /proc. Stop them with Ctrl-C or kill"
+        );
         return ExitCode::FAILURE;
     }
     let pids: Vec<i32> = servers().filter(|pid| selected.matches(*pid)).collect();
@@ -68,10 +71,12 @@ fn servers() -> impl Iterator<Item = i32> {
     pids.filter(move |pid: &i32| pid.cast_unsigned() != own && command_line(*pid).is_some())
 }
 
-/// Returns the parsed command line, if the process runs a node with this program or another version of it.
+/// Returns the parsed command line, if the process runs a node with this program or another version
+/// of it.
 fn command_line(pid: i32) -> Option<Cli> {
     let program = fs::read_link(format!("/proc/{pid}/exe")).ok()?;
-    // Compare only the prefix, because the kernel appends " (deleted)" to the path if an upgrade has replaced the binary.
+    // Compare only the prefix, because the kernel appends " (deleted)" to the path if an upgrade
+    // has replaced the binary.
     if !program.file_name()?.to_str()?.starts_with("ottla") {
         return None;
     }
@@ -89,7 +94,8 @@ fn configuration(pid: i32) -> Option<BrokerConfig> {
         _ => &cli.serve,
     };
     let directory = fs::read_link(format!("/proc/{pid}/cwd")).ok()?;
-    // Use this process's environment in place of the node's: all processes of a container have the same variables.
+    // Use this process's environment in place of the node's: all processes of a container have the
+    // same variables.
     let container = serve.container();
     let file = serve.file().or(container.file.as_deref());
     let file = file.map(|file| directory.join(file));

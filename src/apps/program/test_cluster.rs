@@ -1,7 +1,7 @@
 //! `ottla test-cluster`: runs a temporary cluster for a test suite in any language.
 //!
-//! The command ends when its standard input closes. The kernel closes the pipe even if the test process is killed, so no
-//! cluster outlives its tests.
+//! The command ends when its standard input closes. The kernel closes the pipe even if the test
+//! process is killed, so no cluster outlives its tests.
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
@@ -29,8 +29,11 @@ pub(super) struct TestCluster {
 pub(super) fn run(arguments: &TestCluster) -> ExitCode {
     logging::init_at_level(LogFormat::Text, "warn");
     open_file_limit::raise_open_files();
-    // Dropping the runtime ends the control connections, which hold the last references to the cluster.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    // Dropping the runtime ends the control connections, which hold the last references to the
+    // cluster.
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
     let runtime = runtime.context("failed to start the runtime");
     match runtime.and_then(|runtime| runtime.block_on(serve(arguments))) {
         Ok(()) => ExitCode::SUCCESS,
@@ -42,7 +45,8 @@ pub(super) fn run(arguments: &TestCluster) -> ExitCode {
 }
 
 async fn serve(arguments: &TestCluster) -> Result<()> {
-    // Register the signal handlers before starting the cluster, so that its data is removed even after a signal during startup.
+    // Register the signal handlers before starting the cluster, so that its data is removed even
+    // after a signal during startup.
     let listen = |kind| signal(kind).context("failed to register signal handlers");
     let mut terminate = listen(SignalKind::terminate())?;
     let mut interrupt = listen(SignalKind::interrupt())?;
@@ -70,8 +74,8 @@ async fn serve(arguments: &TestCluster) -> Result<()> {
     Ok(())
 }
 
-/// Returns a channel that closes when standard input ends or cannot be read. The thread does not belong to the runtime,
-/// whose shutdown would wait for the read.
+/// Returns a channel that closes when standard input ends or cannot be read. The thread does not
+/// belong to the runtime, whose shutdown would wait for the read.
 fn watch_input() -> io::Result<oneshot::Receiver<()>> {
     let (open, closed) = oneshot::channel();
     std::thread::Builder::new().spawn(move || {

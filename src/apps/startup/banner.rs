@@ -1,10 +1,13 @@
-//! The banner that a node prints to standard output when it is ready: addresses, data directories and example commands.
+//! The banner that a node prints to standard output when it is ready: addresses, data directories
+//! and example commands.
 
 use std::net::SocketAddr;
 use std::path::Path;
 
 use ottla_config::tiered::TieredSettings;
-use ottla_config::{BrokerConfig, ConsoleSettings, Key, Listener, SecurityProtocol, Settings as _, keys};
+use ottla_config::{
+    BrokerConfig, ConsoleSettings, Key, Listener, SecurityProtocol, Settings as _, keys,
+};
 
 const CONSOLE: Key<Vec<String>> = keys::OTTLA_CONSOLE_LISTENERS;
 /// Broker to which the commands connect by default.
@@ -38,7 +41,12 @@ impl Banner<'_> {
                 .filter_map(|at| self.listener(at)),
         );
         lines.extend(self.console());
-        let dirs: Vec<String> = self.config.log_dirs.iter().map(|dir| absolute(dir)).collect();
+        let dirs: Vec<String> = self
+            .config
+            .log_dirs
+            .iter()
+            .map(|dir| absolute(dir))
+            .collect();
         lines.push(line("data in", &dirs.join(", ")));
         if let Ok(Some(tiered)) = TieredSettings::of(self.config) {
             lines.push(line("tiered in", &tiered.to_string()));
@@ -51,7 +59,10 @@ impl Banner<'_> {
         }
         if self.has_hints {
             lines.extend(self.first_commands());
-            lines.push(line("stop", "Ctrl-C, or SIGTERM: everything is flushed first"));
+            lines.push(line(
+                "stop",
+                "Ctrl-C, or SIGTERM: everything is flushed first",
+            ));
         }
         lines.join("\n")
     }
@@ -77,9 +88,14 @@ impl Banner<'_> {
 
     fn console(&self) -> Option<String> {
         let Some(at) = self.console.first() else {
-            let is_left_off = !self.config.is_set(CONSOLE.name()) && self.config.get(CONSOLE).is_empty();
-            return is_left_off
-                .then(|| line("console", &format!("off; {CONSOLE}=localhost:9644 turns it on")));
+            let is_left_off =
+                !self.config.is_set(CONSOLE.name()) && self.config.get(CONSOLE).is_empty();
+            return is_left_off.then(|| {
+                line(
+                    "console",
+                    &format!("off; {CONSOLE}=localhost:9644 turns it on"),
+                )
+            });
         };
         let settings = ConsoleSettings::of(self.config);
         let scheme = if settings.tls_listener.is_some() {
@@ -99,7 +115,8 @@ impl Banner<'_> {
         Some(line("console", &text))
     }
 
-    /// Example commands for a cluster without topics. Empty if clients need additional settings, because the commands would fail.
+    /// Example commands for a cluster without topics. Empty if clients need additional settings,
+    /// because the commands would fail.
     fn first_commands(&self) -> Vec<String> {
         let has_authorizer = self
             .config
@@ -127,7 +144,8 @@ impl Banner<'_> {
     /// The address at which a client on this machine reaches a listener without TLS and login.
     fn plain_server(&self) -> Option<String> {
         let mut listeners = self.config.listeners.broker();
-        let listener = listeners.find(|listener| listener.protocol == SecurityProtocol::Plaintext)?;
+        let listener =
+            listeners.find(|listener| listener.protocol == SecurityProtocol::Plaintext)?;
         if let Some(advertised) = &listener.advertised {
             return Some(advertised.to_string());
         }
@@ -196,7 +214,10 @@ mod tests {
 
     #[test]
     fn the_banner_omits_commands_that_cannot_work() {
-        assert!(!text(&[], &[], true).contains("topic create"), "there are topics");
+        assert!(
+            !text(&[], &[], true).contains("topic create"),
+            "there are topics"
+        );
         let secured = [
             (
                 "listeners",
@@ -211,7 +232,8 @@ mod tests {
             ("sasl.mechanism.inter.broker.protocol", "SCRAM-SHA-256"),
             (
                 "listener.name.sasl_plaintext.scram-sha-256.sasl.jaas.config",
-                "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"a\" password=\"b\";",
+                "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"a\" \
+                 password=\"b\";",
             ),
         ];
         assert!(

@@ -1,8 +1,8 @@
-//! `ottla check`: checks whether a node would start with its configuration and directories, and whether a running node
-//! can be reached and stopped. It changes nothing in the log directories.
+//! `ottla check`: checks whether a node would start with its configuration and directories, and
+//! whether a running node can be reached and stopped. It changes nothing in the log directories.
 //!
-//! It takes the same arguments as startup and runs the same steps: loading the configuration, binding the ports, the
-//! decision to format, and [`Preflight`].
+//! It takes the same arguments as startup and runs the same steps: loading the configuration,
+//! binding the ports, the decision to format, and [`Preflight`].
 
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
@@ -29,8 +29,8 @@ const CONNECT_WAIT_MAX: Duration = Duration::from_secs(2);
 pub struct Check {
     #[command(flatten)]
     node: Serve,
-    /// Check these files of Prometheus rules or Grafana dashboards instead of the node. Lists the queries that will have no data, and
-    /// fails if there are any.
+    /// Check these files of Prometheus rules or Grafana dashboards instead of the node. Lists the
+    /// queries that will have no data, and fails if there are any.
     #[arg(long, value_name = "FILE", num_args = 1..)]
     queries: Vec<PathBuf>,
 }
@@ -55,7 +55,9 @@ pub fn run(Check { node, queries }: &Check) -> ExitCode {
         (0, 0) => println!("no problems found"),
         (0, _) => println!("the node can start, but check the warnings about its security"),
         (problems, _) => {
-            println!("{problems} of these prevent a start or make the node or its metrics unreachable");
+            println!(
+                "{problems} of these prevent a start or make the node or its metrics unreachable"
+            );
             return ExitCode::FAILURE;
         }
     }
@@ -64,7 +66,9 @@ pub fn run(Check { node, queries }: &Check) -> ExitCode {
 
 /// Returns a runtime for the startup checks, which run before the node has its own.
 pub fn runtime() -> std::io::Result<Runtime> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build()
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
 }
 
 impl Findings {
@@ -170,7 +174,12 @@ impl Findings {
         }
     }
 
-    fn add_node(&mut self, config: &Arc<BrokerConfig>, source: ConfigSource<'_>, runtime: &Runtime) {
+    fn add_node(
+        &mut self,
+        config: &Arc<BrokerConfig>,
+        source: ConfigSource<'_>,
+        runtime: &Runtime,
+    ) {
         let roles = match (config.is_broker, config.is_controller) {
             (true, true) => "broker and controller",
             (true, false) => "broker",
@@ -195,7 +204,9 @@ impl Findings {
         let preflight = runtime.block_on(Preflight::run(config));
         let directories = config::directories(config);
         match plan_format(config, source) {
-            Ok(Some(_)) => self.note("the log directories are not formatted; the first start formats them"),
+            Ok(Some(_)) => {
+                self.note("the log directories are not formatted; the first start formats them")
+            }
             Ok(None) if preflight.refusals.is_empty() => {
                 // The preflight reports the others, with the command that repairs them.
                 let intact = directories
@@ -219,8 +230,14 @@ impl Findings {
             .iter()
             .for_each(|warning| self.warning(warning));
         preflight.notes.iter().for_each(|note| self.note(note));
-        preflight.confirmations.iter().for_each(|text| self.good(text));
-        if let Some(process) = directories.iter().find_map(|directory| lock_holder(directory)) {
+        preflight
+            .confirmations
+            .iter()
+            .for_each(|text| self.good(text));
+        if let Some(process) = directories
+            .iter()
+            .find_map(|directory| lock_holder(directory))
+        {
             self.good(format!("the node is running: {process}"));
             return config
                 .listeners
@@ -235,7 +252,8 @@ impl Findings {
         }
     }
 
-    /// Checks write access to the directory, or to its nearest existing ancestor, in which startup would create it.
+    /// Checks write access to the directory, or to its nearest existing ancestor, in which startup
+    /// would create it.
     fn add_access(&mut self, directory: &Path) {
         let existing = directory
             .ancestors()
@@ -291,19 +309,24 @@ impl Findings {
             .filter(|advertised| **advertised != own)
         {
             match accepts(advertised) {
-                Ok(()) => self.good(format!("{name}: the advertised address {advertised} accepts connections")),
+                Ok(()) => self.good(format!(
+                    "{name}: the advertised address {advertised} accepts connections"
+                )),
                 Err(error) => self.problem(format!(
-                    "{name}: clients are sent to {advertised} (advertised.listeners), which does not respond from here: {error}"
+                    "{name}: clients are sent to {advertised} (advertised.listeners), which does \
+                     not respond from here: {error}"
                 )),
             }
         }
     }
 }
 
-/// Returns the settings of the metrics if the file belongs to a broker that uses ZooKeeper. Its queries are checked before the import.
+/// Returns the settings of the metrics if the file belongs to a broker that uses ZooKeeper. Its
+/// queries are checked before the import.
 fn metrics_of_zookeeper_broker(arguments: &Serve) -> Option<Vec<(String, String)>> {
     let environment = |name: &str| std::env::var(name).ok();
-    let old = ClientConfig::load(Some(arguments.file()?), arguments.overrides(), &environment).ok()?;
+    let old =
+        ClientConfig::load(Some(arguments.file()?), arguments.overrides(), &environment).ok()?;
     if old.get("zookeeper.connect").is_none() || old.get("process.roles").is_some() {
         return None;
     }
@@ -318,7 +341,8 @@ fn metrics_of_zookeeper_broker(arguments: &Serve) -> Option<Vec<(String, String)
     Some(names.into_iter().filter_map(setting).collect())
 }
 
-/// Returns whether no partition in the directory has a log segment, as is the case directly after formatting.
+/// Returns whether no partition in the directory has a log segment, as is the case directly after
+/// formatting.
 fn has_no_segments(directory: &Path) -> bool {
     let entries = |directory: &Path| {
         let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
@@ -359,7 +383,11 @@ mod tests {
             std::fs::write(partition.join(file), "").expect("written");
             let mut findings = Findings::default();
             findings.add_directory(root.path());
-            assert!(findings.lines.concat().contains(state), "{:?}", findings.lines);
+            assert!(
+                findings.lines.concat().contains(state),
+                "{:?}",
+                findings.lines
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The environment of a pod. The config providers read Secrets, ConfigMaps and the labels of nodes with its service account.
+//! The environment of a pod. The config providers read Secrets, ConfigMaps and the labels of nodes
+//! with its service account.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -27,12 +28,16 @@ pub fn is_pod() -> bool {
 
 /// Makes `kubectl describe` show why the container has ended. Does nothing outside of a pod.
 pub fn write_termination_message(message: &str) {
-    if let Ok(mut file) = std::fs::File::options().write(true).open("/dev/termination-log") {
+    if let Ok(mut file) = std::fs::File::options()
+        .write(true)
+        .open("/dev/termination-log")
+    {
         let _ = file.write_all(message.as_bytes());
     }
 }
 
-/// Returns the entries of a Secret or a ConfigMap, or the labels of a node. `path` is `[NAMESPACE/]NAME`. Blocks.
+/// Returns the entries of a Secret or a ConfigMap, or the labels of a node. `path` is
+/// `[NAMESPACE/]NAME`. Blocks.
 pub fn read(kind: KubernetesObject, path: &str) -> Result<BTreeMap<String, String>, String> {
     // The caller may be a thread of a runtime.
     let entries = std::thread::scope(|scope| scope.spawn(|| entries(kind, path)).join());
@@ -44,7 +49,10 @@ fn entries(kind: KubernetesObject, path: &str) -> Result<BTreeMap<String, String
     let namespaced = |resource| -> Result<_> {
         Ok(match path.split_once('/') {
             Some((namespace, name)) => format!("namespaces/{namespace}/{resource}/{name}"),
-            None => format!("namespaces/{}/{resource}/{path}", account_file("namespace")?),
+            None => format!(
+                "namespaces/{}/{resource}/{path}",
+                account_file("namespace")?
+            ),
         })
     };
     let (url, field) = match kind {
@@ -81,7 +89,9 @@ fn get(path: &str) -> Result<Value> {
         keystore: None,
         key_password: None,
         revocation_lists: None,
-        truststore: Some(StoreLocation::Pem(Path::new(SERVICE_ACCOUNT).join("ca.crt"))),
+        truststore: Some(StoreLocation::Pem(
+            Path::new(SERVICE_ACCOUNT).join("ca.crt"),
+        )),
         versions: vec![TlsVersion::Tls12, TlsVersion::Tls13],
         cipher_suites: Vec::new(),
         checks_names: true,
@@ -99,7 +109,8 @@ fn get(path: &str) -> Result<Value> {
             Ok(body) => return Ok(serde_json::from_slice(&body)?),
             Err(HttpError::Status(status)) if status.is_client_error() && status != 429 => {
                 return Err(anyhow!(
-                    "the Kubernetes API answers {status} for {path}. The service account of the pod needs the verb get on it"
+                    "the Kubernetes API answers {status} for {path}. The service account of the \
+                     pod needs the verb get on it"
                 ));
             }
             Err(error) if attempt == ATTEMPTS => {
@@ -113,6 +124,7 @@ fn get(path: &str) -> Result<Value> {
 
 fn account_file(name: &str) -> Result<String> {
     let path = Path::new(SERVICE_ACCOUNT).join(name);
-    let text = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
+    let text = std::fs::read_to_string(&path)
+        .with_context(|| format!("cannot read {}", path.display()))?;
     Ok(text.trim().to_owned())
 }

@@ -1,5 +1,6 @@
-//! The process of a node: its configuration from files, containers and Strimzi, logging, signals, and the checks before and after
-//! its start. The crate `broker` starts the node itself. Start with [`serve`].
+//! The process of a node: its configuration from files, containers and Strimzi, logging, signals,
+//! and the checks before and after its start. The crate `broker` starts the node itself. Start with
+//! [`serve`].
 
 mod banner;
 pub mod check;

@@ -1,4 +1,5 @@
-//! Log levels from a `log4j2.properties` file, which Strimzi updates without a restart. Appenders and layouts are ignored.
+//! Log levels from a `log4j2.properties` file, which Strimzi updates without a restart. Appenders
+//! and layouts are ignored.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,12 +14,18 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Applies the levels of the file now and after each change, unless a variable sets the log filter.
 pub(super) fn follow(path: PathBuf) {
-    if env::var_os("OTTLA_LOG").or(env::var_os("RUST_LOG")).is_some() {
+    if env::var_os("OTTLA_LOG")
+        .or(env::var_os("RUST_LOG"))
+        .is_some()
+    {
         return;
     }
     let mut applied = String::new();
     let mut apply = move || {
-        let Some(text) = fs::read_to_string(&path).ok().filter(|text| *text != applied) else {
+        let Some(text) = fs::read_to_string(&path)
+            .ok()
+            .filter(|text| *text != applied)
+        else {
             return;
         };
         match properties::parse(&text) {
@@ -38,7 +45,10 @@ pub(super) fn follow(path: PathBuf) {
             apply();
         }
     };
-    if let Err(error) = thread::Builder::new().name("log-levels".to_owned()).spawn(watch) {
+    if let Err(error) = thread::Builder::new()
+        .name("log-levels".to_owned())
+        .spawn(watch)
+    {
         warn!(%error, "failed to watch the log levels");
     }
 }
@@ -47,9 +57,13 @@ pub(super) fn follow(path: PathBuf) {
 fn levels(entries: &BTreeMap<String, String>) -> Vec<(&str, &str)> {
     let level = |logger: &str| {
         // The short form is `rootLogger = LEVEL, APPENDER`.
-        let text = entries.get(&format!("{logger}.level")).or(entries.get(logger))?;
+        let text = entries
+            .get(&format!("{logger}.level"))
+            .or(entries.get(logger))?;
         let text = text.split(',').next()?.trim();
-        let property = text.strip_prefix("${").and_then(|rest| rest.strip_suffix('}'));
+        let property = text
+            .strip_prefix("${")
+            .and_then(|rest| rest.strip_suffix('}'));
         let value = property.and_then(|name| entries.get(&format!("property.{name}")));
         Some(value.map_or(text, |value| value.trim()))
     };
@@ -78,6 +92,9 @@ mod tests {
             ("rootLogger", "WARN, STDOUT"),
         ];
         let entries = entries.map(|(key, value)| (key.to_owned(), value.to_owned()));
-        assert_eq!(levels(&entries.into()), [("kafka", "debug"), ("root", "WARN")]);
+        assert_eq!(
+            levels(&entries.into()),
+            [("kafka", "debug"), ("root", "WARN")]
+        );
     }
 }

@@ -1,10 +1,12 @@
-//! Writes log lines to standard error on a thread of their own, so that a log collector that hangs stops no request.
+//! Writes log lines to standard error on a thread of their own, so that a log collector that hangs
+//! stops no request.
 //!
-//! A caller normally waits until its line is written, so a crash loses no line. All callers share a budget for these
-//! waits. When it is used up, they only queue their lines. Lines that exceed the queue, or cannot be written, are counted.
+//! A caller normally waits until its line is written, so a crash loses no line. All callers share a
+//! budget for these waits. When it is used up, they only queue their lines. Lines that exceed the
+//! queue, or cannot be written, are counted.
 //!
-//! `tracing-appender` never waits, limits the number of lines instead of their size, and prints to the blocked output
-//! when it cannot flush.
+//! `tracing-appender` never waits, limits the number of lines instead of their size, and prints to
+//! the blocked output when it cannot flush.
 
 use std::io::{self, Write};
 use std::mem;
@@ -37,7 +39,8 @@ struct Queue {
     /// Whether lines were dropped since the last warning about that.
     has_dropped: bool,
     wait_left: Duration,
-    /// The first write that ends after this time renews the budget. An output that hangs never renews it.
+    /// The first write that ends after this time renews the budget. An output that hangs never
+    /// renews it.
     renewal: Instant,
 }
 
@@ -90,15 +93,19 @@ impl LogOutput {
     /// Waits a limited time until the queued lines are written. Call this before the process exits.
     pub fn flush(&self) {
         let mut queue = self.queue.lock();
-        self.has_written
-            .wait_while_for(&mut queue, |queue| queue.written < queue.queued, FLUSH_MAX);
+        self.has_written.wait_while_for(
+            &mut queue,
+            |queue| queue.written < queue.queued,
+            FLUSH_MAX,
+        );
     }
 
     fn run(&self, mut sink: impl Write) {
         loop {
             let lines = self.take_lines();
 
-            // One write for each line, so that a pipe does not mix it with the output of other processes.
+            // One write for each line, so that a pipe does not mix it with the output of other
+            // processes.
             let mut has_failed = false;
             for line in &lines {
                 if sink.write_all(line).is_err() {
@@ -138,7 +145,8 @@ impl LogOutput {
             queue.renewal = now + BUDGET_PERIOD;
         }
 
-        // A warning that fails must not cause another one. This thread logs the warning, so it must not wait for it.
+        // A warning that fails must not cause another one. This thread logs the warning, so it must
+        // not wait for it.
         let must_warn = !has_failed && mem::take(&mut queue.has_dropped);
         if must_warn {
             queue.wait_left = Duration::ZERO;

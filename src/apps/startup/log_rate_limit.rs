@@ -1,6 +1,7 @@
-//! Suppresses repeated log lines, so that a client that repeats an invalid request cannot fill the disk. The first few
-//! identical lines of each minute are written, and the next one after that minute contains the number of suppressed
-//! lines. The lines of the authorizer are an audit trail, so all of them are written, as in Kafka.
+//! Suppresses repeated log lines, so that a client that repeats an invalid request cannot fill the
+//! disk. The first few identical lines of each minute are written, and the next one after that
+//! minute contains the number of suppressed lines. The lines of the authorizer are an audit trail,
+//! so all of them are written, as in Kafka.
 
 use std::collections::HashMap;
 use std::fmt::{self, Write as _};
@@ -61,7 +62,8 @@ where
             Some(0) => self.format.format_event(context, writer, event),
             Some(count) => {
                 let mut line = String::new();
-                self.format.format_event(context, Writer::new(&mut line), event)?;
+                self.format
+                    .format_event(context, Writer::new(&mut line), event)?;
                 writeln!(writer, "{}", with_count(line.trim_end(), count))
             }
         }
@@ -85,14 +87,17 @@ struct Window {
 }
 
 impl RecentLines {
-    /// Returns `None` if the line must be suppressed, otherwise the number of equal lines suppressed since the last
-    /// written one.
+    /// Returns `None` if the line must be suppressed, otherwise the number of equal lines
+    /// suppressed since the last written one.
     fn admit(&mut self, text: u64, now: Instant) -> Option<u32> {
         let is_over = |window: &Window| now.saturating_duration_since(window.start) >= WINDOW;
         if let Some(window) = self.0.get_mut(&text) {
             if is_over(window) {
                 let held_back = window.lines.saturating_sub(EQUAL_LINES_MAX);
-                *window = Window { start: now, lines: 1 };
+                *window = Window {
+                    start: now,
+                    lines: 1,
+                };
                 return Some(held_back);
             }
             window.lines = window.lines.saturating_add(1);
@@ -102,7 +107,13 @@ impl RecentLines {
             self.0.retain(|_, window| !is_over(window));
         }
         if self.0.len() < REMEMBERED_MAX {
-            self.0.insert(text, Window { start: now, lines: 1 });
+            self.0.insert(
+                text,
+                Window {
+                    start: now,
+                    lines: 1,
+                },
+            );
         }
         Some(0)
     }
@@ -171,7 +182,11 @@ mod tests {
         });
         let text = String::from_utf8(lines.0.lock().clone()).expect("text");
         let count = |word: &str| text.lines().filter(|line| line.contains(word)).count();
-        assert_eq!((count("topic=\"a\""), count("topic=\"b\"")), (3, 10), "{text}");
+        assert_eq!(
+            (count("topic=\"a\""), count("topic=\"b\"")),
+            (3, 10),
+            "{text}"
+        );
         assert_eq!(count("authorization"), 10, "{text}");
         assert_eq!(text.lines().count(), 23, "no empty lines");
     }
@@ -179,12 +194,17 @@ mod tests {
     #[test]
     fn the_number_of_suppressed_lines_is_logged() {
         let (mut recent, started) = (RecentLines::default(), Instant::now());
-        let written = (0..100).filter(|_| recent.admit(1, started).is_some()).count();
+        let written = (0..100)
+            .filter(|_| recent.admit(1, started).is_some())
+            .count();
         assert_eq!(written, 3);
         assert_eq!(recent.admit(2, started), Some(0));
         assert_eq!(recent.admit(1, started + WINDOW), Some(97));
         assert_eq!(recent.admit(1, started + WINDOW), Some(0));
-        assert_eq!(with_count("WARN it fails", 97), "WARN it fails held_back=97");
+        assert_eq!(
+            with_count("WARN it fails", 97),
+            "WARN it fails held_back=97"
+        );
         assert_eq!(with_count("{\"a\":1}", 97), "{\"a\":1,\"held_back\":97}");
     }
 

@@ -1,8 +1,9 @@
 //! Logging to standard error: filter and format.
 //!
-//! `OTTLA_LOG` or else `RUST_LOG` contains the filter, in the usual syntax (`info,ottla_net=debug`). The levels can be
-//! changed at runtime with IncrementalAlterConfigs on a broker logger. Repeated lines are suppressed
-//! (`log_rate_limit`). Control characters are escaped, because clients choose many of the logged names.
+//! `OTTLA_LOG` or else `RUST_LOG` contains the filter, in the usual syntax
+//! (`info,ottla_net=debug`). The levels can be changed at runtime with IncrementalAlterConfigs on a
+//! broker logger. Repeated lines are suppressed (`log_rate_limit`). Control characters are escaped,
+//! because clients choose many of the logged names.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::{self, Write as _};
@@ -27,7 +28,8 @@ use super::log_output::{EventWriter, LogOutput};
 use super::log_rate_limit::RateLimited;
 
 /// `None` if the thread could not be started. Callers then write their lines themselves.
-static OUTPUT: LazyLock<Option<Arc<LogOutput>>> = LazyLock::new(|| LogOutput::start(io::stderr()).ok());
+static OUTPUT: LazyLock<Option<Arc<LogOutput>>> =
+    LazyLock::new(|| LogOutput::start(io::stderr()).ok());
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
@@ -50,7 +52,9 @@ pub fn init_at_level(format: LogFormat, level: &str) {
     let filter = parse_filter(&loggers::with_request_logger(&directives));
     let (filter, handle) = reload::Layer::new(filter);
     let lines = match OUTPUT.clone() {
-        Some(output) => lines(format, is_terminal(), move || EventWriter::new(output.clone())),
+        Some(output) => lines(format, is_terminal(), move || {
+            EventWriter::new(output.clone())
+        }),
         None => lines(format, is_terminal(), io::stderr),
     };
 
@@ -81,7 +85,8 @@ pub fn flush() {
     }
 }
 
-/// Replaces the default hook, which writes to standard error itself and could block the thread forever.
+/// Replaces the default hook, which writes to standard error itself and could block the thread
+/// forever.
 fn print_panic(info: &PanicHookInfo<'_>) {
     let thread = thread::current();
     let mut text = format!("thread '{}' {info}", thread.name().unwrap_or("<unnamed>"));
@@ -119,22 +124,32 @@ fn lines<W: io::Write + 'static>(
     }
 }
 
-/// Formats the message and the fields of an event as a single line, so that a client cannot forge other lines.
+/// Formats the message and the fields of an event as a single line, so that a client cannot forge
+/// other lines.
 struct EscapedFields;
 
 impl<'writer> FormatFields<'writer> for EscapedFields {
-    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'writer>, fields: R) -> fmt::Result {
+    fn format_fields<R: RecordFields>(
+        &self,
+        mut writer: Writer<'writer>,
+        fields: R,
+    ) -> fmt::Result {
         let mut text = String::new();
         DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
         writer.write_str(&escape_line(&text))
     }
 }
 
-/// Parses directives such as `info,ottla_net=debug`. Invalid ones have no effect, and none turns the audit log off.
+/// Parses directives such as `info,ottla_net=debug`. Invalid ones have no effect, and none turns
+/// the audit log off.
 fn parse_filter(directives: &str) -> Targets {
     let directives = directives.split(',').map(str::trim);
     let valid = directives.filter(|one| !one.is_empty() && one.parse::<Targets>().is_ok());
-    let filter: Targets = valid.collect::<Vec<_>>().join(",").parse().unwrap_or_default();
+    let filter: Targets = valid
+        .collect::<Vec<_>>()
+        .join(",")
+        .parse()
+        .unwrap_or_default();
     filter.with_target(loggers::AUDIT_TARGET, tracing::Level::INFO)
 }
 

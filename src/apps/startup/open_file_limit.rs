@@ -1,7 +1,8 @@
 //! Raises the limit on open files as far as the operating system allows.
 //!
-//! Every open segment and every connection needs a file descriptor. The usual soft limit of 1024 exists only for old
-//! programs that use `select`, so Ottla raises it to the hard limit, which the administrator can set.
+//! Every open segment and every connection needs a file descriptor. The usual soft limit of 1024
+//! exists only for old programs that use `select`, so Ottla raises it to the hard limit, which the
+//! administrator can set.
 
 use ottla_base::platform::raise_open_file_limit;
 use tracing::{debug, warn};

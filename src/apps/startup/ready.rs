@@ -1,8 +1,10 @@
-//! `ottla ready`: checks that a broker serves clients, for scripts and containers that wait for one.
+//! `ottla ready`: checks that a broker serves clients, for scripts and containers that wait for
+//! one.
 //!
-//! The check sends an ApiVersions request, which needs no authentication. Any valid response means that the broker is
-//! ready, because it opens its ports only after the controller has unfenced it. If the configuration has `ottla.probe.listeners`, the
-//! check uses the stricter probe `/ready` instead.
+//! The check sends an ApiVersions request, which needs no authentication. Any valid response means
+//! that the broker is ready, because it opens its ports only after the controller has unfenced it.
+//! If the configuration has `ottla.probe.listeners`, the check uses the stricter probe `/ready`
+//! instead.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};
@@ -72,7 +74,9 @@ pub fn run(arguments: &Ready) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             match endpoint.protocol {
-                Protocol::Probe => eprintln!("the node at {} is not ready: {error}", endpoint.server),
+                Protocol::Probe => {
+                    eprintln!("the node at {} is not ready: {error}", endpoint.server)
+                }
                 _ => eprintln!("no broker responds at {}: {error}", endpoint.server),
             }
             ExitCode::from(EXIT_UNREACHABLE)
@@ -133,8 +137,8 @@ fn check(endpoint: &Endpoint) -> io::Result<()> {
     Err(last)
 }
 
-/// Checks a listener with TLS without a handshake: shuts down the write side, and waits for the node to close the
-/// connection.
+/// Checks a listener with TLS without a handshake: shuts down the write side, and waits for the
+/// node to close the connection.
 fn check_tls(mut stream: TcpStream) -> io::Result<()> {
     stream.set_read_timeout(Some(WAIT_MAX))?;
     stream.shutdown(Shutdown::Write)?;
@@ -156,7 +160,9 @@ fn check_probe(mut stream: TcpStream, path: &str) -> io::Result<()> {
     stream.take(4096).read_to_string(&mut response)?;
     match response.split(' ').nth(1) {
         Some("200") => Ok(()),
-        _ => Err(io::Error::other(response.lines().last().unwrap_or("no response"))),
+        _ => Err(io::Error::other(
+            response.lines().last().unwrap_or("no response"),
+        )),
     }
 }
 

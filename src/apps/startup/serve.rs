@@ -1,8 +1,8 @@
 //! `ottla serve`: runs a node until it receives a signal.
 //!
-//! SIGTERM, SIGINT and SIGHUP start a clean shutdown: the node flushes its logs, writes the clean-shutdown files and
-//! notifies clients. Only a further SIGINT aborts the shutdown, because stop scripts and supervisors send SIGTERM
-//! repeatedly.
+//! SIGTERM, SIGINT and SIGHUP start a clean shutdown: the node flushes its logs, writes the
+//! clean-shutdown files and notifies clients. Only a further SIGINT aborts the shutdown, because
+//! stop scripts and supervisors send SIGTERM repeatedly.
 
 use std::io::{Write as _, stdout};
 use std::path::{Path, PathBuf};
@@ -30,8 +30,8 @@ use super::{kubernetes, open_file_limit, systemd};
 
 #[derive(clap::Args, Default)]
 pub struct Serve {
-    /// Configuration file (server.properties) of Apache Kafka. Without it, the node serves clients on this machine and
-    /// stores its data in ./ottla-data.
+    /// Configuration file (server.properties) of Apache Kafka. Without it, the node serves clients
+    /// on this machine and stores its data in ./ottla-data.
     #[arg(value_name = "server.properties")]
     properties: Option<PathBuf>,
     /// Same as the positional argument, for consistency with the other subcommands.
@@ -46,8 +46,9 @@ pub struct Serve {
     /// Override a setting from the file. Can be repeated.
     #[arg(long = "override", value_name = "KEY=VALUE", value_parser = config::parse_override)]
     overrides: Vec<(String, String)>,
-    /// Read the configuration from environment variables such as KAFKA_LOG_RETENTION_HOURS and CLUSTER_ID, like the
-    /// container images of Apache Kafka. This is the default if OTTLA_CONTAINER=true and no file is given.
+    /// Read the configuration from environment variables such as KAFKA_LOG_RETENTION_HOURS and
+    /// CLUSTER_ID, like the container images of Apache Kafka. This is the default if
+    /// OTTLA_CONTAINER=true and no file is given.
     #[arg(long, conflicts_with_all = ["properties", "config"])]
     container: bool,
     /// Format of the log lines on standard error.
@@ -64,7 +65,8 @@ impl Serve {
         &self.overrides
     }
 
-    /// Returns the settings from the container's environment, or empty settings if the node does not run in container mode.
+    /// Returns the settings from the container's environment, or empty settings if the node does
+    /// not run in container mode.
     pub fn container(&self) -> Container {
         match self.file() {
             None if self.container || Container::is_image() => {
@@ -97,17 +99,24 @@ impl Serve {
         config::load_with(file, self.overrides(), &container.settings)
     }
 
-    /// Returns where the configuration came from, which decides whether new directories are formatted.
-    pub(crate) fn source<'a>(&'a self, config: &BrokerConfig, container: &'a Container) -> ConfigSource<'a> {
+    /// Returns where the configuration came from, which decides whether new directories are
+    /// formatted.
+    pub(crate) fn source<'a>(
+        &'a self,
+        config: &BrokerConfig,
+        container: &'a Container,
+    ) -> ConfigSource<'a> {
         let names_directories = ["process.roles", "log.dirs", "log.dir"]
             .iter()
             .any(|key| config.is_set(key));
         match self.file() {
             _ if container.zookeeper.is_some() => ConfigSource::Variables(container),
-            // A file without `process.roles`, `log.dirs` and `log.dir` does not describe a cluster. The node then uses its
-            // default directory and cluster id.
+            // A file without `process.roles`, `log.dirs` and `log.dir` does not describe a cluster.
+            // The node then uses its default directory and cluster id.
             Some(file) if names_directories => ConfigSource::File(file),
-            None if container.is_configured() && names_directories || container.describes_cluster() => {
+            None if container.is_configured() && names_directories
+                || container.describes_cluster() =>
+            {
                 ConfigSource::Variables(container)
             }
             _ => ConfigSource::Nothing,
@@ -135,7 +144,8 @@ pub(super) fn run_with(log_format: LogFormat, start: impl FnOnce() -> Result<()>
         Err(why) => {
             match log_format {
                 LogFormat::Text => logging::print_line(&why.to_string()),
-                // In JSON format, the error is a log line as well, so programs that parse the log can read it.
+                // In JSON format, the error is a log line as well, so programs that parse the log
+                // can read it.
                 LogFormat::Json => error!("{why}"),
             }
             kubernetes::write_termination_message(&why.to_string());
@@ -148,23 +158,28 @@ pub(super) fn run_with(log_format: LogFormat, start: impl FnOnce() -> Result<()>
 }
 
 /// Runs a node until it stops. `agent` is the address of Strimzi's Kafka Agent.
-pub(super) fn run_node(config: BrokerConfig, source: ConfigSource<'_>, agent: Option<Address>) -> Result<()> {
+pub(super) fn run_node(
+    config: BrokerConfig,
+    source: ConfigSource<'_>,
+    agent: Option<Address>,
+) -> Result<()> {
     for notice in config.notices() {
         warn!("{notice}");
     }
     if let Some(remark) = config.ignored_settings_note() {
         info!("{remark}");
     }
-    let runtime = ottla_broker::threads().map_err(|error| anyhow!("failed to start threads: {error}"))?;
+    let runtime =
+        ottla_broker::threads().map_err(|error| anyhow!("failed to start threads: {error}"))?;
     let ended = runtime.block_on(serve(Arc::new(config), source, agent));
-    // The runtime is not dropped, because threads may still use it after an interrupted startup. It ends with the
-    // process.
+    // The runtime is not dropped, because threads may still use it after an interrupted startup. It
+    // ends with the process.
     std::mem::forget(runtime);
     ended
 }
 
-/// Binds the ports before it formats new directories, so a start that fails because a port is in use leaves no
-/// directories behind.
+/// Binds the ports before it formats new directories, so a start that fails because a port is in
+/// use leaves no directories behind.
 async fn open(
     config: Arc<BrokerConfig>,
     source: ConfigSource<'_>,
@@ -192,19 +207,25 @@ async fn open(
     Ok((broker, claim))
 }
 
-async fn serve(config: Arc<BrokerConfig>, source: ConfigSource<'_>, agent: Option<Address>) -> Result<()> {
-    let mut stop =
-        StopSignals::listen().map_err(|error| anyhow!("failed to register signal handlers: {error}"))?;
+async fn serve(
+    config: Arc<BrokerConfig>,
+    source: ConfigSource<'_>,
+    agent: Option<Address>,
+) -> Result<()> {
+    let mut stop = StopSignals::listen()
+        .map_err(|error| anyhow!("failed to register signal handlers: {error}"))?;
     let probes = open_probes(&config, agent).await?;
     systemd::notify(systemd::STARTING);
     let limit_ms = config.get(keys::SERVER_MAX_STARTUP_TIME_MS).unsigned_abs();
     let mut startup_limit = pin!(sleep(Duration::from_millis(limit_ms)));
-    let too_slow = || anyhow!("the node was not ready within {limit_ms} ms (server.max.startup.time.ms)");
+    let too_slow =
+        || anyhow!("the node was not ready within {limit_ms} ms (server.max.startup.time.ms)");
     let (mut broker, mut claim) = tokio::select! {
         () = &mut startup_limit => return Err(too_slow()),
         opened = open(config.clone(), source, probes.status.clone()) => opened?,
         name = stop.next() => {
-            // Exit without dropping the runtime, because threads that wait for other nodes would panic.
+            // Exit without dropping the runtime, because threads that wait for other nodes would
+            // panic.
             logging::print_line(&format!("received {name} before the node was ready"));
             exit_at_once();
         }
@@ -265,7 +286,8 @@ async fn print_banner(config: &BrokerConfig, broker: &Broker) {
     };
     let text = banner.text();
 
-    // Avoid `println!`, which panics if standard output is a file on a full disk or a closed pipe. A pipe can also be full.
+    // Avoid `println!`, which panics if standard output is a file on a full disk or a closed pipe.
+    // A pipe can also be full.
     let printed = spawn_blocking(move || writeln!(stdout(), "{text}"));
     if let Ok(Ok(Err(error))) = timeout(BANNER_WAIT_MAX, printed).await {
         warn!(%error, "failed to print the addresses of the node");
@@ -301,8 +323,8 @@ fn full_disks(config: &BrokerConfig) -> String {
     full_disk::report(&config::directories(config))
 }
 
-/// Signals within this interval count as one. A signal can arrive twice if it is sent to the process and to its process
-/// group, or if a wrapper process forwards it from the terminal.
+/// Signals within this interval count as one. A signal can arrive twice if it is sent to the
+/// process and to its process group, or if a wrapper process forwards it from the terminal.
 const SAME_SIGNAL: Duration = Duration::from_secs(1);
 
 const BANNER_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -316,7 +338,8 @@ struct StopSignals {
     interrupt: Signal,
     /// `None` if the process was started with `nohup`.
     hangup: Option<Signal>,
-    /// Operators send SIGQUIT to Apache Kafka for a thread dump. By default, it would end the process.
+    /// Operators send SIGQUIT to Apache Kafka for a thread dump. By default, it would end the
+    /// process.
     quit: Signal,
 }
 
@@ -326,7 +349,9 @@ impl StopSignals {
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
-            hangup: (!is_ignored).then(|| signal(SignalKind::hangup())).transpose()?,
+            hangup: (!is_ignored)
+                .then(|| signal(SignalKind::hangup()))
+                .transpose()?,
             quit: signal(SignalKind::quit())?,
         })
     }

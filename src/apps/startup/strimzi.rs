@@ -1,7 +1,8 @@
-//! `ottla strimzi`: the start script and the probes of the image `ottla:strimzi` (docs/operating/strimzi.md).
+//! `ottla strimzi`: the start script and the probes of the image `ottla:strimzi`
+//! (docs/operating/strimzi.md).
 //!
-//! The operator compares DescribeConfigs with `server.config`, and restarts the pod after any difference. So this module adds only
-//! settings that Apache Kafka does not have.
+//! The operator compares DescribeConfigs with `server.config`, and restarts the pod after any
+//! difference. So this module adds only settings that Apache Kafka does not have.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -40,11 +41,13 @@ const ADVICE: [(&str, &str); 6] = [
     ),
     (
         "sasl.server.callback.handler.class",
-        "The authentication in spec.kafka.listeners must be tls, scram-sha-512, or custom with Apache Kafka's classes or Strimzi's OAUTHBEARER validator.",
+        "The authentication in spec.kafka.listeners must be tls, scram-sha-512, or custom with \
+         Apache Kafka's classes or Strimzi's OAUTHBEARER validator.",
     ),
     (
         "principal.builder.class",
-        "spec.kafka.config must not name a principal builder other than that of Strimzi's OAuth library.",
+        "spec.kafka.config must not name a principal builder other than that of Strimzi's OAuth \
+         library.",
     ),
     (
         "remote.log.storage.manager.class.name",
@@ -78,12 +81,16 @@ pub fn run(command: &Strimzi) -> ExitCode {
     }
 }
 
-/// The operator checks the ISR and the quorum itself. A dedicated controller must be ready without a quorum, or it could not be repaired.
+/// The operator checks the ISR and the quorum itself. A dedicated controller must be ready without
+/// a quorum, or it could not be repaired.
 fn is_ready() -> Result<()> {
     let is_broker = settings()?
         .get(keys::PROCESS_ROLES.name())
         .is_some_and(|roles| roles.contains("broker"));
-    Ok(ready::get(PROBES, if is_broker { "/started" } else { "/live" })?)
+    Ok(ready::get(
+        PROBES,
+        if is_broker { "/started" } else { "/live" },
+    )?)
 }
 
 fn start() -> Result<()> {
@@ -100,7 +107,11 @@ fn start() -> Result<()> {
         host: String::new(),
         port: AGENT_PORT,
     };
-    serve::run_node(config, ConfigSource::File(&path("server.config")), Some(agent))
+    serve::run_node(
+        config,
+        ConfigSource::File(&path("server.config")),
+        Some(agent),
+    )
 }
 
 fn load() -> Result<BrokerConfig> {
@@ -123,9 +134,13 @@ fn load() -> Result<BrokerConfig> {
             keys::OTTLA_METRICS_LISTENERS.name(),
             listener.trim_start_matches("http://").to_owned(),
         ));
-        defaults.push((keys::OTTLA_METRICS_NAMES.name(), "strimzi_reporter".to_owned()));
+        defaults.push((
+            keys::OTTLA_METRICS_NAMES.name(),
+            "strimzi_reporter".to_owned(),
+        ));
         defaults.extend(
-            reporter("allowlist").map(|list| (keys::OTTLA_METRICS_ALLOWLIST.name(), list.to_owned())),
+            reporter("allowlist")
+                .map(|list| (keys::OTTLA_METRICS_ALLOWLIST.name(), list.to_owned())),
         );
     } else if std::env::var_os("KAFKA_JMX_EXPORTER_ENABLED").is_some_and(|value| value == "true") {
         defaults.push((keys::OTTLA_METRICS_LISTENERS.name(), ":9404".to_owned()));
@@ -145,7 +160,10 @@ fn load() -> Result<BrokerConfig> {
         let problems = error.to_string();
         let advice = ADVICE.iter().filter(|(key, _)| problems.contains(key));
         let advice: String = advice.map(|(_, advice)| format!("\n{advice}")).collect();
-        anyhow!("{problems}{advice}\nThe volumes are unchanged. To return to Apache Kafka, remove spec.kafka.image.")
+        anyhow!(
+            "{problems}{advice}\nThe volumes are unchanged. To return to Apache Kafka, remove \
+             spec.kafka.image."
+        )
     })
 }
 
@@ -165,7 +183,8 @@ fn settings() -> Result<BTreeMap<String, String>> {
     Ok(entries.map(|entry| (entry.key, entry.value)).collect())
 }
 
-/// Follows a change of the volume that has `kraftMetadata`. Strimzi's script deletes the log instead, with the vote of this node.
+/// Follows a change of the volume that has `kraftMetadata`. Strimzi's script deletes the log
+/// instead, with the vote of this node.
 fn move_metadata_log(config: &BrokerConfig) -> Result<()> {
     let target = config.metadata_log_dir.join(METADATA_LOG);
     let others = config.log_dirs.iter().map(|dir| dir.join(METADATA_LOG));
@@ -183,8 +202,12 @@ fn move_metadata_log(config: &BrokerConfig) -> Result<()> {
     );
     // The parent of a log directory is the volume, where no node looks for logs.
     let log_dir = source.parent().unwrap_or(&source);
-    let [copy, moved] = [&config.metadata_log_dir, log_dir].map(|dir| dir.with_extension("moved-metadata"));
-    for unused in [&copy, &moved, &target].into_iter().filter(|dir| dir.exists()) {
+    let [copy, moved] =
+        [&config.metadata_log_dir, log_dir].map(|dir| dir.with_extension("moved-metadata"));
+    for unused in [&copy, &moved, &target]
+        .into_iter()
+        .filter(|dir| dir.exists())
+    {
         fs::remove_dir_all(unused)?;
     }
     let sync = |path: &Path| File::open(path)?.sync_all();

@@ -1,5 +1,6 @@
-//! Notifications to systemd for services of `Type=notify`: starting, ready and stopping. `systemctl restart` returns when the
-//! node serves clients again, so that a rolling restart can continue with the next node.
+//! Notifications to systemd for services of `Type=notify`: starting, ready and stopping.
+//! `systemctl restart` returns when the node serves clients again, so that a rolling restart can
+//! continue with the next node.
 
 use std::ffi::OsStr;
 use std::io;

@@ -7,7 +7,8 @@ use crate::{Cluster, Fault, Result};
 
 const ID: i32 = 1;
 
-/// A broker on a free port of the loopback interface. Dropping it stops the broker and removes its data.
+/// A broker on a free port of the loopback interface. Dropping it stops the broker and removes its
+/// data.
 pub struct Broker(Cluster);
 
 impl Broker {

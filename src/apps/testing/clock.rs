@@ -11,8 +11,8 @@ use crate::{Error, Result};
 const YEARS_AHEAD_MAX: i64 = 100;
 const YEAR_MS: i64 = 365 * 24 * 60 * 60 * 1000;
 
-/// The system clock with a wall-clock time that can be advanced. The monotonic time is not advanced, because followers
-/// would then appear to lag and leave the ISR.
+/// The system clock with a wall-clock time that can be advanced. The monotonic time is not
+/// advanced, because followers would then appear to lag and leave the ISR.
 #[derive(Default)]
 pub(crate) struct AdvancedClock {
     ahead_ms: AtomicI64,

@@ -19,18 +19,20 @@ use crate::node::Node;
 use crate::settings::ClusterSettings;
 use crate::{Error, Fault, Result};
 
-/// Maximum cluster size. Each broker has its own threads, so a mistyped count could exhaust the machine's resources.
+/// Maximum cluster size. Each broker has its own threads, so a mistyped count could exhaust the
+/// machine's resources.
 const BROKERS_MAX: usize = 32;
 /// Id of the separate controller.
 const CONTROLLER_ID: i32 = 1000;
 
-/// Brokers with the ids 1, 2, 3 and so on, on free ports of the loopback interface. Dropping the cluster stops them and
-/// removes their data.
+/// Brokers with the ids 1, 2, 3 and so on, on free ports of the loopback interface. Dropping the
+/// cluster stops them and removes their data.
 ///
-/// A cluster of several brokers has a dedicated controller that no fault affects, so a test can kill the brokers in any
-/// order. A single broker is its own controller.
+/// A cluster of several brokers has a dedicated controller that no fault affects, so a test can
+/// kill the brokers in any order. A single broker is its own controller.
 pub struct Cluster {
-    // The fields are dropped in this order: the nodes stop before their ports and data are released.
+    // The fields are dropped in this order: the nodes stop before their ports and data are
+    // released.
     nodes: Mutex<Nodes>,
     client_ports: Vec<ReservedPort>,
     _controller_port: ReservedPort,
@@ -45,7 +47,8 @@ struct Nodes {
 }
 
 impl Cluster {
-    /// Starts this number of brokers. When this returns, all of them serve clients and list each other in their metadata.
+    /// Starts this number of brokers. When this returns, all of them serve clients and list each
+    /// other in their metadata.
     pub fn start(brokers: usize) -> Result<Self> {
         Self::start_with(brokers, &[])
     }
@@ -84,7 +87,9 @@ impl Cluster {
             .map(|(id, port)| format(id, Some(port.address)));
         let mut nodes = Nodes {
             brokers: formatted.collect::<Result<_>>()?,
-            controller: (brokers > 1).then(|| format(CONTROLLER_ID, None)).transpose()?,
+            controller: (brokers > 1)
+                .then(|| format(CONTROLLER_ID, None))
+                .transpose()?,
         };
         nodes.start()?;
         Ok(Self {
@@ -97,9 +102,13 @@ impl Cluster {
         })
     }
 
-    /// Returns the value for the client setting `bootstrap.servers`: the addresses of all brokers, in the order of their ids.
+    /// Returns the value for the client setting `bootstrap.servers`: the addresses of all brokers,
+    /// in the order of their ids.
     pub fn bootstrap_servers(&self) -> String {
-        let addresses = self.client_ports.iter().map(|port| port.address.to_string());
+        let addresses = self
+            .client_ports
+            .iter()
+            .map(|port| port.address.to_string());
         addresses.collect::<Vec<_>>().join(",")
     }
 
@@ -108,13 +117,15 @@ impl Cluster {
         Ok(self.client_ports[self.index(broker_id)?].address)
     }
 
-    /// Returns the temporary directory. It contains the log directories `node-1`, `node-2` and so on.
+    /// Returns the temporary directory. It contains the log directories `node-1`, `node-2` and so
+    /// on.
     pub fn data_dir(&self) -> &Path {
         self.data_dir.path()
     }
 
-    /// Freezes a broker, like SIGSTOP. Connections stay open, but the broker sends no responses, heartbeats or replica
-    /// fetches. A separate controller fences it after `broker.session.timeout.ms`.
+    /// Freezes a broker, like SIGSTOP. Connections stay open, but the broker sends no responses,
+    /// heartbeats or replica fetches. A separate controller fences it after
+    /// `broker.session.timeout.ms`.
     pub fn pause(&self, broker_id: i32) -> Result<()> {
         let index = self.index(broker_id)?;
         self.nodes.lock().brokers[index].runtime()?.pause()
@@ -127,15 +138,15 @@ impl Cluster {
         Ok(())
     }
 
-    /// Ends a broker without a clean shutdown, like SIGKILL. When this returns, its port refuses connections, and the
-    /// metadata of the other brokers shows the new leaders.
+    /// Ends a broker without a clean shutdown, like SIGKILL. When this returns, its port refuses
+    /// connections, and the metadata of the other brokers shows the new leaders.
     pub fn kill(&self, broker_id: i32) -> Result<()> {
         let index = self.index(broker_id)?;
         self.nodes.lock().kill(index)
     }
 
-    /// Starts a broker again with the same port and data, and kills it first if it is running. When this returns, it
-    /// serves clients; its replicas may still be catching up.
+    /// Starts a broker again with the same port and data, and kills it first if it is running. When
+    /// this returns, it serves clients; its replicas may still be catching up.
     pub fn restart(&self, broker_id: i32) -> Result<()> {
         let index = self.index(broker_id)?;
         let mut nodes = self.nodes.lock();
@@ -146,7 +157,8 @@ impl Cluster {
         nodes.wait_for_broker(broker_id, true)
     }
 
-    /// Adds a fault for the requests that clients send from now on. If several faults match a request, the oldest applies.
+    /// Adds a fault for the requests that clients send from now on. If several faults match a
+    /// request, the oldest applies.
     pub fn inject(&self, fault: Fault) -> Result<()> {
         if let Some(broker_id) = fault.broker_id {
             self.index(broker_id)?;
@@ -154,7 +166,8 @@ impl Cluster {
         self.faults.add(fault)
     }
 
-    /// Returns the number of injected faults that can still trigger. A test can use it to assert that a fault has occurred.
+    /// Returns the number of injected faults that can still trigger. A test can use it to assert
+    /// that a fault has occurred.
     pub fn pending_faults(&self) -> usize {
         self.faults.count()
     }
@@ -164,14 +177,19 @@ impl Cluster {
         self.faults.clear();
     }
 
-    /// Advances the wall clock of all nodes and the timers of the group and transaction coordinators, and applies
-    /// retention. Sessions of group members expire, and transactions time out.
+    /// Advances the wall clock of all nodes and the timers of the group and transaction
+    /// coordinators, and applies retention. Sessions of group members expire, and transactions time
+    /// out.
     ///
-    /// Timeouts of requests, broker sessions, replica lag and the record locks of share groups stay in real time.
+    /// Timeouts of requests, broker sessions, replica lag and the record locks of share groups stay
+    /// in real time.
     pub fn advance_clock(&self, by: Duration) -> Result<()> {
         let nodes = self.nodes.lock();
         self.clock.advance(by)?;
-        nodes.brokers.iter().try_for_each(|node| node.advance_timers(by))
+        nodes
+            .brokers
+            .iter()
+            .try_for_each(|node| node.advance_timers(by))
     }
 
     fn index(&self, broker_id: i32) -> Result<usize> {
@@ -191,10 +209,15 @@ impl Nodes {
             controller.start()?;
         }
         thread::scope(|scope| {
-            let starts = self.brokers.iter_mut().map(|node| scope.spawn(|| node.start()));
+            let starts = self
+                .brokers
+                .iter_mut()
+                .map(|node| scope.spawn(|| node.start()));
             let starts: Vec<_> = starts.collect();
             let mut results = starts.into_iter().map(|start| start.join());
-            results.try_for_each(|result| result.map_err(|_| Error::new("a broker panicked at startup"))?)
+            results.try_for_each(|result| {
+                result.map_err(|_| Error::new("a broker panicked at startup"))?
+            })
         })?;
         let mut ids = self.brokers.iter().map(Node::id);
         ids.try_for_each(|id| self.wait_for_broker(id, true))

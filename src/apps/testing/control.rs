@@ -1,7 +1,9 @@
-//! HTTP endpoint through which tests in other languages control a [`Cluster`]. `docs/using/testing.md` lists the commands.
+//! HTTP endpoint through which tests in other languages control a [`Cluster`].
+//! `docs/using/testing.md` lists the commands.
 //!
-//! Web pages can send requests to loopback addresses. The endpoint therefore has a random path, which also keeps other
-//! users of the machine out, and it rejects the `Origin` header that browsers add to every POST request.
+//! Web pages can send requests to loopback addresses. The endpoint therefore has a random path,
+//! which also keeps other users of the machine out, and it rejects the `Origin` header that
+//! browsers add to every POST request.
 
 use std::convert::Infallible;
 use std::net::Ipv4Addr;
@@ -103,7 +105,8 @@ impl ControlEndpoint {
 
 impl Handler {
     async fn serve(self: Arc<Self>, stream: TcpStream) {
-        let service = service_fn(|request| async { Ok::<_, Infallible>(self.respond(request).await) });
+        let service =
+            service_fn(|request| async { Ok::<_, Infallible>(self.respond(request).await) });
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new()).keep_alive(false);
         if let Err(error) = http.serve_connection(TokioIo::new(stream), service).await {
@@ -114,14 +117,20 @@ impl Handler {
     async fn respond(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
         let failure = |status, message: &str| (status, json!({ "error": message }));
         let (status, body) = if request.headers().contains_key(ORIGIN) {
-            failure(StatusCode::FORBIDDEN, "requests from web pages are not allowed")
+            failure(
+                StatusCode::FORBIDDEN,
+                "requests from web pages are not allowed",
+            )
         } else if request.uri().path() != self.path {
             failure(
                 StatusCode::NOT_FOUND,
                 "unknown path; use the complete control URL",
             )
         } else if request.method() != Method::POST {
-            failure(StatusCode::METHOD_NOT_ALLOWED, "use POST with a JSON command")
+            failure(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "use POST with a JSON command",
+            )
         } else {
             match self.execute(request.into_body()).await {
                 Ok(()) => (
@@ -140,7 +149,9 @@ impl Handler {
 
     async fn execute(&self, body: Incoming) -> Result<()> {
         let body = Limited::new(body, BODY_BYTES_MAX).collect().await;
-        let body = body.map_err(Error::failed_to("read the command"))?.to_bytes();
+        let body = body
+            .map_err(Error::failed_to("read the command"))?
+            .to_bytes();
         let command: Command =
             serde_json::from_slice(&body).map_err(Error::failed_to("parse the command"))?;
         let cluster = self.cluster.clone();
@@ -203,7 +214,8 @@ fn error_code(name: &str) -> Result<ErrorCode> {
     let mut codes = (-1..=i16::MAX).filter_map(ErrorCode::from_code);
     codes.find(|code| code.name() == name).ok_or_else(|| {
         Error(format!(
-            "unknown error {name:?}; use a name from Kafka's protocol guide, such as NOT_LEADER_OR_FOLLOWER"
+            "unknown error {name:?}; use a name from Kafka's protocol guide, such as \
+             NOT_LEADER_OR_FOLLOWER"
         ))
     })
 }

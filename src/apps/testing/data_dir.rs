@@ -1,5 +1,5 @@
-//! The temporary directory of a test cluster. It does not use the `tempfile` crate, which would lengthen the first build
-//! of the program.
+//! The temporary directory of a test cluster. It does not use the `tempfile` crate, which would
+//! lengthen the first build of the program.
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
@@ -12,7 +12,8 @@ use tracing::warn;
 use crate::{Error, Result};
 
 const IN_MEMORY: &str = "/dev/shm";
-/// Free space that `/dev/shm` must have to be used. Containers have only 64 MiB there by default, which a test could fill.
+/// Free space that `/dev/shm` must have to be used. Containers have only 64 MiB there by default,
+/// which a test could fill.
 const IN_MEMORY_FREE_BYTES_MIN: u64 = 1 << 30;
 
 /// A directory that only this user can read. It is removed on drop.

@@ -8,9 +8,9 @@ use kafka_protocol::messages::offset_commit_response::{
 };
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use kafka_protocol::messages::{
-    ApiKey, BrokerId, ConsumerGroupHeartbeatResponse, EndTxnResponse, FetchResponse, FindCoordinatorRequest,
-    FindCoordinatorResponse, HeartbeatResponse, InitProducerIdResponse, JoinGroupResponse,
-    OffsetCommitResponse, ProduceResponse, SyncGroupResponse, TopicName,
+    ApiKey, BrokerId, ConsumerGroupHeartbeatResponse, EndTxnResponse, FetchResponse,
+    FindCoordinatorRequest, FindCoordinatorResponse, HeartbeatResponse, InitProducerIdResponse,
+    JoinGroupResponse, OffsetCommitResponse, ProduceResponse, SyncGroupResponse, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::{ErrorCode, Uuid};
@@ -57,19 +57,25 @@ pub(crate) fn apis() -> impl Iterator<Item = &'static str> {
 }
 
 /// Returns the response with the error code, or `None` if the API is not one of [`apis`].
-pub(crate) fn build(api: &str, header: &RequestHeader, body: Bytes, code: ErrorCode) -> Option<Response> {
+pub(crate) fn build(
+    api: &str,
+    header: &RequestHeader,
+    body: Bytes,
+    code: ErrorCode,
+) -> Option<Response> {
     let (_, builder) = BUILDERS.iter().find(|(name, _)| *name == api)?;
     let response = builder(&Request { header, body }, code.code());
     Some(response.unwrap_or_else(|error| Response::close(format!("{api}: {error}"))))
 }
 
-/// Returns whether the request is an incremental Fetch (KIP-227). Such a request omits unchanged partitions, so the
-/// error cannot be returned for each partition. The response closes the session instead, and the client's next full
-/// fetch gets the error.
+/// Returns whether the request is an incremental Fetch (KIP-227). Such a request omits unchanged
+/// partitions, so the error cannot be returned for each partition. The response closes the session
+/// instead, and the client's next full fetch gets the error.
 pub(crate) fn is_incremental_fetch(header: &RequestHeader, body: &Bytes) -> bool {
     let body = body.clone();
     header.api_key == ApiKey::Fetch as i16
-        && (Request { header, body }.decode()).is_ok_and(|fetch: FetchRequest| fetch.session_epoch > 0)
+        && (Request { header, body }.decode())
+            .is_ok_and(|fetch: FetchRequest| fetch.session_epoch > 0)
 }
 
 struct Request<'a> {
@@ -79,7 +85,11 @@ struct Request<'a> {
 
 impl Request<'_> {
     fn decode<Q: RequestBody>(&self) -> Result<Q, WireError> {
-        ottla_wire::decode(self.header.api_key, self.header.api_version, self.body.clone())
+        ottla_wire::decode(
+            self.header.api_key,
+            self.header.api_version,
+            self.body.clone(),
+        )
     }
 
     fn respond(&self, response: impl ResponseBody) -> Result<Response, WireError> {
@@ -91,7 +101,8 @@ impl Request<'_> {
     }
 }
 
-/// Returns the values for the name and id fields of a response. Each version encodes only one of them.
+/// Returns the values for the name and id fields of a response. Each version encodes only one of
+/// them.
 fn name_and_id(topic: &TopicKey) -> (TopicName, Uuid) {
     match topic {
         TopicKey::Name(name) => (TopicName(name.clone()), Uuid::nil()),
@@ -102,10 +113,15 @@ fn name_and_id(topic: &TopicKey) -> (TopicName, Uuid) {
 fn produce(request: &Request<'_>, code: i16) -> Result<Response, WireError> {
     let produce: ProduceRequest = request.decode()?;
     if produce.acks == 0 {
-        // Close the connection, as Kafka does, because `acks=0` has no response that could carry the error.
-        return Ok(Response::close("injected fault: Produce with acks=0 failed"));
+        // Close the connection, as Kafka does, because `acks=0` has no response that could carry
+        // the error.
+        return Ok(Response::close(
+            "injected fault: Produce with acks=0 failed",
+        ));
     }
-    let topics = produce.partitions.chunk_by(|one, next| one.topic == next.topic);
+    let topics = produce
+        .partitions
+        .chunk_by(|one, next| one.topic == next.topic);
     let topics = topics.map(|partitions| {
         let (name, id) = name_and_id(&partitions[0].topic);
         let partitions = partitions.iter().map(|partition| {

@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 
 use crate::{Error, Result, error_response};
 
-/// A fault for client requests of one API, which is named as in Kafka's protocol guide, for example `"Produce"`.
+/// A fault for client requests of one API, which is named as in Kafka's protocol guide, for example
+/// `"Produce"`.
 ///
 /// By default, it applies once, to the next such request on any broker.
 #[derive(Clone, Debug)]
@@ -45,8 +46,8 @@ impl Fault {
         Self::new(api, Action::Delay(by))
     }
 
-    /// Responds with an error code without executing the request. All partitions of the request get the error.
-    /// `inject` fails for APIs that do not support this, and lists those that do.
+    /// Responds with an error code without executing the request. All partitions of the request get
+    /// the error. `inject` fails for APIs that do not support this, and lists those that do.
     pub fn error(api: &str, code: ErrorCode) -> Self {
         Self::new(api, Action::Error(code))
     }
@@ -86,16 +87,23 @@ impl Fault {
             .any(|row| row.name == api && is_for_clients(row))
         {
             return Err(Error(format!(
-                "{api:?} is not an API for clients; use a name from Kafka's protocol guide, such as Produce or OffsetCommit"
+                "{api:?} is not an API for clients; use a name from Kafka's protocol guide, such \
+                 as Produce or OffsetCommit"
             )));
         }
         match self.action {
-            _ if self.remaining == Some(0) => Err(Error::new("a fault must apply to at least one request")),
-            Action::Error(ErrorCode::None) => Err(Error::new("NONE is not an error; choose another code")),
-            Action::Error(_) if !error_response::apis().any(|name| name == api) => Err(Error(format!(
-                "errors cannot be injected into {api}, only into {}",
-                error_response::apis().collect::<Vec<_>>().join(", ")
-            ))),
+            _ if self.remaining == Some(0) => {
+                Err(Error::new("a fault must apply to at least one request"))
+            }
+            Action::Error(ErrorCode::None) => {
+                Err(Error::new("NONE is not an error; choose another code"))
+            }
+            Action::Error(_) if !error_response::apis().any(|name| name == api) => {
+                Err(Error(format!(
+                    "errors cannot be injected into {api}, only into {}",
+                    error_response::apis().collect::<Vec<_>>().join(", ")
+                )))
+            }
             _ => Ok(()),
         }
     }
@@ -120,11 +128,17 @@ impl Faults {
         self.0.lock().clear();
     }
 
-    /// Returns the action of the oldest fault that matches a request. Decrements the fault's remaining count if
-    /// `counts` returns true.
-    pub fn take(&self, broker_id: i32, api: &str, counts: impl FnOnce(Action) -> bool) -> Option<Action> {
+    /// Returns the action of the oldest fault that matches a request. Decrements the fault's
+    /// remaining count if `counts` returns true.
+    pub fn take(
+        &self,
+        broker_id: i32,
+        api: &str,
+        counts: impl FnOnce(Action) -> bool,
+    ) -> Option<Action> {
         let mut faults = self.0.lock();
-        let matches = |fault: &Fault| fault.api == api && fault.broker_id.is_none_or(|id| id == broker_id);
+        let matches =
+            |fault: &Fault| fault.api == api && fault.broker_id.is_none_or(|id| id == broker_id);
         let index = faults.iter().position(matches)?;
         let action = faults[index].action;
         if counts(action) {

@@ -24,7 +24,11 @@ pub(crate) struct FaultyService {
 }
 
 impl FaultyService {
-    pub fn wrapper(broker_id: i32, faults: Arc<Faults>, is_killed: Arc<AtomicBool>) -> ServiceWrapper {
+    pub fn wrapper(
+        broker_id: i32,
+        faults: Arc<Faults>,
+        is_killed: Arc<AtomicBool>,
+    ) -> ServiceWrapper {
         Arc::new(move |inner| {
             Arc::new(Self {
                 inner,
@@ -35,30 +39,40 @@ impl FaultyService {
         })
     }
 
-    /// Returns the response if a fault applies to the request. The inner service handles invalid headers and unsupported
-    /// versions.
-    fn apply_fault(&self, connection: &Arc<ConnectionInfo>, frame: &Bytes) -> Option<MaybeReady<Response>> {
+    /// Returns the response if a fault applies to the request. The inner service handles invalid
+    /// headers and unsupported versions.
+    fn apply_fault(
+        &self,
+        connection: &Arc<ConnectionInfo>,
+        frame: &Bytes,
+    ) -> Option<MaybeReady<Response>> {
         let mut body = frame.clone();
         let header = RequestHeader::read(&mut body).ok()?;
-        let row = table::row(header.api_key).filter(|row| row.versions.contains(&header.api_version))?;
+        let row =
+            table::row(header.api_key).filter(|row| row.versions.contains(&header.api_version))?;
         let counts = |action| match action {
             Action::Error(_) => !error_response::is_incremental_fetch(&header, &body),
             _ => true,
         };
         Some(match self.faults.take(self.broker_id, row.name, counts)? {
-            Action::DropRequest => MaybeReady::Now(Response::close("injected fault: request dropped")),
+            Action::DropRequest => {
+                MaybeReady::Now(Response::close("injected fault: request dropped"))
+            }
             Action::DropResponse => {
                 let response = self.inner.call(connection, frame.clone());
                 response.map(|_| Response::close("injected fault: response dropped"))
             }
             Action::Delay(by) => {
-                let (inner, connection, frame) = (self.inner.clone(), connection.clone(), frame.clone());
+                let (inner, connection, frame) =
+                    (self.inner.clone(), connection.clone(), frame.clone());
                 MaybeReady::exclusive(async move {
                     sleep(by).await;
                     inner.call(&connection, frame).ready().await
                 })
             }
-            Action::Error(code) => MaybeReady::Now(error_response::build(row.name, &header, body, code)?),
+            Action::Error(code) => {
+                MaybeReady::Now(error_response::build(row.name, &header, body, code)?)
+            }
         })
     }
 }

@@ -1,4 +1,5 @@
-//! Brokers and clusters inside a test process, with fault injection. `docs/using/testing.md` is the guide.
+//! Brokers and clusters inside a test process, with fault injection. `docs/using/testing.md` is the
+//! guide.
 //!
 //! ```
 //! use ottla_testing::{Broker, ErrorCode, Fault};
@@ -11,8 +12,8 @@
 //! # Ok::<(), ottla_testing::Error>(())
 //! ```
 //!
-//! Each node has its own tokio runtime. All methods block until they are done, and may be called in plain and in
-//! asynchronous tests.
+//! Each node has its own tokio runtime. All methods block until they are done, and may be called in
+//! plain and in asynchronous tests.
 
 mod broker;
 mod clock;

@@ -115,13 +115,18 @@ impl Node {
 
     /// Fences a killed broker. This node must be the controller.
     pub fn fence(&self, broker_id: i32) -> Result<()> {
-        let Running { broker, runtime, .. } = self.running.as_ref().ok_or_else(|| not_running(self.id()))?;
+        let Running {
+            broker, runtime, ..
+        } = self
+            .running
+            .as_ref()
+            .ok_or_else(|| not_running(self.id()))?;
         let fenced = runtime.run(async { broker.fence(broker_id).await.map_err(Error::new) });
         fenced.map_err(Error::failed_to(format!("fence broker {broker_id}")))
     }
 
-    /// Waits until the metadata of this node shows the broker as active or as fenced. Returns immediately if this node
-    /// is killed or paused.
+    /// Waits until the metadata of this node shows the broker as active or as fenced. Returns
+    /// immediately if this node is killed or paused.
     pub fn wait_for_broker(&self, broker_id: i32, is_active: bool) -> Result<()> {
         let Some(running) = self
             .running
@@ -131,7 +136,9 @@ impl Node {
             return Ok(());
         };
         let waiting = running.broker.wait_for_broker(broker_id, is_active);
-        let shown = running.runtime.run(async { waiting.await.map_err(Error::new) });
+        let shown = running
+            .runtime
+            .run(async { waiting.await.map_err(Error::new) });
         shown.map_err(Error::failed_to(format!(
             "update the metadata of node {}",
             self.id()
@@ -144,7 +151,10 @@ impl Node {
             return Ok(());
         };
         let advanced = running.broker.advance_timers(by);
-        advanced.map_err(Error::failed_to(format!("apply retention on node {}", self.id())))
+        advanced.map_err(Error::failed_to(format!(
+            "apply retention on node {}",
+            self.id()
+        )))
     }
 }
 

@@ -1,4 +1,5 @@
-//! The tokio runtime of a node. It can be paused, and it can be used and dropped by a task of another runtime.
+//! The tokio runtime of a node. It can be paused, and it can be used and dropped by a task of
+//! another runtime.
 
 use std::sync::mpsc;
 use std::thread;
@@ -35,7 +36,8 @@ impl NodeRuntime {
         on_new_thread(|| runtime.block_on(limited))?.map_err(|_| timed_out())?
     }
 
-    /// Blocks all worker threads. They also drive the sockets and timers, so the whole node stops, as after SIGSTOP.
+    /// Blocks all worker threads. They also drive the sockets and timers, so the whole node stops,
+    /// as after SIGSTOP.
     pub fn pause(&mut self) -> Result<()> {
         while self.blocked_workers.len() < self.runtime()?.metrics().num_workers() {
             let (release, released) = mpsc::channel();
@@ -44,7 +46,8 @@ impl NodeRuntime {
                 let _ = started.send(());
                 let _ = released.recv();
             });
-            // Wait for each task, so that the next one cannot be queued on a worker that is about to block.
+            // Wait for each task, so that the next one cannot be queued on a worker that is about
+            // to block.
             if has_started.recv_timeout(STEP_MAX).is_err() {
                 self.resume();
                 return Err(timed_out());
@@ -83,7 +86,8 @@ fn timed_out() -> Error {
     Error(format!("timed out after {} s", STEP_MAX.as_secs()))
 }
 
-/// Calls a function on a new thread and waits for it. tokio panics if a task blocks on a runtime or drops one.
+/// Calls a function on a new thread and waits for it. tokio panics if a task blocks on a runtime or
+/// drops one.
 fn on_new_thread<T: Send>(function: impl FnOnce() -> T + Send) -> Result<T> {
     thread::scope(|scope| {
         let thread = thread::Builder::new().spawn_scoped(scope, function);

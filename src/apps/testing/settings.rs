@@ -7,7 +7,8 @@ use ottla_config::{BrokerConfig, Source};
 
 use crate::{Error, Result};
 
-/// Listener for clients. Brokers use another one among themselves, so that request faults affect only clients.
+/// Listener for clients. Brokers use another one among themselves, so that request faults affect
+/// only clients.
 pub(crate) const CLIENT_LISTENER: &str = "PLAINTEXT";
 pub(crate) const CONTROLLER_LISTENER: &str = "CONTROLLER";
 const INTER_BROKER_LISTENER: &str = "INTERNAL";
@@ -29,7 +30,8 @@ const RESERVED_KEYS: [&str; 13] = [
     "process.roles",
 ];
 
-/// Defaults that speed up the first use of a coordinator, the unfencing of a broker, and the election after all brokers were killed.
+/// Defaults that speed up the first use of a coordinator, the unfencing of a broker, and the
+/// election after all brokers were killed.
 const DEFAULTS: [(&str, &str); 5] = [
     ("offsets.topic.num.partitions", "3"),
     ("transaction.state.log.num.partitions", "3"),
@@ -56,9 +58,14 @@ pub(crate) struct ClusterSettings<'a> {
 }
 
 impl ClusterSettings<'_> {
-    /// Returns the configuration of a node. `client_address` is `None` for a node without the broker role.
+    /// Returns the configuration of a node. `client_address` is `None` for a node without the
+    /// broker role.
     pub fn config(&self, id: i32, client_address: Option<SocketAddr>) -> Result<BrokerConfig> {
-        if let Some((key, _)) = self.overrides.iter().find(|(key, _)| RESERVED_KEYS.contains(key)) {
+        if let Some((key, _)) = self
+            .overrides
+            .iter()
+            .find(|(key, _)| RESERVED_KEYS.contains(key))
+        {
             return Err(Error(format!(
                 "{key} cannot be overridden: the test cluster sets it"
             )));
@@ -71,7 +78,10 @@ impl ClusterSettings<'_> {
         }
         if id == self.controller_id {
             roles.push("controller");
-            listeners.push(format!("{CONTROLLER_LISTENER}://{}", self.controller_address));
+            listeners.push(format!(
+                "{CONTROLLER_LISTENER}://{}",
+                self.controller_address
+            ));
         }
         let protocols = [CLIENT_LISTENER, INTER_BROKER_LISTENER, CONTROLLER_LISTENER];
         let protocols = protocols.map(|listener| format!("{listener}:PLAINTEXT"));
@@ -82,7 +92,10 @@ impl ClusterSettings<'_> {
             ("listeners", listeners.join(",")),
             ("controller.listener.names", CONTROLLER_LISTENER.to_owned()),
             ("listener.security.protocol.map", protocols.join(",")),
-            ("inter.broker.listener.name", INTER_BROKER_LISTENER.to_owned()),
+            (
+                "inter.broker.listener.name",
+                INTER_BROKER_LISTENER.to_owned(),
+            ),
             (
                 "controller.quorum.bootstrap.servers",
                 self.controller_address.to_string(),

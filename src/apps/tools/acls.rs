@@ -5,12 +5,15 @@ use std::fmt::Display;
 use std::io::stdin;
 
 use ottla_client::acls::{
-    Acl, AclEntry, AclFilter, CLUSTER, Operation, PatternType, Permission, ResourcePattern, ResourceType,
+    Acl, AclEntry, AclFilter, CLUSTER, Operation, PatternType, Permission, ResourcePattern,
+    ResourceType,
 };
 use ottla_client::join;
 use ottla_client::terminal;
 
-use super::connect::{BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, CONTROLLER, SERVER, block_on, connect};
+use super::connect::{
+    BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, CONTROLLER, SERVER, block_on, connect,
+};
 use super::{Options, Stop, bail};
 
 const OPTIONS: &str = "\
@@ -23,11 +26,12 @@ const OPTIONS: &str = "\
 --transactional-id <ID>         A transactional id; * stands for all.
 --delegation-token <ID>         A delegation token; * stands for all.
 --user-principal <TYPE:NAME>    A user whose tokens others may create or describe.
---resource-pattern-type <TYPE>  literal (the default), prefixed, or to list and remove: any, match (all ACLs that \
-                                apply to the resource).
+--resource-pattern-type <TYPE>  literal (the default), prefixed, or to list and remove: any, match \
+                       (all ACLs that apply to the resource).
 --operation <NAME>              Operation to allow or deny, such as Read. Default: all.
 --allow-principal <TYPE:NAME>   Principal that gets the permission.
---deny-principal <TYPE:NAME>    Principal that is refused, even if another ACL allows the operation.
+--deny-principal <TYPE:NAME>    Principal that is refused, even if another ACL allows the \
+                       operation.
 --allow-host <IP>               Address from which the principal is allowed. Default: all.
 --deny-host <IP>                Address from which the principal is denied. Default: all.
 --principal [TYPE:NAME]         With --list: only ACLs of this principal.
@@ -99,7 +103,9 @@ async fn add(options: &Options) -> Result<(), Stop> {
     }
     let client = connect(options).await?;
     for (resource, entries) in selection {
-        let existing = client.describe_acls(&AclFilter::of_resource(&resource)).await?;
+        let existing = client
+            .describe_acls(&AclFilter::of_resource(&resource))
+            .await?;
         let acls = entries.into_iter().map(|entry| Acl {
             resource: resource.clone(),
             entry,
@@ -123,12 +129,14 @@ async fn remove(options: &Options) -> Result<(), Stop> {
     for (resource, entries) in selection {
         let filter = AclFilter::of_resource(&resource);
         let (question, filters) = if entries.is_empty() {
-            let question =
-                format!("Are you sure you want to delete all ACLs for resource filter `{resource}`? (y/n)");
+            let question = format!(
+                "Are you sure you want to delete all ACLs for resource filter `{resource}`? (y/n)"
+            );
             (question, vec![filter])
         } else {
             let question = format!(
-                "Are you sure you want to remove ACLs: \n {}\n from resource filter `{resource}`? (y/n)",
+                "Are you sure you want to remove ACLs: \n {}\n from resource filter `{resource}`? \
+                 (y/n)",
                 lines(&entries)
             );
             let filters = entries.iter().map(|entry| filter.clone().with_entry(entry));
@@ -179,7 +187,10 @@ fn print_entries(found: &Selection, is_wanted: impl Fn(&AclEntry) -> bool) {
         let entries: Vec<&AclEntry> = entries.iter().filter(|entry| is_wanted(entry)).collect();
         if !entries.is_empty() {
             let resource = terminal::name(resource);
-            println!("Current ACLs for resource `{resource}`:\n{}\n", lines(entries));
+            println!(
+                "Current ACLs for resource `{resource}`:\n{}\n",
+                lines(entries)
+            );
         }
     }
 }
@@ -193,7 +204,8 @@ fn lines(entries: impl IntoIterator<Item = impl Display>) -> String {
     )
 }
 
-/// Returns the ACL entries that the options describe, by resource. The entries are empty if no principal is given.
+/// Returns the ACL entries that the options describe, by resource. The entries are empty if no
+/// principal is given.
 fn selection(options: &Options) -> Result<Selection, Stop> {
     let (producer, consumer) = (options.has("producer"), options.has("consumer"));
     let mut selection = Selection::new();
@@ -202,13 +214,14 @@ fn selection(options: &Options) -> Result<Selection, Stop> {
     } else {
         operations(options)?
     };
-    // Called only for validation, so that an invalid principal is reported before an invalid resource.
+    // Called only for validation, so that an invalid principal is reported before an invalid
+    // resource.
     entries(options, &operations)?;
     let resources = resources(options)?;
     if resources.is_empty() {
         return Err(options.usage(
-            "Specify at least one resource: --topic, --group, --cluster, --transactional-id, --delegation-token or \
-             --user-principal.",
+            "Specify at least one resource: --topic, --group, --cluster, --transactional-id, \
+             --delegation-token or --user-principal.",
         ));
     }
     for resource in resources {
@@ -220,7 +233,8 @@ fn selection(options: &Options) -> Result<Selection, Stop> {
         if consumer {
             operations.extend_from_slice(resource_type.consumer_operations());
         }
-        // `--producer` and `--consumer` imply no operations for some resource types. Skip those resources.
+        // `--producer` and `--consumer` imply no operations for some resource types. Skip those
+        // resources.
         if !operations.is_empty() {
             let entries = entries(options, &operations)?;
             check_operations(options, resource_type, &entries)?;
@@ -240,7 +254,10 @@ fn check_operations(
     if entries.iter().all(|entry| is_possible(entry.operation)) {
         return Ok(());
     }
-    let message = format!("Operations on {resource} are ALL, {}.", join(possible, ", "));
+    let message = format!(
+        "Operations on {resource} are ALL, {}.",
+        join(possible, ", ")
+    );
     Err(options.usage(message))
 }
 
@@ -306,7 +323,11 @@ fn resources(options: &Options) -> Result<Vec<ResourcePattern>, Stop> {
         ("delegation-token", ResourceType::DelegationToken),
         ("user-principal", ResourceType::User),
     ] {
-        resources.extend(options.values(option).map(|name| pattern(resource_type, name)));
+        resources.extend(
+            options
+                .values(option)
+                .map(|name| pattern(resource_type, name)),
+        );
     }
     let with_cluster = options.has("cluster") || options.has("idempotent");
     if with_cluster && pattern_type == PatternType::Literal {

@@ -23,7 +23,8 @@ const REMOVED_APIS: &[(i16, &str)] = &[
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let options = Options::parse(
-        "Lists the API versions that each broker supports. Deprecated: use kafka-cluster api-versions.",
+        "Lists the API versions that each broker supports. Deprecated: use kafka-cluster \
+         api-versions.",
         &[SERVER],
         arguments,
     )?;
@@ -47,11 +48,16 @@ pub async fn print_api_versions(client: &Client) {
     }
 }
 
-/// Describes all APIs in the order of their keys. APIs that the broker lacks are listed as unsupported.
+/// Describes all APIs in the order of their keys. APIs that the broker lacks are listed as
+/// unsupported.
 fn lines(apis: &[ApiVersion]) -> Vec<String> {
     let known = (0..=KEY_MAX).filter(|key| !CONTROLLER_APIS.contains(key));
-    let known =
-        known.filter_map(|key| Some((key, format!("{}({key}): UNSUPPORTED", schema::message(key)?.name))));
+    let known = known.filter_map(|key| {
+        Some((
+            key,
+            format!("{}({key}): UNSUPPORTED", schema::message(key)?.name),
+        ))
+    });
     let mut lines: BTreeMap<i16, String> = known.collect();
     lines.extend(apis.iter().map(|api| (api.api_key, line(api))));
     lines.into_values().collect()
@@ -92,7 +98,10 @@ mod tests {
             text(47, 7, 8),
             "OffsetDelete(47): 7 to 8 [unusable: node too new]"
         );
-        assert_eq!(text(4, 0, 7), "LeaderAndIsr(4): 0 to 7 [unusable: node too new]");
+        assert_eq!(
+            text(4, 0, 7),
+            "LeaderAndIsr(4): 0 to 7 [unusable: node too new]"
+        );
         assert_eq!(text(999, 0, 1), "UNKNOWN(999): 0 to 1");
     }
 }

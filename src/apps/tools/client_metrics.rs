@@ -16,10 +16,11 @@ const OPTIONS: &str = "\
 --list                     Print the names of all subscriptions.
 --name <NAME>              Name of the subscription.
 --generate-name            Use a random name.
---interval <MS>            Time between two reports of a client, in milliseconds. Empty for the default.
---match <KEY=PATTERN,...>  Clients that the subscription applies to, by client_id, client_instance_id, \
-                           client_software_name, client_software_version, client_source_address or \
-                           client_source_port.
+--interval <MS>            Time between two reports of a client, in milliseconds. Empty for the \
+                       default.
+--match <KEY=PATTERN,...>  Clients that the subscription applies to, by client_id, \
+                       client_instance_id, client_software_name, client_software_version, \
+                       client_source_address or client_source_port.
 --metrics <PREFIX,...>     Prefixes of the names of the metrics.";
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
@@ -58,7 +59,10 @@ async fn execute(client: &Client, options: &Options) -> Result<(), Stop> {
     if options.has("list") {
         println!(
             "{}",
-            ottla_client::join(subscriptions(client).await?.iter().map(terminal::name), "\n")
+            ottla_client::join(
+                subscriptions(client).await?.iter().map(terminal::name),
+                "\n"
+            )
         );
         return Ok(());
     }
@@ -100,7 +104,9 @@ async fn describe(client: &Client, name: Option<&str>) -> Result<(), Stop> {
     if let Some(name) = name {
         names.retain(|known| known == name);
         if names.is_empty() {
-            println!("The client metric resource {name} doesn't exist and doesn't have dynamic config.");
+            println!(
+                "The client metric resource {name} doesn't exist and doesn't have dynamic config."
+            );
         }
     }
     for name in names {

@@ -1,4 +1,5 @@
-//! `kafka-cluster`: the id of a cluster, its nodes and their API versions, and the removal of registrations.
+//! `kafka-cluster`: the id of a cluster, its nodes and their API versions, and the removal of
+//! registrations.
 
 use ottla_base::ErrorCode;
 use ottla_client::Client;
@@ -85,7 +86,9 @@ async fn list_endpoints(client: &Client, with_fenced: bool) -> Result<(), Stop> 
     let is_controller = client.settings().endpoints == Endpoints::Controllers;
     let mut table = Table::new(&nodes);
     table.fixed("ID", 10, |(node, _)| node.id);
-    table.fixed("HOST", hosts.max().unwrap_or(100), |(node, _)| &node.address.host);
+    table.fixed("HOST", hosts.max().unwrap_or(100), |(node, _)| {
+        &node.address.host
+    });
     table.fixed("PORT", 10, |(node, _)| node.address.port);
     table.fixed("RACK", racks.max().unwrap_or(10), |(node, _)| {
         node.rack.as_deref().unwrap_or("null")
@@ -94,7 +97,11 @@ async fn list_endpoints(client: &Client, with_fenced: bool) -> Result<(), Stop> 
         let state = |is_fenced| if is_fenced { "fenced" } else { "unfenced" };
         table.fixed("STATE", 10, |(_, is_fenced)| state(*is_fenced));
     }
-    let kind = if is_controller { "controller" } else { "broker" };
+    let kind = if is_controller {
+        "controller"
+    } else {
+        "broker"
+    };
     table.fixed("ENDPOINT_TYPE", 15, |_| kind);
     println!("{table}");
     Ok(())

@@ -1,4 +1,5 @@
-//! Connects a tool to the cluster that its options specify, and provides the Tokio runtime for the tools.
+//! Connects a tool to the cluster that its options specify, and provides the Tokio runtime for the
+//! tools.
 
 use std::io::{Write as _, stderr};
 use std::path::Path;
@@ -22,16 +23,20 @@ pub const COMMAND_PROPERTY: &str = "command-property";
 /// Options that nearly all tools have.
 pub const SERVER: &str = "\
 --bootstrap-server <HOST:PORT,...>  Brokers to connect to first. The others are found through them.
---command-config <FILE>             Properties file with the settings of the client, such as its credentials.";
+--command-config <FILE>             Properties file with the settings of the client, such as its \
+                          credentials.";
 pub const CONTROLLER: &str = "\
 --bootstrap-controller <HOST:PORT,...>  Controllers to connect to, instead of brokers.";
 pub const PROPERTY: &str = "\
 --command-property <KEY=VALUE>  Setting of the client. Takes precedence over --command-config.";
 
-/// Runs the asynchronous part of a tool. A second thread sends and receives records while the tool reads its input or
-/// prints.
+/// Runs the asynchronous part of a tool. A second thread sends and receives records while the tool
+/// reads its input or prints.
 pub fn block_on<T>(work: impl Future<Output = Result<T, Stop>>) -> Result<T, Stop> {
-    let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
+    let runtime = Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build();
     let runtime = runtime.map_err(Stop::failed)?;
     // With a trait object, the scheduler is not compiled again for each tool.
     let work: Pin<&mut dyn Future<Output = _>> = pin!(work);
@@ -49,7 +54,8 @@ pub async fn interrupted() -> u8 {
     }
 }
 
-/// Commits the offsets and leaves the group. As with Kafka's consumer, a failed commit is only a warning.
+/// Commits the offsets and leaves the group. As with Kafka's consumer, a failed commit is only a
+/// warning.
 pub async fn close_consumer(consumer: GroupConsumer) {
     if let Err(error) = consumer.close().await {
         let _ = writeln!(stderr(), "Failed to commit the offsets: {error}");
@@ -72,7 +78,8 @@ pub fn load(
     defaults: &[(&str, &str)],
 ) -> Result<ClientConfig, Stop> {
     let environment = |name: &str| std::env::var(name).ok();
-    // Apply the defaults after loading instead of reading the file twice, because the file may be a pipe.
+    // Apply the defaults after loading instead of reading the file twice, because the file may be a
+    // pipe.
     let mut config = ClientConfig::load(file.map(Path::new), &overrides, &environment)?;
     for (key, value) in defaults {
         if config.get(key).is_none() {
@@ -82,8 +89,8 @@ pub fn load(
     Ok(config)
 }
 
-/// Connects to the cluster that `--bootstrap-server` or `--bootstrap-controller` names, with the settings in
-/// `--command-config`.
+/// Connects to the cluster that `--bootstrap-server` or `--bootstrap-controller` names, with the
+/// settings in `--command-config`.
 pub async fn connect(options: &Options) -> Result<Client, Stop> {
     connect_within(options, None).await
 }
@@ -96,9 +103,13 @@ pub async fn connect_within(options: &Options, limit: Option<Duration>) -> Resul
     let (bootstrap, endpoints) = match (servers, controllers) {
         (Some(servers), None) => (servers, Endpoints::Brokers),
         (None, Some(controllers)) => (controllers, Endpoints::Controllers),
-        (None, None) => return Err(options.usage("Specify --bootstrap-server or --bootstrap-controller.")),
+        (None, None) => {
+            return Err(options.usage("Specify --bootstrap-server or --bootstrap-controller."));
+        }
         (Some(_), Some(_)) => {
-            return Err(options.usage("--bootstrap-server and --bootstrap-controller exclude each other."));
+            return Err(
+                options.usage("--bootstrap-server and --bootstrap-controller exclude each other.")
+            );
         }
     };
     let mut settings = ClientSettings::new(bootstrap, &config)?;
@@ -113,14 +124,16 @@ pub async fn connect_with(options: &Options, config: &ClientConfig) -> Result<Ar
     Ok(Arc::new(connect_client(settings).await?))
 }
 
-/// Connects to the cluster. Retries can take a minute, so the first closed connection prints a warning with its likely cause.
+/// Connects to the cluster. Retries can take a minute, so the first closed connection prints a
+/// warning with its likely cause.
 async fn connect_client(settings: ClientSettings) -> Result<Client, Stop> {
     let (limit, mut has_warned) = (settings.api_timeout, false);
     let warn = |error: &ClientError| {
         if error.is_connection_closed() && !std::mem::replace(&mut has_warned, true) {
             eprintln!(
-                "Warning: {error}; retrying. If this port requires TLS or SASL, set security.protocol and the \
-                 credentials in the file for --{COMMAND_CONFIG}. Kafka's tools do not use profiles."
+                "Warning: {error}; retrying. If this port requires TLS or SASL, set \
+                 security.protocol and the credentials in the file for --{COMMAND_CONFIG}. \
+                 Kafka's tools do not use profiles."
             );
         }
     };

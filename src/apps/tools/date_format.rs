@@ -3,12 +3,14 @@
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-/// Formats a timestamp in the local time zone. Supports the letters for numbers: `y`, `M`, `d`, `H`, `m`, `s` and `S`.
+/// Formats a timestamp in the local time zone. Supports the letters for numbers: `y`, `M`, `d`,
+/// `H`, `m`, `s` and `S`.
 pub fn format_date(pattern: &str, timestamp_ms: i64) -> String {
     format_in_zone(pattern, timestamp_ms, &TimeZone::system())
 }
 
-/// Formats a timestamp in `zone`. A timestamp outside the supported date range is printed as a number.
+/// Formats a timestamp in `zone`. A timestamp outside the supported date range is printed as a
+/// number.
 fn format_in_zone(pattern: &str, timestamp_ms: i64, zone: &TimeZone) -> String {
     let Ok(timestamp) = Timestamp::from_millisecond(timestamp_ms) else {
         return timestamp_ms.to_string();

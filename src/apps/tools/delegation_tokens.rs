@@ -41,7 +41,11 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
             "expiry-time-period",
             "owner-principal",
         ],
-        "expire" => &["max-life-time-period", "renew-time-period", "owner-principal"],
+        "expire" => &[
+            "max-life-time-period",
+            "renew-time-period",
+            "owner-principal",
+        ],
         _ => &[
             "renew-time-period",
             "max-life-time-period",
@@ -82,7 +86,10 @@ async fn renew(options: &Options) -> Result<(), Stop> {
     let hmac = options.required("hmac")?;
     println!("Calling renew token operation with hmac :{hmac} , renew-time-period :{period_ms}");
     let hmac = BASE64.decode(hmac).map_err(Stop::failed)?;
-    let expires_ms = connect(options).await?.renew_token(&hmac, period_ms).await?;
+    let expires_ms = connect(options)
+        .await?
+        .renew_token(&hmac, period_ms)
+        .await?;
     print!(
         "Completed renew operation. New expiry date : {}",
         date(expires_ms)
@@ -95,7 +102,10 @@ async fn expire(options: &Options) -> Result<(), Stop> {
     let hmac = options.required("hmac")?;
     println!("Calling expire token operation with hmac :{hmac} , expire-time-period :{period_ms}");
     let hmac = BASE64.decode(hmac).map_err(Stop::failed)?;
-    let expires_ms = connect(options).await?.expire_token(&hmac, period_ms).await?;
+    let expires_ms = connect(options)
+        .await?
+        .expire_token(&hmac, period_ms)
+        .await?;
     print!(
         "Completed expire operation. New expiry date : {}",
         date(expires_ms)
@@ -108,7 +118,10 @@ async fn describe(options: &Options) -> Result<(), Stop> {
     if owners.is_empty() {
         println!("Calling describe token operation for current user.");
     } else {
-        println!("Calling describe token operation for owners: {}", list(&owners));
+        println!(
+            "Calling describe token operation for owners: {}",
+            list(&owners)
+        );
     }
     let tokens = connect(options).await?.tokens(&owners).await?;
     print!("Total number of tokens : {}", tokens.len());

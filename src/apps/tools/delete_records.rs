@@ -12,8 +12,8 @@ use super::{Options, Stop, bail};
 const FILE: &str = "offset-json-file";
 
 const OPTIONS: &str = "\
---offset-json-file <FILE>  First offsets to keep: {\"partitions\": [{\"topic\": \"orders\", \"partition\": 1, \
-                           \"offset\": 5}], \"version\": 1}";
+--offset-json-file <FILE>  First offsets to keep: {\"partitions\": [{\"topic\": \"orders\", \
+                       \"partition\": 1, \"offset\": 5}], \"version\": 1}";
 
 #[derive(Deserialize)]
 struct Offset {
@@ -50,7 +50,9 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         println!("Records delete operation completed:");
         for (partition, result) in results {
             match result {
-                Ok(low_watermark) => println!("partition: {partition}\tlow_watermark: {low_watermark}"),
+                Ok(low_watermark) => {
+                    println!("partition: {partition}\tlow_watermark: {low_watermark}")
+                }
                 Err(error) => println!("partition: {partition}\terror: {}", error.java_text()),
             }
         }

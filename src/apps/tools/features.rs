@@ -24,11 +24,13 @@ downgrade                    Lower feature levels.
 --feature <NAME=LEVEL>       A feature and its level. Can be repeated.
 --release-version <VERSION>  Set all features to the levels of this release, such as 4.4.
 --metadata <VERSION>         Deprecated: the metadata version, such as 4.4-IV2.
---unsafe                     Downgrade even if metadata is lost that the lower level does not support.
+--unsafe                     Downgrade even if metadata is lost that the lower level does not \
+                        support.
 --dry-run                    Only check whether the change is possible.
 disable                      Set features to level 0.
 --feature <NAME>             The feature. Can be repeated.
---unsafe                     Downgrade even if metadata is lost that the lower level does not support.
+--unsafe                     Downgrade even if metadata is lost that the lower level does not \
+                        support.
 --dry-run                    Only check whether the change is possible.
 version-mapping              Print the feature levels of a release.
 --release-version <VERSION>  The release, such as 4.4.
@@ -66,10 +68,13 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
 
 async fn describe(client: &Client, node: Option<i32>) -> Result<(), Stop> {
     let features = client.features(node).await?;
-    let epoch = features.epoch.map_or("-".to_owned(), |epoch| epoch.to_string());
+    let epoch = features
+        .epoch
+        .map_or("-".to_owned(), |epoch| epoch.to_string());
     for (name, range) in &features.supported {
         let level = features.finalized.get(name).copied().unwrap_or(0);
-        let [min, max, level] = [*range.start(), *range.end(), level].map(|level| level_text(name, level));
+        let [min, max, level] =
+            [*range.start(), *range.end(), level].map(|level| level_text(name, level));
         println!(
             "Feature: {name:<40}  SupportedMinVersion: {min:<15}  SupportedMaxVersion: {max:<15}  \
              FinalizedVersionLevel: {level:<15}  Epoch: {epoch}"
@@ -89,7 +94,8 @@ fn levels(command: &str, options: &Options) -> Result<BTreeMap<String, i16>, Sto
         let version = parse_version(release)?;
         levels.insert(METADATA_VERSION.to_owned(), version);
         // An upgrade to level 0 is invalid.
-        let others = release_levels(version).filter(|(_, level)| command != "upgrade" || *level > 0);
+        let others =
+            release_levels(version).filter(|(_, level)| command != "upgrade" || *level > 0);
         levels.extend(others.map(|(name, level)| (name.to_owned(), level)));
         return Ok(levels);
     }
@@ -169,13 +175,14 @@ fn print_dependencies(options: &Options) -> Result<(), Stop> {
         let (name, level) = parse_level(feature)?;
         if name == METADATA_VERSION {
             let version = version_name(level);
-            let version =
-                version.ok_or_else(|| Stop::failed(format!("Unknown {METADATA_VERSION} {level}")))?;
+            let version = version
+                .ok_or_else(|| Stop::failed(format!("Unknown {METADATA_VERSION} {level}")))?;
             println!("{name}={level} ({version}) has no dependencies.");
             continue;
         }
         let supported = ottla_metadata::features::find(name);
-        let supported = supported.ok_or_else(|| Stop::failed(format!("Unknown feature: {name}")))?;
+        let supported =
+            supported.ok_or_else(|| Stop::failed(format!("Unknown feature: {name}")))?;
         if !(supported.min..=supported.max).contains(&level) {
             bail!("Feature {name} has no level {level}.");
         }
@@ -206,9 +213,12 @@ fn release_levels(version: i16) -> impl Iterator<Item = (&'static str, i16)> {
         .filter(|feature| feature.name != METADATA_VERSION)
         .collect();
     features.sort_by_key(|feature| rank(feature.name));
-    features
-        .into_iter()
-        .map(move |feature| (feature.name, feature.default_level(MetadataVersion(version))))
+    features.into_iter().map(move |feature| {
+        (
+            feature.name,
+            feature.default_level(MetadataVersion(version)),
+        )
+    })
 }
 
 fn level_text(feature: &str, level: i16) -> String {
@@ -237,7 +247,8 @@ fn parse_version(text: &str) -> Result<i16, Stop> {
     version.map(|version| version.0).ok_or_else(|| {
         let first = MetadataVersion::MIN;
         Stop::failed(format!(
-            "Unknown {METADATA_VERSION} '{text}'. Supported versions are {first} to {unstable_name}."
+            "Unknown {METADATA_VERSION} '{text}'. Supported versions are {first} to \
+             {unstable_name}."
         ))
     })
 }

@@ -13,11 +13,12 @@ use super::{Options, Stop, bail};
 const OPTIONS: &str = "\
 --topic <REGEX>                       Topics to include. Default: all.
 --partitions <ID,...>                 Partitions to include. Default: all.
---topic-partitions <REGEX:RANGE,...>  Topics with their partitions: orders:1, orders:0-3 (without 3), orders:5-, \
-                                      orders:-3, orders or :1.
---time <TIME>                         Offset of the first record from this timestamp on, in milliseconds, or one of: \
-                                      latest (-1, the default), earliest (-2), max-timestamp (-3), earliest-local \
-                                      (-4), latest-tiered (-5), earliest-pending-upload (-6).
+--topic-partitions <REGEX:RANGE,...>  Topics with their partitions: orders:1, orders:0-3 (without \
+                       3), orders:5-, orders:-3, orders or :1.
+--time <TIME>                         Offset of the first record from this timestamp on, in \
+                       milliseconds, or one of: latest (-1, the default), earliest (-2), \
+                       max-timestamp (-3), earliest-local (-4), latest-tiered (-5), \
+                       earliest-pending-upload (-6).
 --exclude-internal-topics             Leave out internal topics.";
 
 /// Selects partitions by topic pattern and partition number.
@@ -33,7 +34,11 @@ enum Partitions {
 }
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
-    let options = Options::parse("Prints the offsets of partitions.", &[SERVER, OPTIONS], arguments)?;
+    let options = Options::parse(
+        "Prints the offsets of partitions.",
+        &[SERVER, OPTIONS],
+        arguments,
+    )?;
     options.required(BOOTSTRAP_SERVER)?;
     let spec = offset_spec(options.value("time").unwrap_or("latest"))?;
     let rules = rules(&options)?;
@@ -52,14 +57,16 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         if specs.is_empty() {
             bail!("Could not match any topic-partitions with the specified filters");
         }
-        let offsets = client.lookup_offsets(&specs, Isolation::ReadUncommitted).await;
+        let offsets = client
+            .lookup_offsets(&specs, Isolation::ReadUncommitted)
+            .await;
         let mut lines = BTreeMap::new();
         for (partition, result) in offsets {
             match result {
                 Ok(found) => {
-                    let offset = found
-                        .offset
-                        .map(|offset| format!("{}:{}:{offset}", partition.topic, partition.partition));
+                    let offset = found.offset.map(|offset| {
+                        format!("{}:{}:{offset}", partition.topic, partition.partition)
+                    });
                     // Kafka's tool sorts partitions as strings, so orders-10 comes before orders-2.
                     lines.extend(offset.map(|line| (partition.to_string(), line)));
                 }
@@ -82,7 +89,8 @@ fn offset_spec(time: &str) -> Result<OffsetSpec, Stop> {
         time => {
             let invalid = |_| {
                 Stop::failed(format!(
-                    "Invalid --time {time}: expected a timestamp in milliseconds, or latest, earliest and so on."
+                    "Invalid --time {time}: expected a timestamp in milliseconds, or latest, \
+                     earliest and so on."
                 ))
             };
             OffsetSpec::from_timestamp(time.parse().map_err(invalid)?)
@@ -104,7 +112,9 @@ fn rules(options: &Options) -> Result<Vec<Rule>, Stop> {
                 "Invalid --partitions {ids}: expected numbers, separated by commas."
             ))
         };
-        ids.split(',').map(|id| id.parse().map_err(invalid)).collect()
+        ids.split(',')
+            .map(|id| id.parse().map_err(invalid))
+            .collect()
     });
     Ok(vec![Rule {
         topics: TopicFilter::new(options.value("topic").unwrap_or(".*"))?,
@@ -123,7 +133,11 @@ impl Rule {
         let (topic, range) = rule.split_once(':').unwrap_or((rule, ""));
         let number = |text: &str, default| match text {
             "" => Ok(default),
-            text => text.parse().ok().filter(|id: &i32| *id >= 0).ok_or_else(invalid),
+            text => text
+                .parse()
+                .ok()
+                .filter(|id: &i32| *id >= 0)
+                .ok_or_else(invalid),
         };
         let range = match range.split_once('-') {
             Some((from, to)) => number(from, 0)?..number(to, i32::MAX)?,

@@ -15,7 +15,11 @@ pub fn read<T: DeserializeOwned>(path: &str, field: &str) -> Result<Vec<T>, Stop
     match file.get("version") {
         None => {}
         Some(version) if version.as_i64() == Some(1) => {}
-        Some(version) => return Err(failed(&format!("version {version} is not supported; expected 1"))),
+        Some(version) => {
+            return Err(failed(&format!(
+                "version {version} is not supported; expected 1"
+            )));
+        }
     }
     let list = file.get_mut(field).map(Value::take);
     let list = list.ok_or_else(|| failed(&format!("missing field {field}")))?;

@@ -14,12 +14,13 @@ const FILE: &str = "path-to-json-file";
 
 const OPTIONS: &str = "\
 --admin.config <FILE>       Deprecated name of --command-config.
---election-type <TYPE>      preferred: the first replica becomes the leader if it is in sync. unclean: partitions \
-                            without a leader get one, and can lose records.
+--election-type <TYPE>      preferred: the first replica becomes the leader if it is in sync. \
+                       unclean: partitions without a leader get one, and can lose records.
 --topic <TOPIC>             Topic of the partition.
 --partition <ID>            The partition, together with --topic.
 --all-topic-partitions      All partitions that need an election.
---path-to-json-file <FILE>  Partitions in a file: {\"partitions\": [{\"topic\": \"orders\", \"partition\": 1}]}";
+--path-to-json-file <FILE>  Partitions in a file: {\"partitions\": [{\"topic\": \"orders\", \
+                       \"partition\": 1}]}";
 
 #[derive(Deserialize)]
 struct Selected {
@@ -28,7 +29,11 @@ struct Selected {
 }
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
-    let options = Options::parse("Elects the leaders of partitions.", &[SERVER, OPTIONS], arguments)?;
+    let options = Options::parse(
+        "Elects the leaders of partitions.",
+        &[SERVER, OPTIONS],
+        arguments,
+    )?;
     options.required(BOOTSTRAP_SERVER)?;
     let election = match options.required("election-type")?.to_lowercase().as_str() {
         "preferred" => Election::Preferred,
@@ -65,7 +70,9 @@ fn partitions(options: &Options) -> Result<Option<Vec<TopicPartition>>, Stop> {
     match (options.value("topic"), partition) {
         (Some(topic), Some(partition)) => Ok(Some(vec![TopicPartition::new(topic, partition)])),
         (None, None) => Ok(None),
-        _ => Err(Stop::failed("--topic and --partition can only be used together.")),
+        _ => Err(Stop::failed(
+            "--topic and --partition can only be used together.",
+        )),
     }
 }
 
@@ -78,7 +85,9 @@ fn print(election: Election, results: &PartitionResults<()>) -> Result<(), Stop>
     for (partition, result) in results {
         match result {
             Ok(()) => elected.push(partition.to_string()),
-            Err(error) if error.code == ErrorCode::ElectionNotNeeded => unneeded.push(partition.to_string()),
+            Err(error) if error.code == ErrorCode::ElectionNotNeeded => {
+                unneeded.push(partition.to_string())
+            }
             Err(error) => failed.push((partition, error)),
         }
     }
@@ -105,7 +114,8 @@ fn print(election: Election, results: &PartitionResults<()>) -> Result<(), Stop>
     )))
 }
 
-/// Handles an error of the whole ElectLeaders request. Like Kafka's tool, it prints the reason to standard output.
+/// Handles an error of the whole ElectLeaders request. Like Kafka's tool, it prints the reason to
+/// standard output.
 fn refused(error: ClientError) -> Stop {
     if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) {
         println!("Not authorized to perform leader election");

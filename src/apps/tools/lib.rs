@@ -1,13 +1,16 @@
-//! Apache Kafka's command line tools, with the same names, options, output and exit codes, so that scripts run without
-//! a JVM.
+//! Apache Kafka's command line tools, with the same names, options, output and exit codes, so that
+//! scripts run without a JVM.
 //!
-//! Each tool has its own file with a table of its options and a `run` function. `options` parses the command line,
-//! `connect` opens the connection to the cluster, [`ottla_client`] sends the requests, and `table` formats the
-//! result. `groups` contains the group tools, and `records` the tools that produce and consume.
+//! Each tool has its own file with a table of its options and a `run` function. `options` parses
+//! the command line, `connect` opens the connection to the cluster, [`ottla_client`] sends the
+//! requests, and `table` formats the result. `groups` contains the group tools, and `records` the
+//! tools that produce and consume.
 //!
-//! Standard output and exit codes match Kafka's, because scripts may depend on them. Help texts and error messages differ.
+//! Standard output and exit codes match Kafka's, because scripts may depend on them. Help texts and
+//! error messages differ.
 
-// The print macros of the client escape control characters, and replace those of the standard library.
+// The print macros of the client escape control characters, and replace those of the standard
+// library.
 #[macro_use]
 extern crate ottla_client;
 
@@ -83,12 +86,18 @@ const TOOLS: &[(&str, Run)] = &[
     ("kafka-streams-groups", groups::streams::run),
     ("kafka-topics", topics::run),
     ("kafka-transactions", transactions::run),
-    ("kafka-verifiable-consumer", records::verifiable_consumer::run),
-    ("kafka-verifiable-producer", records::verifiable_producer::run),
+    (
+        "kafka-verifiable-consumer",
+        records::verifiable_consumer::run,
+    ),
+    (
+        "kafka-verifiable-producer",
+        records::verifiable_producer::run,
+    ),
 ];
 
-/// Runs the tool with this name, such as `kafka-topics` or `/opt/kafka/bin/kafka-topics.sh`. Returns `None` if there is
-/// no such tool.
+/// Runs the tool with this name, such as `kafka-topics` or `/opt/kafka/bin/kafka-topics.sh`.
+/// Returns `None` if there is no such tool.
 pub fn run(program: &str, arguments: &[String]) -> Option<ExitCode> {
     let name = program.rsplit('/').next()?;
     let name = name.strip_suffix(".sh").unwrap_or(name);
@@ -113,7 +122,10 @@ mod tests {
     fn all_tools_have_a_usage_text() {
         for (name, run) in TOOLS {
             let help = run(&["--help".to_owned()]);
-            assert!(matches!(help, Err(Stop::Usage { .. } | Stop::Help(_))), "{name}");
+            assert!(
+                matches!(help, Err(Stop::Usage { .. } | Stop::Help(_))),
+                "{name}"
+            );
         }
     }
 }

@@ -36,12 +36,17 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         let missing: BTreeSet<i32> = requested.difference(&existing).copied().collect();
         if !missing.is_empty() {
             bail!(
-                "ERROR: The given brokers do not exist from --broker-list: {}. Current existent brokers: {}",
+                "ERROR: The given brokers do not exist from --broker-list: {}. Current existent \
+                 brokers: {}",
                 join(&missing, ","),
                 join(&existing, ",")
             );
         }
-        let brokers = if requested.is_empty() { existing } else { requested };
+        let brokers = if requested.is_empty() {
+            existing
+        } else {
+            requested
+        };
         println!("Querying brokers for log directories information");
         let mut described = Vec::new();
         for id in &brokers {
@@ -76,7 +81,9 @@ fn describe(dir: &DescribeLogDirsResult, topics: &BTreeSet<&str>) -> String {
             let name = Value::from(format!("{}-{}", topic.name, partition.partition_index));
             let (size, lag) = (partition.partition_size, partition.offset_lag);
             let is_future = partition.is_future_key;
-            format!(r#"{{"partition":{name},"size":{size},"offsetLag":{lag},"isFuture":{is_future}}}"#)
+            format!(
+                r#"{{"partition":{name},"size":{size},"offsetLag":{lag},"isFuture":{is_future}}}"#
+            )
         })
     });
     let error = check(dir.error_code, None).err();

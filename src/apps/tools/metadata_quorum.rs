@@ -67,7 +67,10 @@ async fn describe(options: &Options) -> Result<(), Stop> {
 }
 
 fn print_status(client: &Client, quorum: &Quorum, leader: &QuorumReplica) {
-    let last = quorum.voters.iter().min_by_key(|voter| voter.log_end_offset);
+    let last = quorum
+        .voters
+        .iter()
+        .min_by_key(|voter| voter.log_end_offset);
     let last = last.unwrap_or(leader);
     let lag_ms = match (leader.last_caught_up_ms, last.last_caught_up_ms) {
         _ if last.id == leader.id => 0,
@@ -87,8 +90,14 @@ fn print_status(client: &Client, quorum: &Quorum, leader: &QuorumReplica) {
         leader.log_end_offset - last.log_end_offset
     );
     println!("MaxFollowerLagTimeMs:   {lag_ms}");
-    println!("CurrentVoters:          {}", replicas(quorum, &quorum.voters));
-    println!("CurrentObservers:       {}", replicas(quorum, &quorum.observers));
+    println!(
+        "CurrentVoters:          {}",
+        replicas(quorum, &quorum.voters)
+    );
+    println!(
+        "CurrentObservers:       {}",
+        replicas(quorum, &quorum.observers)
+    );
 }
 
 fn replicas(quorum: &Quorum, replicas: &[QuorumReplica]) -> String {
@@ -98,9 +107,15 @@ fn replicas(quorum: &Quorum, replicas: &[QuorumReplica]) -> String {
             let directory = uuid_to_string(replica.directory);
             fields.push(format!("\"directoryId\": \"{directory}\""));
         }
-        let endpoints = quorum.endpoints.get(&replica.id).map_or(&[][..], Vec::as_slice);
+        let endpoints = quorum
+            .endpoints
+            .get(&replica.id)
+            .map_or(&[][..], Vec::as_slice);
         if !endpoints.is_empty() {
-            let endpoints = join(endpoints.iter().map(|endpoint| format!("\"{endpoint}\"")), ", ");
+            let endpoints = join(
+                endpoints.iter().map(|endpoint| format!("\"{endpoint}\"")),
+                ", ",
+            );
             fields.push(format!("\"endpoints\": [{endpoints}]"));
         }
         format!("{{{}}}", fields.join(", "))
@@ -120,12 +135,16 @@ fn print_replication(quorum: &Quorum, leader: &QuorumReplica, is_human: bool) {
     rows.extend(quorum.observers.iter().map(|replica| (replica, "Observer")));
     let mut table = Table::new(&rows);
     table.tabbed("NodeId", |(replica, _)| replica.id);
-    table.tabbed("DirectoryId", |(replica, _)| uuid_to_string(replica.directory));
+    table.tabbed("DirectoryId", |(replica, _)| {
+        uuid_to_string(replica.directory)
+    });
     table.tabbed("LogEndOffset", |(replica, _)| replica.log_end_offset);
     table.tabbed("Lag", |(replica, _)| {
         leader.log_end_offset - replica.log_end_offset
     });
-    table.tabbed("LastFetchTimestamp", |(replica, _)| time(replica.last_fetch_ms));
+    table.tabbed("LastFetchTimestamp", |(replica, _)| {
+        time(replica.last_fetch_ms)
+    });
     table.tabbed("LastCaughtUpTimestamp", |(replica, _)| {
         time(replica.last_caught_up_ms)
     });
@@ -138,8 +157,9 @@ async fn add(options: &Options) -> Result<(), Stop> {
     let file = file.ok_or_else(|| {
         Stop::failed("Specify the configuration file of the new controller with --command-config.")
     })?;
-    let controller = Controller::read(&load(Some(file), Vec::new(), &[])?)
-        .map_err(|problem| Stop::failed(format!("{file} does not configure a controller: {problem}")))?;
+    let controller = Controller::read(&load(Some(file), Vec::new(), &[])?).map_err(|problem| {
+        Stop::failed(format!("{file} does not configure a controller: {problem}"))
+    })?;
     let verb = if options.has("dry-run") {
         "DRY RUN of adding"
     } else {
@@ -158,7 +178,8 @@ async fn add(options: &Options) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Identity and endpoints of a controller, read from its configuration file and its metadata log directory.
+/// Identity and endpoints of a controller, read from its configuration file and its metadata log
+/// directory.
 struct Controller {
     id: i32,
     directory: Uuid,
@@ -184,8 +205,16 @@ enum ControllerConfigError {
 
 impl Controller {
     fn read(config: &ClientConfig) -> Result<Self, ControllerConfigError> {
-        let required = |key| config.get(key).ok_or(ControllerConfigError::MissingKey(key));
-        let id = required("node.id")?.trim().parse().ok().filter(|id| *id >= 0);
+        let required = |key| {
+            config
+                .get(key)
+                .ok_or(ControllerConfigError::MissingKey(key))
+        };
+        let id = required("node.id")?
+            .trim()
+            .parse()
+            .ok()
+            .filter(|id| *id >= 0);
         if !required("process.roles")?.contains("controller") {
             return Err(ControllerConfigError::MissingRole);
         }
@@ -242,11 +271,17 @@ async fn remove(options: &Options) -> Result<(), Stop> {
         bail!("Invalid negative --controller-id: {id}");
     }
     let directory = options.required("controller-directory-id")?;
-    let directory = uuid_from_string(directory)
-        .ok_or_else(|| Stop::failed(format!("{directory} is not a valid --controller-directory-id.")))?;
+    let directory = uuid_from_string(directory).ok_or_else(|| {
+        Stop::failed(format!(
+            "{directory} is not a valid --controller-directory-id."
+        ))
+    })?;
     let unregisters = options.has("unregister");
     let controller = format!("KRaft controller {id}");
-    let voter = format!("{controller} with directory id {}", uuid_to_string(directory));
+    let voter = format!(
+        "{controller} with directory id {}",
+        uuid_to_string(directory)
+    );
     if options.has("dry-run") {
         println!("DRY RUN of removing {voter}");
         if unregisters {
@@ -271,7 +306,10 @@ async fn remove(options: &Options) -> Result<(), Stop> {
     })?;
     println!("Removed {voter}");
     if unregisters {
-        client.unregister_controller(id).await.map_err(still_registered)?;
+        client
+            .unregister_controller(id)
+            .await
+            .map_err(still_registered)?;
         println!("Unregistered {controller}");
     }
     Ok(())

@@ -1,5 +1,5 @@
-//! Command line options, parsed like Apache Kafka's tools do: `--name value` and `--name=value`, with one or two
-//! dashes, in any order. Options cannot be abbreviated.
+//! Command line options, parsed like Apache Kafka's tools do: `--name value` and `--name=value`,
+//! with one or two dashes, in any order. Options cannot be abbreviated.
 //!
 //! The options of a tool are a table, which is also its usage text:
 //!
@@ -11,8 +11,8 @@
 //! --subject <TOPIC>   Deprecated name of --topic.
 //! ```
 //!
-//! A deprecated option is stored under the name of its replacement. [`Options::deprecated`] returns both names, so that
-//! the tool can print a warning.
+//! A deprecated option is stored under the name of its replacement. [`Options::deprecated`] returns
+//! both names, so that the tool can print a warning.
 
 use std::fmt::Write as _;
 
@@ -44,8 +44,8 @@ enum Argument {
 }
 
 impl Entry {
-    /// Parses a table. The columns are separated by two or more spaces, and lines with an empty first column continue
-    /// the previous one.
+    /// Parses a table. The columns are separated by two or more spaces, and lines with an empty
+    /// first column continue the previous one.
     fn parse_all(table: &'static str) -> Vec<Self> {
         let mut entries: Vec<Self> = Vec::new();
         for line in table.lines() {
@@ -97,8 +97,13 @@ pub struct Options {
 }
 
 impl Options {
-    /// Parses the arguments. Returns a [`Stop`] if there are no arguments, or if `--help` or `--version` is given.
-    pub fn parse(description: &str, tables: &[&'static str], arguments: &[String]) -> Result<Self, Stop> {
+    /// Parses the arguments. Returns a [`Stop`] if there are no arguments, or if `--help` or
+    /// `--version` is given.
+    pub fn parse(
+        description: &str,
+        tables: &[&'static str],
+        arguments: &[String],
+    ) -> Result<Self, Stop> {
         let tables = tables.iter().chain(&[HELP, VERSION]);
         let mut options = Self::new(
             description,
@@ -117,7 +122,8 @@ impl Options {
         Ok(options)
     }
 
-    /// Like [`Self::parse`], for tools that exit with code 0 after printing the usage for `--help` or an empty command line.
+    /// Like [`Self::parse`], for tools that exit with code 0 after printing the usage for `--help`
+    /// or an empty command line.
     pub fn parse_or_help(
         description: &str,
         tables: &[&'static str],
@@ -125,16 +131,19 @@ impl Options {
     ) -> Result<Self, Stop> {
         let is_help = |argument: &String| argument == "--help" || argument == "-h";
         match Self::parse(description, tables, arguments) {
-            Err(Stop::Usage { usage, .. }) if arguments.is_empty() || arguments.iter().any(is_help) => {
+            Err(Stop::Usage { usage, .. })
+                if arguments.is_empty() || arguments.iter().any(is_help) =>
+            {
                 Err(Stop::Help(usage))
             }
             parsed => parsed,
         }
     }
 
-    /// Parses the arguments of a tool with subcommands, and returns the subcommand and its options. In the `commands`
-    /// table, each subcommand is followed by its options. `shared` contains the options common to all subcommands.
-    /// These tools print the usage to standard output if `--help` is given.
+    /// Parses the arguments of a tool with subcommands, and returns the subcommand and its options.
+    /// In the `commands` table, each subcommand is followed by its options. `shared` contains the
+    /// options common to all subcommands. These tools print the usage to standard output if
+    /// `--help` is given.
     pub fn parse_command(
         description: &str,
         commands: &'static str,
@@ -145,7 +154,9 @@ impl Options {
         let list = entries.iter().filter(|entry| entry.is_command());
         let list = list.map(|command| format!("\n  {:26}  {}", command.name, command.help));
         let description = format!("{description}\n\nCommands:{}", list.collect::<String>());
-        let shared = shared.iter().chain(&["--help|-h  Print usage information."]);
+        let shared = shared
+            .iter()
+            .chain(&["--help|-h  Print usage information."]);
         let shared: Vec<Entry> = shared.flat_map(|table| Entry::parse_all(table)).collect();
         let mut definitions = shared.clone();
         for option in entries.iter().filter(|entry| !entry.is_command()) {
@@ -169,8 +180,14 @@ impl Options {
         let command = command.ok_or_else(|| options.usage(format!("invalid choice: '{name}'")))?;
         let own = own.take_while(|entry| !entry.is_command());
         let allowed: Vec<&str> = shared.iter().chain(own).map(|option| option.name).collect();
-        match options.given.iter().find(|(name, _)| !allowed.contains(name)) {
-            Some((option, _)) => Err(options.usage(format!("unrecognized arguments: '--{option}'"))),
+        match options
+            .given
+            .iter()
+            .find(|(name, _)| !allowed.contains(name))
+        {
+            Some((option, _)) => {
+                Err(options.usage(format!("unrecognized arguments: '--{option}'")))
+            }
             None => Ok((command.name, options)),
         }
     }
@@ -204,7 +221,8 @@ impl Options {
                 .definitions
                 .iter()
                 .find(|option| option.name == name || option.alias == name);
-            let option = found.ok_or_else(|| self.usage(format!("{name} is not a recognized option")))?;
+            let option =
+                found.ok_or_else(|| self.usage(format!("{name} is not a recognized option")))?;
             let (name, argument) = (option.replacement.unwrap_or(option.name), option.argument);
             let deprecated = option.replacement.map(|_| option.name);
             let value = match argument {
@@ -213,13 +231,19 @@ impl Options {
                     Some(value) => Some(value),
                     None => return Err(self.usage(format!("Option {name} requires an argument"))),
                 },
-                Argument::Optional => {
-                    inline.or_else(|| arguments.next_if(|next| option_name(next).is_none()).cloned())
-                }
+                Argument::Optional => inline.or_else(|| {
+                    arguments
+                        .next_if(|next| option_name(next).is_none())
+                        .cloned()
+                }),
             };
             // The old and the new name cannot be used together.
-            if self.has(name) && deprecated.is_some() != self.deprecated().any(|(_, new)| new == name) {
-                return Err(self.usage(format!("--{name} and its deprecated name exclude each other.")));
+            if self.has(name)
+                && deprecated.is_some() != self.deprecated().any(|(_, new)| new == name)
+            {
+                return Err(self.usage(format!(
+                    "--{name} and its deprecated name exclude each other."
+                )));
             }
             self.given.push((name, value));
             self.deprecated.extend(deprecated);
@@ -227,7 +251,8 @@ impl Options {
         Ok(())
     }
 
-    /// Returns the deprecated options in the command line, with their new names, in the order of the tables.
+    /// Returns the deprecated options in the command line, with their new names, in the order of
+    /// the tables.
     pub fn deprecated(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         let used = self
             .definitions
@@ -240,14 +265,17 @@ impl Options {
     pub fn warn_deprecated(&self) {
         for (old, new) in self.deprecated() {
             println!(
-                "Option --{old} has been deprecated and will be removed in a future version. Use --{new} instead."
+                "Option --{old} has been deprecated and will be removed in a future version. Use \
+                 --{new} instead."
             );
         }
     }
 
     /// Returns the options and their values in the order of the command line.
     pub fn given(&self) -> impl Iterator<Item = (&'static str, Option<&str>)> {
-        self.given.iter().map(|(name, value)| (*name, value.as_deref()))
+        self.given
+            .iter()
+            .map(|(name, value)| (*name, value.as_deref()))
     }
 
     pub fn has(&self, name: &str) -> bool {
@@ -268,7 +296,9 @@ impl Options {
     /// Returns the value as a number. `None` if the option is not given.
     pub fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, Stop> {
         let value = self.value(name);
-        value.map(|value| self.parse_number(name, value)).transpose()
+        value
+            .map(|value| self.parse_number(name, value))
+            .transpose()
     }
 
     fn parse_number<T: std::str::FromStr>(&self, name: &str, value: &str) -> Result<T, Stop> {
@@ -298,7 +328,10 @@ impl Options {
 
     /// Fails if `used` is given together with one of the others.
     pub fn exclude(&self, used: &str, others: &[&str]) -> Result<(), Stop> {
-        match others.iter().find(|other| self.has(used) && self.has(other)) {
+        match others
+            .iter()
+            .find(|other| self.has(used) && self.has(other))
+        {
             Some(other) => Err(self.usage(format!(
                 "Option \"[{used}]\" can't be used with option \"[{other}]\""
             ))),
@@ -315,7 +348,11 @@ impl Options {
     }
 
     fn usage_text(&self) -> String {
-        let width = self.definitions.iter().map(|option| option.usage.len()).max();
+        let width = self
+            .definitions
+            .iter()
+            .map(|option| option.usage.len())
+            .max();
         let width = width.unwrap_or(0);
         let mut usage = format!("{}\n\nOptions:\n", self.description);
         for option in &self.definitions {
@@ -325,8 +362,8 @@ impl Options {
     }
 }
 
-/// Returns the name if the argument is an option. A single dash stands for standard input, and negative numbers are
-/// values.
+/// Returns the name if the argument is an option. A single dash stands for standard input, and
+/// negative numbers are values.
 fn option_name(argument: &str) -> Option<&str> {
     let name = argument
         .strip_prefix("--")

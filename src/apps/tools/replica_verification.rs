@@ -19,9 +19,10 @@ use super::{Options, Stop, bail};
 const OPTIONS: &str = "\
 --broker-list <HOST:PORT,...>  Brokers to connect to first.
 --topics-include <REGEX>       Topics to compare. Default: all.
---time <TIME>                  Where to start: a timestamp in milliseconds, -1 for the end (the default), or -2 for \
-                               the start.
---fetch-size <BYTES>           Maximum size of the records of a partition in a response. Default: 1048576.
+--time <TIME>                  Where to start: a timestamp in milliseconds, -1 for the end (the \
+                       default), or -2 for the start.
+--fetch-size <BYTES>           Maximum size of the records of a partition in a response. Default: \
+                       1048576.
 --max-wait-ms <MS>             Time that a broker waits for new records. Default: 1000.
 --report-interval-ms <MS>      Time between two reports. Default: 30000.";
 
@@ -45,14 +46,21 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     };
     let interval = Duration::from_millis(options.number("report-interval-ms")?.unwrap_or(30_000));
     block_on(async {
-        let client = Client::connect(ClientSettings::new(brokers, &load(None, Vec::new(), &[])?)?).await?;
-        let topics = TopicFilter::select(client.all_topics().await?, options.value("topics-include"), false)?;
+        let client =
+            Client::connect(ClientSettings::new(brokers, &load(None, Vec::new(), &[])?)?).await?;
+        let topics = TopicFilter::select(
+            client.all_topics().await?,
+            options.value("topics-include"),
+            false,
+        )?;
         if topics.is_empty() {
             bail!("No topics found.");
         }
         let partitions = topics.iter().flat_map(Topic::topic_partitions);
         let specs = partitions.map(|partition| (partition, start)).collect();
-        let found = client.lookup_offsets(&specs, Isolation::ReadUncommitted).await;
+        let found = client
+            .lookup_offsets(&specs, Isolation::ReadUncommitted)
+            .await;
         let mut offsets = BTreeMap::new();
         for (partition, result) in found {
             offsets.insert(partition, result?.offset.unwrap_or_default());
@@ -64,7 +72,8 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
             if let Some((lag, partition)) = max_lag.filter(|_| reported.elapsed() > interval) {
                 let offset = offsets.get(&partition).copied().unwrap_or_default();
                 println!(
-                    "{}: max lag is {lag} for partition {partition} at offset {offset} among {} partitions",
+                    "{}: max lag is {lag} for partition {partition} at offset {offset} among {} \
+                     partitions",
                     now(),
                     offsets.len()
                 );
@@ -74,8 +83,8 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     })
 }
 
-/// Fetches the next records from all replicas, compares them, and advances the offsets. Returns the partition with the
-/// most records that are not yet compared.
+/// Fetches the next records from all replicas, compares them, and advances the offsets. Returns the
+/// partition with the most records that are not yet compared.
 async fn compare(
     client: &Client,
     topics: &[Topic],
@@ -90,7 +99,10 @@ async fn compare(
     for (name, partition) in topics.iter().flat_map(Topic::named_partitions) {
         let offset = offsets.get(&name).copied().unwrap_or_default();
         for broker in &partition.replicas {
-            by_broker.entry(*broker).or_default().insert(name.clone(), offset);
+            by_broker
+                .entry(*broker)
+                .or_default()
+                .insert(name.clone(), offset);
         }
     }
     let fetches = by_broker.iter().map(async |(broker, offsets)| {
@@ -99,9 +111,11 @@ async fn compare(
             eprintln!("Broker {broker}: {error}");
         }
         let fetched = fetched.unwrap_or_default();
-        // Back off to avoid a busy loop: a broker responds immediately if a partition has an error, for example after
-        // its deletion.
-        if fetched.len() < offsets.len() && fetched.values().all(|records| records.batches.is_empty()) {
+        // Back off to avoid a busy loop: a broker responds immediately if a partition has an error,
+        // for example after its deletion.
+        if fetched.len() < offsets.len()
+            && fetched.values().all(|records| records.batches.is_empty())
+        {
             sleep(PAUSE).await;
         }
         (*broker, fetched)
@@ -109,13 +123,19 @@ async fn compare(
     let mut fetched: BTreeMap<TopicPartition, Replicas> = BTreeMap::new();
     for (broker, partitions) in join_all(fetches).await {
         for (partition, records) in partitions {
-            fetched.entry(partition).or_default().insert(broker, records);
+            fetched
+                .entry(partition)
+                .or_default()
+                .insert(broker, records);
         }
     }
     let mut max_lag = None;
     for (partition, described) in topics.iter().flat_map(Topic::named_partitions) {
         let replicas = fetched.remove(&partition).unwrap_or_default();
-        let high_watermark = replicas.values().map(|records| records.high_watermark).max();
+        let high_watermark = replicas
+            .values()
+            .map(|records| records.high_watermark)
+            .max();
         let offset = offsets.entry(partition.clone()).or_default();
         // Skip the partition until all of its replicas respond again.
         if replicas.len() == described.replicas.len() {
@@ -127,7 +147,8 @@ async fn compare(
     Ok(max_lag)
 }
 
-/// Compares the batches up to the lowest high watermark. Returns the offset after the last one that all replicas have.
+/// Compares the batches up to the lowest high watermark. Returns the offset after the last one that
+/// all replicas have.
 fn compare_replicas(
     partition: &TopicPartition,
     mut replicas: Replicas,
@@ -145,7 +166,8 @@ fn compare_replicas(
             };
             if expected.last_offset != batch.last_offset {
                 println!(
-                    "{}: partition {partition}: replica {other}'s offset {} doesn't match replica {broker}'s offset {}",
+                    "{}: partition {partition}: replica {other}'s offset {} doesn't match replica \
+                     {broker}'s offset {}",
                     now(),
                     expected.last_offset,
                     batch.last_offset
@@ -154,8 +176,8 @@ fn compare_replicas(
             }
             if expected.checksum != batch.checksum {
                 println!(
-                    "{}: partition {partition} has unmatched checksum at offset {}; replica {other}'s checksum {}; \
-                     replica {broker}'s checksum {}",
+                    "{}: partition {partition} has unmatched checksum at offset {}; replica \
+                     {other}'s checksum {}; replica {broker}'s checksum {}",
                     now(),
                     batch.last_offset,
                     expected.checksum,
@@ -178,7 +200,8 @@ struct Batch {
 /// Removes the first batch. Returns `None` at the high watermark and before an incomplete batch.
 fn next_batch(records: &mut ReplicaRecords) -> Option<Batch> {
     let header = AnyBatch::parse(&records.batches).ok()?;
-    if header.size_bytes() > records.batches.len() || header.last_offset() >= records.high_watermark {
+    if header.size_bytes() > records.batches.len() || header.last_offset() >= records.high_watermark
+    {
         return None;
     }
     let bytes = records.batches.split_to(header.size_bytes());

@@ -35,7 +35,8 @@ impl Stop {
         Self::Failed(message.to_string())
     }
 
-    /// Prints the message of a failure to standard output, as some tools do, and keeps the exit code.
+    /// Prints the message of a failure to standard output, as some tools do, and keeps the exit
+    /// code.
     pub fn on_stdout(self, prefix: &str) -> Self {
         match self {
             Self::Failed(message) => {
@@ -54,10 +55,12 @@ impl Stop {
         }
     }
 
-    /// Prints the reason and returns the exit code. With most of Apache Kafka's tools, `--help` is a failure.
+    /// Prints the reason and returns the exit code. With most of Apache Kafka's tools, `--help` is
+    /// a failure.
     pub fn report(self) -> ExitCode {
         match self {
-            // For `--help`, the message is the description of the tool, which the usage begins with.
+            // For `--help`, the message is the description of the tool, which the usage begins
+            // with.
             Self::Usage { message, usage } if usage.starts_with(&message) => eprintln!("{usage}"),
             Self::Usage { message, usage } => eprintln!("{message}\n{usage}"),
             Self::Failed(message) => eprintln!("{message}"),

@@ -29,7 +29,8 @@ impl<'a, T> Table<'a, T> {
         self.add(&cells, longest.unwrap_or(0).max(width_min));
     }
 
-    /// Adds a column with a fixed width. Longer cells are not truncated. A width of 0 disables padding.
+    /// Adds a column with a fixed width. Longer cells are not truncated. A width of 0 disables
+    /// padding.
     pub fn fixed<C: ToString>(&mut self, name: &str, width: usize, cell: impl Fn(&'a T) -> C) {
         let cells = self.cells(name, cell);
         self.add(&cells, width);
@@ -56,8 +57,8 @@ impl<'a, T> Table<'a, T> {
         for (line, cell) in self.lines.iter_mut().zip(cells) {
             *line += self.separator;
             *line += cell;
-            // Pad manually: `format!` panics for widths above 65535, and the assignment of a group member can be longer
-            // than that.
+            // Pad manually: `format!` panics for widths above 65535, and the assignment of a group
+            // member can be longer than that.
             line.extend(repeat_n(' ', width.saturating_sub(cell.chars().count())));
         }
         self.separator = " ";
@@ -86,7 +87,10 @@ mod tests {
         table.column("ID", 3, |row| row.0);
         table.fixed("N", 4, |row| row.1);
         table.fixed("END", 0, |_| "-");
-        assert_eq!(table.to_string(), "ID    N    END\ngröße 1    -\na     20   -");
+        assert_eq!(
+            table.to_string(),
+            "ID    N    END\ngröße 1    -\na     20   -"
+        );
     }
 
     #[test]

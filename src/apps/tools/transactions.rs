@@ -34,12 +34,17 @@ find-hanging                        List open transactions that no coordinator w
 --partition <NUMBER>                Number of the partition.
 --broker-id <ID>                    Only search the replicas on this broker.
 --max-transaction-timeout <MINUTES>  Ignore transactions that have been open for less. Default: 15.
-forceTerminateTransaction           Abort the open transaction of a transactional id and fence its producer.
+forceTerminateTransaction           Abort the open transaction of a transactional id and fence its \
+                        producer.
 --transactionalId <ID>              The transactional id.";
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
-    let (command, options) =
-        Options::parse_command("Shows and aborts transactions.", COMMANDS, &[SERVER], arguments)?;
+    let (command, options) = Options::parse_command(
+        "Shows and aborts transactions.",
+        COMMANDS,
+        &[SERVER],
+        arguments,
+    )?;
     options.required(BOOTSTRAP_SERVER)?;
     block_on(async {
         match command {
@@ -78,7 +83,9 @@ async fn describe(options: &Options) -> Result<(), Stop> {
     let id = options.required("transactional-id")?;
     let client = connect(options).await?;
     let found = client.describe_transaction(id).await;
-    let found = found.map_err(failed(format!("Failed to describe the transaction of {id}")))?;
+    let found = found.map_err(failed(format!(
+        "Failed to describe the transaction of {id}"
+    )))?;
     let rows = [found];
     let mut table = Table::new(&rows);
     table.tabbed("CoordinatorId", |found| found.coordinator);
@@ -87,7 +94,9 @@ async fn describe(options: &Options) -> Result<(), Stop> {
     table.tabbed("ProducerEpoch", |found| found.producer_epoch);
     table.tabbed("TransactionState", |found| &found.state);
     table.tabbed("TransactionTimeoutMs", |found| found.timeout_ms);
-    table.tabbed("CurrentTransactionStartTimeMs", |found| or_none(found.start_ms));
+    table.tabbed("CurrentTransactionStartTimeMs", |found| {
+        or_none(found.start_ms)
+    });
     table.tabbed("TransactionDurationMs", |found| {
         or_none(found.start_ms.map(|start| now_ms() - start))
     });
@@ -108,7 +117,9 @@ async fn describe_producers(options: &Options) -> Result<(), Stop> {
     let mut table = Table::new(&producers);
     table.tabbed("ProducerId", |producer| producer.producer_id.0);
     table.tabbed("ProducerEpoch", |producer| producer.producer_epoch);
-    table.tabbed("LatestCoordinatorEpoch", |producer| producer.coordinator_epoch);
+    table.tabbed("LatestCoordinatorEpoch", |producer| {
+        producer.coordinator_epoch
+    });
     table.tabbed("LastSequence", |producer| producer.last_sequence);
     table.tabbed("LastTimestamp", |producer| producer.last_timestamp);
     table.tabbed("CurrentTransactionStartOffset", |producer| {
@@ -124,7 +135,9 @@ async fn producers(
     broker: Option<i32>,
 ) -> Result<Vec<ProducerState>, Stop> {
     let found = client.producers(partition, broker).await;
-    found.map_err(failed(format!("Failed to describe the producers of {partition}")))
+    found.map_err(failed(format!(
+        "Failed to describe the producers of {partition}"
+    )))
 }
 
 async fn abort(options: &Options) -> Result<(), Stop> {
@@ -133,20 +146,25 @@ async fn abort(options: &Options) -> Result<(), Stop> {
     let producer_id = options.number("producer-id")?;
     if start.is_none() && producer_id.is_none() {
         bail!(
-            "Specify the transaction with --start-offset, or before Kafka 3.0 with --producer-id, --producer-epoch \
-             and --coordinator-epoch."
+            "Specify the transaction with --start-offset, or before Kafka 3.0 with --producer-id, \
+             --producer-epoch and --coordinator-epoch."
         );
     }
     let client = connect(options).await?;
     let target = if let Some(start) = start {
-        let is_meant =
-            |producer: &ProducerState| is_open(producer) && producer.current_txn_start_offset == start;
+        let is_meant = |producer: &ProducerState| {
+            is_open(producer) && producer.current_txn_start_offset == start
+        };
         let mut producers = producers(&client, &partition, None).await?.into_iter();
         let producer = producers.find(is_meant).ok_or_else(|| {
-            let message = format!("{partition} has no open transaction that starts at offset {start}.");
+            let message =
+                format!("{partition} has no open transaction that starts at offset {start}.");
             Stop::failed(message)
         })?;
-        AbortTarget::from(&OpenTransaction { partition, producer })
+        AbortTarget::from(&OpenTransaction {
+            partition,
+            producer,
+        })
     } else {
         AbortTarget {
             partition,
@@ -181,7 +199,9 @@ async fn find_hanging(options: &Options) -> Result<(), Stop> {
             .for_each(|topic| topic.partitions.retain(|found| found.index == index));
     }
     let min_age = Duration::from_secs(60 * u64::from(minutes));
-    let hanging = client.hanging_transactions(&topics, broker, min_age).await?;
+    let hanging = client
+        .hanging_transactions(&topics, broker, min_age)
+        .await?;
     let mut table = Table::new(&hanging);
     table.tabbed("Topic", |open| &open.partition.topic);
     table.tabbed("Partition", |open| open.partition.partition);
@@ -200,12 +220,17 @@ async fn find_hanging(options: &Options) -> Result<(), Stop> {
 async fn terminate(options: &Options) -> Result<(), Stop> {
     let id = options.required("transactionalId")?;
     let result = connect(options).await?.terminate_transaction(id).await;
-    result.map_err(failed(format!("Failed to terminate the transaction of {id}")))
+    result.map_err(failed(format!(
+        "Failed to terminate the transaction of {id}"
+    )))
 }
 
 fn partition(options: &Options) -> Result<TopicPartition, Stop> {
     let topic = options.required("topic")?;
-    Ok(TopicPartition::new(topic, options.required_number("partition")?))
+    Ok(TopicPartition::new(
+        topic,
+        options.required_number("partition")?,
+    ))
 }
 
 /// Returns a function that prefixes an error with `what`, the description of the failed operation.

@@ -1,4 +1,5 @@
-//! `ottla zookeeper check`: runs the steps of the export, the import and the start that change nothing.
+//! `ottla zookeeper check`: runs the steps of the export, the import and the start that change
+//! nothing.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,20 +24,25 @@ use crate::records::{Conversion, brokers_with_replicas};
 use crate::znodes::{BROKERS, Znodes, parse};
 
 const FIRST_CONTROLLER_PORT: u16 = 9093;
-const MUST_AUTHENTICATE: &str = "with an authorizer, the nodes must authenticate on the controller listener";
-const GUIDE: &str = "On each node, follow \"Secure the controller listener\" in docs/operating/zookeeper.md";
+const MUST_AUTHENTICATE: &str =
+    "with an authorizer, the nodes must authenticate on the controller listener";
+const GUIDE: &str =
+    "On each node, follow \"Secure the controller listener\" in docs/operating/zookeeper.md";
 
 #[derive(clap::Args)]
 pub struct Check {
     #[command(flatten)]
     old: OldBroker,
-    /// Write the new configuration to this file. By default, only the names of the changed settings are printed.
+    /// Write the new configuration to this file. By default, only the names of the changed settings
+    /// are printed.
     #[arg(long, value_name = "NEW_CONFIG")]
     output: Option<PathBuf>,
-    /// The controllers, separated by commas; the same on all nodes. By default, three of the brokers.
+    /// The controllers, separated by commas; the same on all nodes. By default, three of the
+    /// brokers.
     #[arg(long, value_name = "ID@HOST:PORT", value_delimiter = ',', value_parser = |text: &str| parse_voter(text).ok_or("expected ID@HOST:PORT"))]
     controllers: Vec<Voter>,
-    /// Create the configuration of a dedicated controller from that of a broker. Run this on the machine of the controller.
+    /// Create the configuration of a dedicated controller from that of a broker. Run this on the
+    /// machine of the controller.
     #[arg(long, value_name = "ID", requires = "controllers")]
     dedicated_controller: Option<i32>,
 }
@@ -63,18 +69,25 @@ impl Check {
         } = Conversion::run(&znodes, &secrets, self.old.min_leader_epoch, &mut findings)?;
         let (brokers, used) = (registrations(&znodes)?, brokers_with_replicas(&image));
         for id in undecoded.intersection(&used) {
-            findings.note(format!("broker {id} has another password.encoder.secret. The export needs its file: --secret-from FILE"));
+            findings.note(format!(
+                "broker {id} has another password.encoder.secret. The export needs its file: \
+                 --secret-from FILE"
+            ));
         }
         let is_broker = self.dedicated_controller.is_none();
         ensure!(
             is_broker || !(used.contains(&node_id) || brokers.contains_key(&node_id)),
             "a broker has the id {node_id}"
         );
-        let absent: Vec<_> = used.into_iter().filter(|id| !brokers.contains_key(id)).collect();
+        let absent: Vec<_> = used
+            .into_iter()
+            .filter(|id| !brokers.contains_key(id))
+            .collect();
         if !absent.is_empty() {
             ensure!(
                 !self.controllers.is_empty(),
-                "the brokers {absent:?} are not running. Start them, or choose the controllers with --controllers"
+                "the brokers {absent:?} are not running. Start them, or choose the controllers \
+                 with --controllers"
             );
             note_absent_brokers(&absent, &image, &mut findings);
         }
@@ -83,7 +96,8 @@ impl Check {
         for name in ["<default>", &node_id.to_string()] {
             let dynamic = znodes.json(&format!("/config/brokers/{name}"));
             findings.passed(
-                dynamic.and_then(|dynamic| config.add_dynamic(dynamic.unwrap_or_default(), &secrets)),
+                dynamic
+                    .and_then(|dynamic| config.add_dynamic(dynamic.unwrap_or_default(), &secrets)),
             );
         }
         config.replace_old_settings(&mut findings);
@@ -114,7 +128,9 @@ impl Check {
             }
             Err(error) => findings.problems.extend(error.problems),
         }
-        findings.report().inspect(|()| eprintln!("no problems found"))
+        findings
+            .report()
+            .inspect(|()| eprintln!("no problems found"))
     }
 
     fn write(&self, config: &NewConfig, scratch: &Path) -> Result<PathBuf> {
@@ -137,7 +153,10 @@ impl Check {
 }
 
 fn print_summary(cluster_id: &str, image: &Image, node_id: i32, voters: &[Voter]) {
-    eprintln!("ok       cluster {cluster_id}: {}", crate::export::summary(image));
+    eprintln!(
+        "ok       cluster {cluster_id}: {}",
+        crate::export::summary(image)
+    );
     eprintln!(
         "ok       node {node_id}; the controllers are {}",
         voter_list(voters)
@@ -146,19 +165,21 @@ fn print_summary(cluster_id: &str, image: &Image, node_id: i32, voters: &[Voter]
 
 pub fn note_absent_brokers(absent: &[i32], image: &Image, findings: &mut Findings) {
     findings.note(format!(
-        "the brokers {absent:?} have replicas, but are not running. Import those that will return. If one is gone, move its replicas \
-         after the start: ottla broker decommission ID"
+        "the brokers {absent:?} have replicas, but are not running. Import those that will \
+         return. If one is gone, move its replicas after the start: ottla broker decommission ID"
     ));
 
     let mut offline = Vec::new();
     for topic in image.topics.iter() {
         let partitions = topic.partitions.iter();
-        let without_leader = partitions.filter(|(_, state)| state.isr.iter().all(|id| absent.contains(id)));
+        let without_leader =
+            partitions.filter(|(_, state)| state.isr.iter().all(|id| absent.contains(id)));
         offline.extend(without_leader.map(|(index, _)| format!("{}-{index}", topic.name)));
     }
     if !offline.is_empty() {
         findings.note(format!(
-            "only these brokers are in sync for {}. These partitions stay offline until one returns, or until an unclean election",
+            "only these brokers are in sync for {}. These partitions stay offline until one \
+             returns, or until an unclean election",
             abbreviated(&offline)
         ));
     }
@@ -172,7 +193,8 @@ fn registrations(znodes: &Znodes) -> Result<BTreeMap<i32, Registration>> {
         .context(BROKERS)
 }
 
-/// Chooses the brokers with the lowest ids, in different racks if possible. Two voters would tolerate no more failures than one.
+/// Chooses the brokers with the lowest ids, in different racks if possible. Two voters would
+/// tolerate no more failures than one.
 fn choose_voters(brokers: &BTreeMap<i32, Registration>, inter_broker: &str) -> Result<Vec<Voter>> {
     ensure!(
         !brokers.is_empty(),
@@ -186,8 +208,9 @@ fn choose_voters(brokers: &BTreeMap<i32, Registration>, inter_broker: &str) -> R
             .count()
     });
     candidates.truncate(if brokers.len() < 3 { 1 } else { 3 });
-    let endpoints =
-        |broker: &Registration| Vec::from_iter(broker.endpoints.iter().filter_map(|text| endpoint(text)));
+    let endpoints = |broker: &Registration| {
+        Vec::from_iter(broker.endpoints.iter().filter_map(|text| endpoint(text)))
+    };
     let used_ports: Vec<u16> = brokers
         .values()
         .flat_map(endpoints)
@@ -209,10 +232,14 @@ fn choose_voters(brokers: &BTreeMap<i32, Registration>, inter_broker: &str) -> R
     Ok(voters)
 }
 
-/// Returns the problem that the check also reports on the controllers, because the remedy changes the file of each node. `ottla check`
-/// cannot do that, because it does not know the settings of the controllers.
+/// Returns the problem that the check also reports on the controllers, because the remedy changes
+/// the file of each node. `ottla check` cannot do that, because it does not know the settings of
+/// the controllers.
 pub fn check_controller_login(config: &BrokerConfig) -> Option<String> {
-    let link = config.controller_link().ok().filter(|_| !config.is_controller)?;
+    let link = config
+        .controller_link()
+        .ok()
+        .filter(|_| !config.is_controller)?;
     if let Some(login) = &link.login {
         let is_scram = matches!(
             login.mechanism,
@@ -229,7 +256,8 @@ pub fn check_controller_login(config: &BrokerConfig) -> Option<String> {
         .then(|| format!("{MUST_AUTHENTICATE}. {GUIDE}"))
 }
 
-/// Rewrites the advice of `ottla check` for a generated file, in which manual changes would be overwritten.
+/// Rewrites the advice of `ottla check` for a generated file, in which manual changes would be
+/// overwritten.
 fn with_advice(problem: String) -> String {
     if problem.contains(&format!("add {ANONYMOUS}")) {
         // That super user would also apply to all clients without authentication.
@@ -263,16 +291,25 @@ async fn check_start(config: &Arc<BrokerConfig>, image: Image, findings: &mut Fi
             &listener.host
         };
         if let Err(error) = TcpListener::bind((host, listener.port)) {
-            findings.problem(format!("the controller cannot listen on {host}:{}: {error}. Choose another address with --controllers", listener.port));
+            findings.problem(format!(
+                "the controller cannot listen on {host}:{}: {error}. Choose another address with \
+                 --controllers",
+                listener.port
+            ));
         }
     }
     match config.raw_value("sasl.mechanism.controller.protocol") {
         Some("GSSAPI" | "OAUTHBEARER") if AuthorizerSettings::of(config).is_some() => {
-            findings.note("super.users must contain the principals of all nodes. This is not checked for Kerberos and OAuth");
+            findings.note(
+                "super.users must contain the principals of all nodes. This is not checked for \
+                 Kerberos and OAuth",
+            );
         }
         Some("SCRAM-SHA-256" | "SCRAM-SHA-512") if config.voters.len() == 1 => {
-            findings
-                .note("the controller listener uses SCRAM. Further controllers would need another mechanism");
+            findings.note(
+                "the controller listener uses SCRAM. Further controllers would need another \
+                 mechanism",
+            );
         }
         _ => {}
     }

@@ -75,7 +75,8 @@ impl ExportOptions {
         findings.add_vendor_refusals(&new);
         for (id, _) in znodes.below(BROKERS) {
             findings.problem(format!(
-                "broker {id} is running. Stop it; after a crash, wait for zookeeper.session.timeout.ms"
+                "broker {id} is running. Stop it; after a crash, wait for \
+                 zookeeper.session.timeout.ms"
             ));
         }
         if znodes.have_brokers_changed {
@@ -85,10 +86,14 @@ impl ExportOptions {
         for id in undecoded {
             if used.contains(&id) {
                 findings.problem(format!(
-                    "broker {id} has another password.encoder.secret. Add its file with --secret-from"
+                    "broker {id} has another password.encoder.secret. Add its file with \
+                     --secret-from"
                 ));
             } else {
-                findings.note(format!("the dynamic passwords of broker {id} are not exported: it has another secret, and no replicas"));
+                findings.note(format!(
+                    "the dynamic passwords of broker {id} are not exported: it has another \
+                     secret, and no replicas"
+                ));
             }
         }
         findings.report()?;
@@ -126,14 +131,20 @@ pub struct Quorum {
 impl Quorum {
     pub fn of(config: &BrokerConfig) -> Self {
         let names = config.get(keys::CONTROLLER_LISTENER_NAMES);
-        let name = names.first().map(|name| name.to_uppercase()).unwrap_or_default();
+        let name = names
+            .first()
+            .map(|name| name.to_uppercase())
+            .unwrap_or_default();
         let protocols = config.get(keys::LISTENER_SECURITY_PROTOCOL_MAP);
         let protocols = protocols.to_uppercase();
         let protocol = protocol_of(&protocols, &name).unwrap_or("PLAINTEXT");
 
         let mut controller_listener = format!("{name} with {protocol}");
         if protocol.starts_with("SASL") {
-            controller_listener += &format!(" and {}", config.get(keys::SASL_MECHANISM_CONTROLLER_PROTOCOL));
+            controller_listener += &format!(
+                " and {}",
+                config.get(keys::SASL_MECHANISM_CONTROLLER_PROTOCOL)
+            );
         }
         Self {
             voters: voter_list(&config.voters),
@@ -148,7 +159,8 @@ pub struct Export {
     pub cluster_id: String,
     #[serde(flatten)]
     pub quorum: Quorum,
-    /// The offset at which the metadata log starts. It is higher in each export after the old cluster has run again.
+    /// The offset at which the metadata log starts. It is higher in each export after the old
+    /// cluster has run again.
     pub metadata_offset: i64,
     pub time: SystemTime,
     /// A log that has reached such an epoch shows that the export is outdated.
@@ -187,7 +199,8 @@ impl Export {
     }
 
     pub fn read(path: &Path) -> Result<Self> {
-        let bytes = std::fs::read(path).with_context(|| format!("failed to read {}", path.display()))?;
+        let bytes =
+            std::fs::read(path).with_context(|| format!("failed to read {}", path.display()))?;
         let export = serde_json::from_slice::<Self>(&bytes)
             .ok()
             .filter(|export| export.checksum == export.compute_checksum());
@@ -214,7 +227,8 @@ impl Export {
     fn compute_checksum(&self) -> String {
         let offset = self.metadata_offset.to_string();
         let epochs = self.original_epochs.iter();
-        let epochs = Vec::from_iter(epochs.map(|(partition, epoch)| format!("{partition} {epoch}")));
+        let epochs =
+            Vec::from_iter(epochs.map(|(partition, epoch)| format!("{partition} {epoch}")));
         let parts = [
             &self.cluster_id,
             &offset,
@@ -258,5 +272,7 @@ pub fn summary(image: &Image) -> String {
         };
         counts[index].1 += 1;
     }
-    counts.map(|(name, count)| format!("{name} {count}")).join(", ")
+    counts
+        .map(|(name, count)| format!("{name} {count}"))
+        .join(", ")
 }

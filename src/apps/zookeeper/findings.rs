@@ -20,7 +20,8 @@ impl Findings {
         self.notes.push(format!("{text:#}"));
     }
 
-    /// Adds the settings of other distributions. The operator may have skipped the check, which reports them too.
+    /// Adds the settings of other distributions. The operator may have skipped the check, which
+    /// reports them too.
     pub fn add_vendor_refusals(&mut self, config: &BrokerConfig) {
         for refusal in config.vendor_refusals() {
             self.problem(config.locate(refusal));
@@ -30,7 +31,9 @@ impl Findings {
     /// Returns whether the znode at this path could not be converted.
     pub fn has_problem_at(&self, path: &str) -> bool {
         let prefix = format!("{path}:");
-        self.problems.iter().any(|problem| problem.starts_with(&prefix))
+        self.problems
+            .iter()
+            .any(|problem| problem.starts_with(&prefix))
     }
 
     pub fn passed<T>(&mut self, result: Result<T>) -> Option<T> {
@@ -40,7 +43,9 @@ impl Findings {
     /// Prints the findings, and fails if there is a problem.
     pub fn report(mut self) -> Result<()> {
         self.problems.dedup();
-        self.notes.iter().for_each(|note| eprintln!("note     {note}"));
+        self.notes
+            .iter()
+            .for_each(|note| eprintln!("note     {note}"));
         self.problems
             .iter()
             .for_each(|problem| eprintln!("problem  {problem}"));
@@ -56,7 +61,9 @@ impl Findings {
 pub fn abbreviated(items: &[String]) -> String {
     const SHOWN_MAX: usize = 10;
     match items.split_at_checked(SHOWN_MAX) {
-        Some((shown, others @ [_, ..])) => format!("{} and {} more", shown.join(", "), others.len()),
+        Some((shown, others @ [_, ..])) => {
+            format!("{} and {} more", shown.join(", "), others.len())
+        }
         _ => items.join(", "),
     }
 }

@@ -4,7 +4,8 @@
 //!
 //! 1. The journal lists the following changes. Ottla does not start from here on.
 //! 2. The partitions get their topic ids, and a controller gets the metadata snapshot.
-//! 3. `meta.properties` gets version 1. Ottla starts again, and a broker that uses ZooKeeper no longer does.
+//! 3. `meta.properties` gets version 1. Ottla starts again, and a broker that uses ZooKeeper no
+//!    longer does.
 //!
 //! The undo runs them backwards, so both can be repeated after a crash.
 
@@ -47,7 +48,8 @@ pub struct ImportOptions {
     export: Option<PathBuf>,
     /// The configuration that the check has created for this node.
     new_config: PathBuf,
-    /// Restore the directories for Apache Kafka with ZooKeeper. Safe only if no node has served the imported cluster.
+    /// Restore the directories for Apache Kafka with ZooKeeper. Safe only if no node has served the
+    /// imported cluster.
     #[arg(long)]
     undo: bool,
 }
@@ -58,7 +60,8 @@ impl ImportOptions {
         let Some(path) = self.export.as_ref().filter(|_| !self.undo) else {
             undo(&config, &|dir| Disk::new(dir))?;
             println!(
-                "node {} is as before the import. Start Apache Kafka only if this has succeeded on all nodes",
+                "node {} is as before the import. Start Apache Kafka only if this has succeeded \
+                 on all nodes",
                 config.node_id
             );
             return Ok(());
@@ -123,7 +126,10 @@ impl Import {
         let plan = |dir: &PathBuf| {
             Self::of(config, dir, &identity, export).with_context(|| dir.display().to_string())
         };
-        let mut imports: Vec<_> = dirs.iter().filter_map(|dir| findings.passed(plan(dir))).collect();
+        let mut imports: Vec<_> = dirs
+            .iter()
+            .filter_map(|dir| findings.passed(plan(dir)))
+            .collect();
         if imports.len() == dirs.len() {
             let mut partitions = PartitionDirs {
                 node_id: config.node_id,
@@ -140,7 +146,10 @@ impl Import {
                 import.topic_ids = findings
                     .passed(ids.with_context(|| import.dir.display().to_string()))
                     .unwrap_or_default();
-                import.journal.partitions.extend(import.topic_ids.keys().cloned());
+                import
+                    .journal
+                    .partitions
+                    .extend(import.topic_ids.keys().cloned());
             }
             partitions.check_complete(findings);
         }
@@ -164,7 +173,10 @@ impl Import {
                 directory_id: new_directory_id(),
             },
         };
-        let ClusterIdentity { cluster_id, node_id } = &meta.identity;
+        let ClusterIdentity {
+            cluster_id,
+            node_id,
+        } = &meta.identity;
         ensure!(
             meta.identity == *identity,
             "it belongs to node {node_id} of cluster {cluster_id}, not to node {} of cluster {}",
@@ -172,7 +184,9 @@ impl Import {
             identity.cluster_id
         );
         let is_kraft = Owner::read(dir)?.is_some_and(|owner| !owner.is_of_zookeeper);
-        let export_checksum = export.map(|export| export.checksum.clone()).unwrap_or_default();
+        let export_checksum = export
+            .map(|export| export.checksum.clone())
+            .unwrap_or_default();
         let journal = match Journal::read(dir)? {
             Some(journal) => {
                 check_not_started(dir, &journal)?;
@@ -184,7 +198,10 @@ impl Import {
             }
             None if is_kraft => bail!("it already belongs to a KRaft node"),
             None if dir.join(METADATA_LOG).exists() => {
-                bail!("{METADATA_LOG} is left from a live migration. If that was rolled back, move it away")
+                bail!(
+                    "{METADATA_LOG} is left from a live migration. If that was rolled back, move \
+                     it away"
+                )
             }
             None => Journal {
                 export_checksum,
@@ -200,7 +217,8 @@ impl Import {
         let is_outdated = !is_kraft && export.is_some_and(|export| written > Some(export.time));
         ensure!(
             !is_outdated,
-            "the broker has run after the export, or the clocks of the machines differ. Export again"
+            "the broker has run after the export, or the clocks of the machines differ. Export \
+             again"
         );
         Ok(Self {
             dir: dir.to_owned(),
@@ -236,7 +254,8 @@ pub fn import(config: &BrokerConfig, export: &Export, open: OpenDisk<'_>) -> Res
     );
     ensure!(
         own.controller_listener == export.quorum.controller_listener,
-        "the controller listener must be the same on all nodes. This node has {}, and the export has {}",
+        "the controller listener must be the same on all nodes. This node has {}, and the export \
+         has {}",
         own.controller_listener,
         export.quorum.controller_listener
     );
@@ -253,10 +272,16 @@ pub fn import(config: &BrokerConfig, export: &Export, open: OpenDisk<'_>) -> Res
         );
         findings.add_vendor_refusals(config);
         if config.is_broker && !config.log_dirs.iter().all(|dir| was_closed_cleanly(dir)) {
-            findings.note("this broker was not stopped cleanly. If its machine has lost power, start it after the others, because it may lack records");
+            findings.note(
+                "this broker was not stopped cleanly. If its machine has lost power, start it \
+                 after the others, because it may lack records",
+            );
         }
         findings.report()?;
-        let imports: Vec<_> = imports.iter().map(|import| (import, open(&import.dir))).collect();
+        let imports: Vec<_> = imports
+            .iter()
+            .map(|import| (import, open(&import.dir)))
+            .collect();
         for (import, disk) in &imports {
             disk.create_dir(&import.dir)?;
             disk.replace(
@@ -277,7 +302,8 @@ pub fn import(config: &BrokerConfig, export: &Export, open: OpenDisk<'_>) -> Res
     })
 }
 
-/// Unlike bootstrap records, a snapshot makes a voter with an empty log or an older export lose each election against this one.
+/// Unlike bootstrap records, a snapshot makes a voter with an empty log or an older export lose
+/// each election against this one.
 fn write_snapshot(disk: &Disk, image: &Image, end_offset: i64) -> Result<()> {
     let (dir, now_ms) = (disk.root().join(METADATA_LOG), SystemClock.now_ms());
     let path = dir.join(
@@ -357,7 +383,8 @@ fn with_locks(config: &BrokerConfig, work: impl FnOnce() -> Result<()>) -> Resul
     result
 }
 
-/// Fails if root runs the command on another user's directory, because the node could not modify the new files.
+/// Fails if root runs the command on another user's directory, because the node could not modify
+/// the new files.
 fn check_user(dir: &Path) -> Result<()> {
     let is_root = ottla_base::platform::user_id() == 0;
     if let Ok(file) = fs::metadata(dir.join(META_PROPERTIES)).or_else(|_| fs::metadata(dir)) {
@@ -370,7 +397,8 @@ fn check_user(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// A start that has not reached a quorum leader leaves no records, and has not opened any partition.
+/// A start that has not reached a quorum leader leaves no records, and has not opened any
+/// partition.
 fn check_not_started(dir: &Path, journal: &Journal) -> Result<()> {
     let log = dir.join(METADATA_LOG);
     for entry in fs::exists(&log)?
@@ -381,7 +409,8 @@ fn check_not_started(dir: &Path, journal: &Journal) -> Result<()> {
     {
         let path = entry?.path();
         let name = file_name(&path);
-        let has_records = SnapshotId::parse(name).is_some_and(|id| id.end_offset > journal.metadata_offset)
+        let has_records = SnapshotId::parse(name)
+            .is_some_and(|id| id.end_offset > journal.metadata_offset)
             || (name.ends_with(".log") && fs::metadata(&path)?.len() > 0);
         ensure!(
             !has_records,

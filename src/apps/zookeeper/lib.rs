@@ -1,7 +1,9 @@
-//! `ottla zookeeper`: converts a stopped cluster of Apache Kafka 2.4 to 3.9 from ZooKeeper to KRaft (decision 46).
+//! `ottla zookeeper`: converts a stopped cluster of Apache Kafka 2.4 to 3.9 from ZooKeeper to KRaft
+//! (decision 46).
 //!
-//! `check` and `export` read the `znodes`, and convert them to metadata `records`. `check` also creates the `new_config` of a
-//! node. `import` writes the topic ids, `meta.properties` and the exported metadata into its log directories.
+//! `check` and `export` read the `znodes`, and convert them to metadata `records`. `check` also
+//! creates the `new_config` of a node. `import` writes the topic ids, `meta.properties` and the
+//! exported metadata into its log directories.
 
 mod check;
 mod export;
@@ -36,11 +38,13 @@ There is no way back to ZooKeeper after step 4.";
 
 #[derive(clap::Subcommand)]
 pub enum Command {
-    /// List the obstacles while the cluster runs, and create the configuration of this node for KRaft.
+    /// List the obstacles while the cluster runs, and create the configuration of this node for
+    /// KRaft.
     Check(check::Check),
     /// Save the metadata of the stopped cluster in a file. ZooKeeper is only read.
     Export(export::ExportOptions),
-    /// Convert the log directories of this node. It can be repeated, and undone until the first start.
+    /// Convert the log directories of this node. It can be repeated, and undone until the first
+    /// start.
     Import(import::ImportOptions),
 }
 

@@ -1,4 +1,5 @@
-//! Converts the `server.properties` of a broker to KRaft. Unchanged lines, comments and references to config providers stay.
+//! Converts the `server.properties` of a broker to KRaft. Unchanged lines, comments and references
+//! to config providers stay.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -12,7 +13,9 @@ use ottla_metadata::MetadataVersion;
 
 use crate::findings::Findings;
 use crate::passwords;
-use crate::records::{ConfigZnode, LISTENER_KEYS, UNCLEAN_ELECTION, UNCLEAN_ELECTION_RISK, VERSION};
+use crate::records::{
+    ConfigZnode, LISTENER_KEYS, UNCLEAN_ELECTION, UNCLEAN_ELECTION_RISK, VERSION,
+};
 
 pub const MARKER: &str = "# Added by `ottla zookeeper check`.";
 const PROTOCOL_MAP: &str = "listener.security.protocol.map";
@@ -33,7 +36,11 @@ pub struct NewConfig {
 }
 
 impl NewConfig {
-    pub fn new(file: &[u8], overrides: &[(String, String)], resolved: ClientConfig) -> Result<Self> {
+    pub fn new(
+        file: &[u8],
+        overrides: &[(String, String)],
+        resolved: ClientConfig,
+    ) -> Result<Self> {
         let text = properties::latin1(file.strip_prefix("\u{feff}".as_bytes()).unwrap_or(file));
         let entries = properties::parse(&text)?;
         let values = entries
@@ -74,7 +81,8 @@ impl NewConfig {
             .to_uppercase()
     }
 
-    /// Adds the dynamic settings of the listeners. A KRaft node needs them before it has any metadata.
+    /// Adds the dynamic settings of the listeners. A KRaft node needs them before it has any
+    /// metadata.
     pub fn add_dynamic(&mut self, dynamic: ConfigZnode, secrets: &[String]) -> Result<()> {
         for (key, mut value) in dynamic.values() {
             if passwords::is_encoded(&value) {
@@ -123,14 +131,21 @@ impl NewConfig {
         for (key, value) in self.values.clone() {
             match Replacement::of(&key, &value) {
                 None => continue,
-                Some(Replacement::Keys(keys)) => keys.iter().for_each(|key| self.set_default(key, &value)),
-                Some(_) => findings.notes.extend(removal_warning(&key, &value, |_| false)),
+                Some(Replacement::Keys(keys)) => {
+                    keys.iter().for_each(|key| self.set_default(key, &value))
+                }
+                Some(_) => findings
+                    .notes
+                    .extend(removal_warning(&key, &value, |_| false)),
             }
             self.values.remove(&key);
         }
         if self.resolved.flag(UNCLEAN_ELECTION, false) == Ok(true) {
             self.set(UNCLEAN_ELECTION, "false");
-            findings.note(format!("{UNCLEAN_ELECTION} is now false, because {UNCLEAN_ELECTION_RISK}. Enable it when the imported cluster is healthy"));
+            findings.note(format!(
+                "{UNCLEAN_ELECTION} is now false, because {UNCLEAN_ELECTION_RISK}. Enable it when \
+                 the imported cluster is healthy"
+            ));
         }
         for old in OLD_DEFAULTS
             .iter()
@@ -171,7 +186,8 @@ impl NewConfig {
         self.set("ottla.first.election.requires.all.voters", "true");
         let (mut listeners, mut host) = (String::new(), own.host.clone());
         if is_broker {
-            // An advertised address may not be a local one, so the controller binds like the inter-broker listener.
+            // An advertised address may not be a local one, so the controller binds like the
+            // inter-broker listener.
             let (old, inter_broker) = (
                 self.get("listeners").unwrap_or_default(),
                 self.inter_broker_listener(),
@@ -190,12 +206,19 @@ impl NewConfig {
         }
         self.set(
             "listeners",
-            &format!("{listeners}{name}://{}", Address { host, port: own.port }),
+            &format!(
+                "{listeners}{name}://{}",
+                Address {
+                    host,
+                    port: own.port
+                }
+            ),
         );
         Ok(())
     }
 
-    /// Gives the controller listener the security settings of the inter-broker listener, unless it has its own. Returns its name.
+    /// Gives the controller listener the security settings of the inter-broker listener, unless it
+    /// has its own. Returns its name.
     fn add_controller_security(&mut self) -> Result<String> {
         let map = self
             .get(PROTOCOL_MAP)
@@ -214,7 +237,8 @@ impl NewConfig {
             self.inter_broker_listener(),
         );
         self.set("controller.listener.names", &name);
-        let [from, to] = [&model, &name].map(|name| format!("listener.name.{}.", name.to_lowercase()));
+        let [from, to] =
+            [&model, &name].map(|name| format!("listener.name.{}.", name.to_lowercase()));
         if protocol_of(&name).is_some() {
             if !self
                 .values
@@ -225,8 +249,8 @@ impl NewConfig {
             }
             return Ok(name);
         }
-        let protocol =
-            protocol_of(&model).with_context(|| format!("{PROTOCOL_MAP} lacks the listener {model}"))?;
+        let protocol = protocol_of(&model)
+            .with_context(|| format!("{PROTOCOL_MAP} lacks the listener {model}"))?;
         self.set(
             PROTOCOL_MAP,
             &format!("{},{name}:{protocol}", map.trim_end_matches(',')),
@@ -239,7 +263,8 @@ impl NewConfig {
                 .to_owned();
             self.set_default("sasl.mechanism.controller.protocol", &mechanism);
             // The listener would otherwise accept the users of the section KafkaServer.
-            let [from, to] = [&model, &name].map(|name| format!("{}.KafkaServer", name.to_lowercase()));
+            let [from, to] =
+                [&model, &name].map(|name| format!("{}.KafkaServer", name.to_lowercase()));
             ensure!(
                 !self.resolved.has_jaas_section(&from) || self.resolved.has_jaas_section(&to),
                 "copy the section {from} of the JAAS file to {to}"
@@ -255,7 +280,8 @@ impl NewConfig {
         }
     }
 
-    /// Returns one line for each setting that differs from the old file. It has no values, because any of them may be a secret.
+    /// Returns one line for each setting that differs from the old file. It has no values, because
+    /// any of them may be a secret.
     pub fn changes(&self) -> Vec<String> {
         let old = self.old_values();
         let keys: BTreeSet<_> = old.keys().copied().chain(self.values.keys()).collect();

@@ -23,15 +23,18 @@ pub struct OldBroker {
 impl OldBroker {
     /// Returns the settings with resolved references, and without any validation.
     pub fn load(&self) -> Result<ClientConfig> {
-        Ok(ClientConfig::load(Some(&self.path), &self.overrides, &|name| {
-            std::env::var(name).ok()
-        })?)
+        Ok(ClientConfig::load(
+            Some(&self.path),
+            &self.overrides,
+            &|name| std::env::var(name).ok(),
+        )?)
     }
 }
 
 /// Returns the secrets with which the broker may have encoded its dynamic passwords.
 pub fn secrets(broker: &ClientConfig) -> Vec<String> {
-    let secrets = ["password.encoder.secret", "password.encoder.old.secret"].map(|key| broker.get(key));
+    let secrets =
+        ["password.encoder.secret", "password.encoder.old.secret"].map(|key| broker.get(key));
     secrets
         .into_iter()
         .flatten()

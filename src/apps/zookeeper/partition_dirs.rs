@@ -1,5 +1,5 @@
-//! Compares the partition directories of a broker with the metadata from ZooKeeper. Only a log whose leader epochs may have been
-//! reset is read.
+//! Compares the partition directories of a broker with the metadata from ZooKeeper. Only a log
+//! whose leader epochs may have been reset is read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -26,7 +26,8 @@ pub struct PartitionDirs<'a> {
 }
 
 impl PartitionDirs<'_> {
-    /// Returns the topic ids to write, by the name of the directory. An earlier attempt may have left torn files in `attempted`.
+    /// Returns the topic ids to write, by the name of the directory. An earlier attempt may have
+    /// left torn files in `attempted`.
     pub fn missing_ids(
         &mut self,
         log_dir: &Path,
@@ -86,8 +87,8 @@ impl PartitionDirs<'_> {
         if let Some((_, start_offset)) = epochs.first() {
             note_epoch_reset(path, *start_offset, state.leader_epoch, findings);
         }
-        let is_empty =
-            fs::metadata(path.join(partition_metadata::FILE_NAME)).is_ok_and(|file| file.len() == 0);
+        let is_empty = fs::metadata(path.join(partition_metadata::FILE_NAME))
+            .is_ok_and(|file| file.len() == 0);
         match if was_attempted || is_empty {
             None
         } else {
@@ -96,8 +97,8 @@ impl PartitionDirs<'_> {
             None => Ok(Some(topic.id)),
             Some(id) if id == topic.id => Ok(None),
             Some(_) => bail!(
-                "the topic id differs from that in ZooKeeper. If the directory is left from a deleted topic, move it away. Otherwise, delete \
-                 its partition.metadata"
+                "the topic id differs from that in ZooKeeper. If the directory is left from a \
+                 deleted topic, move it away. Otherwise, delete its partition.metadata"
             ),
         }
     }
@@ -119,14 +120,16 @@ impl PartitionDirs<'_> {
         };
         ensure!(
             epoch < original_epoch,
-            "the log has leader epoch {epoch}, which ZooKeeper had not reached. {cause}. If it is left from a deleted topic, move it \
-             away. If its znodes were rebuilt, stop the cluster, and set leader_epoch in the state znode of the partition to {epoch} \
-             with zookeeper-shell.sh. Apache Kafka creates a missing state znode when it starts"
+            "the log has leader epoch {epoch}, which ZooKeeper had not reached. {cause}. If it is \
+             left from a deleted topic, move it away. If its znodes were rebuilt, stop the \
+             cluster, and set leader_epoch in the state znode of the partition to {epoch} with \
+             zookeeper-shell.sh. Apache Kafka creates a missing state znode when it starts"
         );
         Ok(())
     }
 
-    /// Reports the in-sync replicas without a directory. Such a replica could become a leader without records.
+    /// Reports the in-sync replicas without a directory. Such a replica could become a leader
+    /// without records.
     pub fn check_complete(&self, findings: &mut Findings) {
         for topic in self.image.topics.iter() {
             for (index, state) in &topic.partitions {
@@ -135,14 +138,18 @@ impl PartitionDirs<'_> {
                     && state.isr.contains(&self.node_id)
                     && !self.found.contains(&partition)
                 {
-                    findings.problem(format!("this broker is in the ISR of {partition}, but no directory in log.dirs has that partition"));
+                    findings.problem(format!(
+                        "this broker is in the ISR of {partition}, but no directory in log.dirs \
+                         has that partition"
+                    ));
                 }
             }
         }
     }
 }
 
-/// Returns the epochs with their start offsets. The list is empty for a missing checkpoint, which the broker rebuilds.
+/// Returns the epochs with their start offsets. The list is empty for a missing checkpoint, which
+/// the broker rebuilds.
 fn checkpointed_epochs(dir: &Path) -> Vec<(i32, i64)> {
     let text = fs::read_to_string(dir.join("leader-epoch-checkpoint")).unwrap_or_default();
     let entries = text.lines().filter_map(|line| line.split_once(' '));
@@ -152,20 +159,28 @@ fn checkpointed_epochs(dir: &Path) -> Vec<(i32, i64)> {
 }
 
 /// Notes a batch before the checkpointed epochs whose epoch the partition has not reached.
-fn note_epoch_reset(dir: &Path, first_cached_offset: i64, leader_epoch: i32, findings: &mut Findings) {
-    if let Some(epoch) = highest_epoch_before(dir, first_cached_offset).filter(|epoch| *epoch >= leader_epoch)
+fn note_epoch_reset(
+    dir: &Path,
+    first_cached_offset: i64,
+    leader_epoch: i32,
+    findings: &mut Findings,
+) {
+    if let Some(epoch) =
+        highest_epoch_before(dir, first_cached_offset).filter(|epoch| *epoch >= leader_epoch)
     {
         findings.note(format!(
-            "{} has leader epoch {epoch} from before its znodes were rebuilt, so new replicas cannot copy it. Export with \
-             --min-leader-epoch {}, or the highest such value of all brokers",
+            "{} has leader epoch {epoch} from before its znodes were rebuilt, so new replicas \
+             cannot copy it. Export with --min-leader-epoch {}, or the highest such value of all \
+             brokers",
             dir.display(),
             epoch.saturating_add(1)
         ));
     }
 }
 
-/// Returns the highest epoch of the batches before `end_offset`. The checkpoint of an ordinary log starts with its first segment, so
-/// little is read. Unreadable segments are skipped, because the running broker may delete them.
+/// Returns the highest epoch of the batches before `end_offset`. The checkpoint of an ordinary log
+/// starts with its first segment, so little is read. Unreadable segments are skipped, because the
+/// running broker may delete them.
 fn highest_epoch_before(dir: &Path, end_offset: i64) -> Option<i32> {
     let highest_in = |path: PathBuf| {
         let base_offset: i64 = file_name(&path).strip_suffix(".log")?.parse().ok()?;

@@ -1,4 +1,5 @@
-//! Decodes the dynamic passwords of brokers, which ZooKeeper stores encrypted with `password.encoder.secret` (KIP-226).
+//! Decodes the dynamic passwords of brokers, which ZooKeeper stores encrypted with
+//! `password.encoder.secret` (KIP-226).
 
 use aes::{Aes128, Aes192, Aes256};
 use anyhow::{Context as _, Result, bail, ensure};
@@ -36,7 +37,10 @@ pub fn decode(value: &str, secrets: &[String]) -> Result<Option<String>> {
         number("passwordLength:")?,
     );
     ensure!(iterations <= ITERATIONS_MAX, "too many iterations");
-    let derive = match field(value, "keyFactoryAlgorithm:")?.to_uppercase().as_str() {
+    let derive = match field(value, "keyFactoryAlgorithm:")?
+        .to_uppercase()
+        .as_str()
+    {
         "PBKDF2WITHHMACSHA1" => pbkdf2_hmac::<sha1::Sha1>,
         "PBKDF2WITHHMACSHA256" => pbkdf2_hmac::<sha2::Sha256>,
         "PBKDF2WITHHMACSHA512" => pbkdf2_hmac::<sha2::Sha512>,
@@ -51,7 +55,10 @@ pub fn decode(value: &str, secrets: &[String]) -> Result<Option<String>> {
         ("AES/CBC/PKCS5PADDING", 256) => cbc::<Aes256>,
         ("AES/GCM/NOPADDING", 128 | 256) => gcm,
         (other, _) => {
-            bail!("{other} with {key_bits} bits is not supported; move the setting into server.properties")
+            bail!(
+                "{other} with {key_bits} bits is not supported; move the setting into \
+                 server.properties"
+            )
         }
     };
     Ok(secrets.iter().find_map(|secret| {
@@ -63,7 +70,11 @@ pub fn decode(value: &str, secrets: &[String]) -> Result<Option<String>> {
     }))
 }
 
-fn cbc<C: KeyInit + BlockCipherDecrypt>(key: &[u8], iv: &[u8], encrypted: &[u8]) -> Option<Vec<u8>> {
+fn cbc<C: KeyInit + BlockCipherDecrypt>(
+    key: &[u8],
+    iv: &[u8],
+    encrypted: &[u8],
+) -> Option<Vec<u8>> {
     cbc::Decryptor::<C>::new_from_slices(key, iv)
         .ok()?
         .decrypt_padded_vec::<Pkcs7>(encrypted)

@@ -27,7 +27,10 @@ use crate::znodes::Znodes;
 const VOTERS: &str = "1@localhost:9093";
 const CLUSTER: [(&str, &str); 5] = [
     ("/cluster/id", r#"{"id":"c"}"#),
-    ("/brokers/topics/t", r#"{"partitions":{"0":[1,2],"1":[2,1]}}"#),
+    (
+        "/brokers/topics/t",
+        r#"{"partitions":{"0":[1,2],"1":[2,1]}}"#,
+    ),
     (
         "/brokers/topics/t/partitions/0/state",
         r#"{"leader":1,"leader_epoch":4,"isr":[1]}"#,
@@ -44,7 +47,10 @@ fn convert(more: &[(&str, &str)]) -> (Image, Findings) {
     (image, findings)
 }
 
-fn convert_from_epoch(min_leader_epoch: i32, more: &[(&str, &str)]) -> (Image, OriginalEpochs, Findings) {
+fn convert_from_epoch(
+    min_leader_epoch: i32,
+    more: &[(&str, &str)],
+) -> (Image, OriginalEpochs, Findings) {
     let znode = |&(path, text): &(&str, &str)| {
         (
             path.to_owned(),
@@ -96,7 +102,10 @@ fn all_obstacles_are_listed_at_once() {
             r#"{"config":{"unclean.leader.election.enable":"true"}}"#,
         ),
         ("/config/topics/t", r#"{"config":{"segment.bytes":"2000"}}"#),
-        ("/config/users/u", r#"{"config":{"SCRAM-SHA-256":"salt=AA=="}}"#),
+        (
+            "/config/users/u",
+            r#"{"config":{"SCRAM-SHA-256":"salt=AA=="}}"#,
+        ),
         (
             "/kafka-acl/Group/a/b",
             r#"{"acls":[{"principal":"User:u","permissionType":"Deny","operation":"Fly","host":"*"}]}"#,
@@ -139,13 +148,15 @@ fn znodes_are_parsed_as_leniently_as_by_apache_kafka() {
 
 #[test]
 fn an_acl_with_an_invalid_escape_is_an_obstacle_with_its_correction() {
-    let acls =
-        r#"{"acls":[{"principal":"User:O=A\, B","permissionType":"Allow","operation":"Read","host":"*"}]}"#;
+    let acls = r#"{"acls":[{"principal":"User:O=A\, B","permissionType":"Allow","operation":"Read","host":"*"}]}"#;
     let problems = convert(&[("/kafka-acl/Topic/t", acls)]).1.problems;
     let (_, corrected) = problems[0].split_once("setting it to ").unwrap();
 
     let (image, _) = convert(&[("/kafka-acl/Topic/t", corrected)]);
-    assert_eq!(image.acls.values().next().unwrap().principal, r"User:O=A\, B");
+    assert_eq!(
+        image.acls.values().next().unwrap().principal,
+        r"User:O=A\, B"
+    );
 }
 
 #[test]
@@ -192,22 +203,28 @@ fn new_config(old: &str) -> NewConfig {
 
 #[test]
 fn the_list_of_changes_has_no_values_and_no_comments() {
-    let old = "# password: hush\nbroker.id=1\nlisteners=PLAINTEXT://:1\ndelegation.token.master.key=hush\n\
-               rsm.config.storage.azure.sas.token=hush\n";
+    let old = "# password: \
+               hush\nbroker.id=1\nlisteners=PLAINTEXT://:1\ndelegation.token.master.key=hush\nrsm.\
+               config.storage.azure.sas.token=hush\n";
     let changes = new_config(old).changes().join("\n");
 
     assert!(
         !changes.contains("hush") && !changes.contains("azure"),
         "{changes}"
     );
-    for line in ["removed  broker.id", "changed  listeners", "added    node.id"] {
+    for line in [
+        "removed  broker.id",
+        "changed  listeners",
+        "added    node.id",
+    ] {
         assert!(changes.contains(line), "{changes}");
     }
 }
 
 #[test]
 fn the_new_configuration_keeps_comments_and_replaces_old_settings() {
-    let old = "# Mine\nbroker.id=1\nzookeeper.connect=a,\\\n  b\nport=1234\nadvertised.host.name=h\ndelegation.token.master.key=\\u20ac\\\\\n";
+    let old = "# Mine\nbroker.id=1\nzookeeper.connect=a,\\\n  \
+               b\nport=1234\nadvertised.host.name=h\ndelegation.token.master.key=\\u20ac\\\\\n";
     let config = new_config(old);
     let new = String::from_utf8(config.to_bytes()).unwrap();
     assert!(new.starts_with("# Mine\n\n# Added"), "{new}");
@@ -235,8 +252,11 @@ impl Broker {
             ("log.dirs", format!("{0}/a,{0}/b", root.path().display())),
             ("controller.quorum.voters", VOTERS.to_owned()),
         ];
-        let config =
-            ottla_offline::config::load(None, &settings.map(|(key, value)| (key.to_owned(), value))).unwrap();
+        let config = ottla_offline::config::load(
+            None,
+            &settings.map(|(key, value)| (key.to_owned(), value)),
+        )
+        .unwrap();
         let export = Export::new(
             "c".to_owned(),
             1,
@@ -284,7 +304,9 @@ impl Broker {
 
 fn files(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     match fs::read_dir(path) {
-        Ok(entries) => entries.flat_map(|entry| files(&entry.unwrap().path())).collect(),
+        Ok(entries) => entries
+            .flat_map(|entry| files(&entry.unwrap().path()))
+            .collect(),
         Err(_) if path.extension().is_some_and(|suffix| suffix == "tmp") => BTreeMap::new(),
         Err(_) => [(path.to_owned(), fs::read(path).unwrap())].into(),
     }
@@ -331,8 +353,14 @@ async fn an_import_and_an_undo_survive_a_crash_at_each_operation() {
 #[test]
 fn a_refused_import_changes_nothing() {
     for (name, text) in [
-        ("b/meta.properties", "version=0\nbroker.id=1\ncluster.id=other\n"),
-        ("b/meta.properties", "version=0\nbroker.id=2\ncluster.id=c\n"),
+        (
+            "b/meta.properties",
+            "version=0\nbroker.id=1\ncluster.id=other\n",
+        ),
+        (
+            "b/meta.properties",
+            "version=0\nbroker.id=2\ncluster.id=c\n",
+        ),
         ("b/meta.properties", "version=1\nnode.id=1\ncluster.id=c\n"),
         ("b/replication-offset-checkpoint", ""),
         ("b/t-0/00000000000000000000.log", ""),
@@ -392,7 +420,8 @@ fn all_nodes_must_agree_on_the_controller_listener() {
         ("sasl.mechanism.controller.protocol", "PLAIN"),
         (
             "listener.name.controller.plain.sasl.jaas.config",
-            "org.apache.kafka.common.security.plain.PlainLoginModule required username=a password=b;",
+            "org.apache.kafka.common.security.plain.PlainLoginModule required username=a \
+             password=b;",
         ),
     ]);
     assert_eq!(check_controller_login(&secured), None);
@@ -421,7 +450,10 @@ fn the_partitions_that_depend_on_an_absent_broker_are_named() {
 
 #[test]
 fn the_directories_of_a_topic_with_a_problem_are_no_strays() {
-    let (image, mut findings) = convert(&[("/brokers/topics/t", r#"{"partitions":{"0":[1,1,2],"1":[1]}}"#)]);
+    let (image, mut findings) = convert(&[(
+        "/brokers/topics/t",
+        r#"{"partitions":{"0":[1,1,2],"1":[1]}}"#,
+    )]);
     let broker = Broker::new();
     Import::plan(
         &broker.config,
@@ -453,7 +485,14 @@ fn an_epoch_from_before_a_reset_is_noted_until_the_epochs_are_raised() {
 
     for (min_leader_epoch, is_noted) in [(0, true), (52, false)] {
         let (image, original_epochs, mut findings) = convert_from_epoch(min_leader_epoch, &[]);
-        Import::plan(&broker.config, "c", &image, &original_epochs, None, &mut findings);
+        Import::plan(
+            &broker.config,
+            "c",
+            &image,
+            &original_epochs,
+            None,
+            &mut findings,
+        );
         assert_eq!(
             findings.notes.concat().contains("--min-leader-epoch 52"),
             is_noted
@@ -469,7 +508,10 @@ fn raised_epochs_do_not_hide_an_outdated_export() {
         let (image, original_epochs, _) = convert_from_epoch(52, &[]);
         let quorum = Quorum::of(&broker.config);
         broker.export = Export::new("c".to_owned(), 1, quorum, &image, original_epochs).unwrap();
-        broker.write("a/t-0/leader-epoch-checkpoint", &format!("0\n1\n{epoch} 0\n"));
+        broker.write(
+            "a/t-0/leader-epoch-checkpoint",
+            &format!("0\n1\n{epoch} 0\n"),
+        );
 
         assert_eq!(broker.import(NEVER).is_ok(), is_current, "{epoch}");
     }
@@ -497,6 +539,13 @@ fn the_epoch_of_a_partition_without_a_state_is_raised() {
     // It has never had a leader, so it needs no directory.
     let broker = Broker::new();
     fs::remove_dir_all(broker.root.path().join("b/t-1")).unwrap();
-    Import::plan(&broker.config, "c", &image, &original_epochs, None, &mut findings);
+    Import::plan(
+        &broker.config,
+        "c",
+        &image,
+        &original_epochs,
+        None,
+        &mut findings,
+    );
     assert!(findings.problems.is_empty(), "{findings:?}");
 }

@@ -46,14 +46,18 @@ impl Znodes {
     pub async fn read(broker: &ClientConfig) -> Result<Self> {
         const INVALID: &str = "invalid settings for ZooKeeper";
         let settings = ZooKeeperSettings::of(broker).context(INVALID)?;
-        let (security, mut failures) = (Security::open(settings.connection).context(INVALID)?, Vec::new());
+        let (security, mut failures) = (
+            Security::open(settings.connection).context(INVALID)?,
+            Vec::new(),
+        );
         for server in &settings.servers {
             match ZooKeeper::connect(server, &settings.chroot, &security, SESSION_TIMEOUT).await {
                 Ok(session) => {
                     let mut znodes = Self::read_from(session)
                         .await
                         .with_context(|| format!("failed to read from ZooKeeper at {server}"))?;
-                    // With this setting, Apache Kafka ignores the deletion markers and keeps the topics.
+                    // With this setting, Apache Kafka ignores the deletion markers and keeps the
+                    // topics.
                     if !broker.flag("delete.topic.enable", true)? {
                         znodes
                             .all
@@ -80,7 +84,10 @@ impl Znodes {
                 all.insert(path, znode);
             }
             for (names, parent) in session.children(&parents).await?.into_iter().zip(&parents) {
-                let paths = names.into_iter().flatten().map(|name| format!("{parent}/{name}"));
+                let paths = names
+                    .into_iter()
+                    .flatten()
+                    .map(|name| format!("{parent}/{name}"));
                 // Only the names of these groups are needed.
                 if parent == CONSUMERS {
                     all.extend(paths.map(|path| (path, Znode::default())));
@@ -90,7 +97,8 @@ impl Znodes {
             }
         }
         session.sync().await?;
-        let have_brokers_changed = session.data(&[BROKERS.to_owned()]).await? != [all.get(BROKERS).cloned()];
+        let have_brokers_changed =
+            session.data(&[BROKERS.to_owned()]).await? != [all.get(BROKERS).cloned()];
         Ok(Self {
             all,
             have_brokers_changed,
@@ -124,19 +132,25 @@ impl Znodes {
         }
         let cluster: Option<Cluster> = self.json("/cluster/id")?;
         Ok(cluster
-            .context("ZooKeeper has no Kafka cluster at this path; check the chroot in zookeeper.connect")?
+            .context(
+                "ZooKeeper has no Kafka cluster at this path; check the chroot in \
+                 zookeeper.connect",
+            )?
             .id)
     }
 }
 
-/// Parses JSON like Apache Kafka: a byte order mark and the text after the first value are ignored, and the last of equal keys counts.
+/// Parses JSON like Apache Kafka: a byte order mark and the text after the first value are ignored,
+/// and the last of equal keys counts.
 pub fn parse<T: DeserializeOwned>(znode: &Znode) -> Result<T> {
     parse_with_advice(znode, "Correct this znode with zookeeper-shell.sh")
 }
 
-/// Like [`parse`], for ACLs and settings. Only these znodes can be deleted safely if they are invalid.
+/// Like [`parse`], for ACLs and settings. Only these znodes can be deleted safely if they are
+/// invalid.
 pub fn parse_deletable<T: DeserializeOwned>(znode: &Znode) -> Result<T> {
-    let advice = "Apache Kafka 2.4 and later ignore this znode. Correct or delete it with zookeeper-shell.sh";
+    let advice = "Apache Kafka 2.4 and later ignore this znode. Correct or delete it with \
+                  zookeeper-shell.sh";
     parse_with_advice(znode, advice)
 }
 

@@ -26,8 +26,9 @@ const TOPIC_REQUESTS_MAX: usize = 8;
 
 /// Client for one Kafka Connect cluster.
 ///
-/// Each request has the time limits of the [`WebLocation`], by default 10 s to connect and 10 s for the response. A response
-/// may have 8 MiB. A request is retried for about 3 s during a rebalance. Redirects are not followed.
+/// Each request has the time limits of the [`WebLocation`], by default 10 s to connect and 10 s for
+/// the response. A response may have 8 MiB. A request is retried for about 3 s during a rebalance.
+/// Redirects are not followed.
 pub struct Connect {
     pub(crate) rest: Rest,
 }
@@ -82,8 +83,9 @@ struct Offsets {
 }
 
 impl Connect {
-    /// Creates a client without connecting. `key` is the setting that contains the URL, and `authorization` is the value of
-    /// the `Authorization` header. Blocks on file I/O, and fails if the URL or the TLS stores are invalid.
+    /// Creates a client without connecting. `key` is the setting that contains the URL, and
+    /// `authorization` is the value of the `Authorization` header. Blocks on file I/O, and fails if
+    /// the URL or the TLS stores are invalid.
     pub fn open(
         key: &str,
         location: WebLocation,
@@ -91,14 +93,18 @@ impl Connect {
     ) -> Result<Self, SettingError> {
         let http = HttpClient::open(key, location)?;
         Ok(Self {
-            rest: Rest { http, authorization },
+            rest: Rest {
+                http,
+                authorization,
+            },
         })
     }
 
     /// Returns all connectors, sorted by name.
     pub async fn connectors(&self) -> Result<Vec<Connector>, ConnectError> {
         let path = "connectors?expand=status&expand=info";
-        let connectors: BTreeMap<String, RawConnector> = self.rest.get(path, &Secrets::default()).await?;
+        let connectors: BTreeMap<String, RawConnector> =
+            self.rest.get(path, &Secrets::default()).await?;
         let settings: Vec<&Settings> = connectors.values().map(|raw| &raw.info.config).collect();
         let password_keys = self.password_keys(&settings).await;
         off_reactor(move || {
@@ -125,18 +131,22 @@ impl Connect {
         off_reactor(move || RawConnector { info, status }.mask(name, &password_keys)).await
     }
 
-    /// Returns the sorted names of the topics that the connector has used. Fails with status 403 if the worker has
-    /// `topic.tracking.enable=false`.
+    /// Returns the sorted names of the topics that the connector has used. Fails with status 403 if
+    /// the worker has `topic.tracking.enable=false`.
     pub async fn topics(&self, name: &str) -> Result<Vec<String>, ConnectError> {
         let path = format!("{}/topics", connector_path(name)?);
         // The worker responds from the status topic, without using the settings of the connector.
         let response: BTreeMap<String, Topics> = self.rest.get(&path, &Secrets::default()).await?;
-        let mut topics: Vec<String> = response.into_values().flat_map(|used| used.topics).collect();
+        let mut topics: Vec<String> = response
+            .into_values()
+            .flat_map(|used| used.topics)
+            .collect();
         topics.sort();
         Ok(topics)
     }
 
-    /// Returns the [`topics`](Self::topics) of each connector. Stops at the first failure that is not specific to one connector.
+    /// Returns the [`topics`](Self::topics) of each connector. Stops at the first failure that is
+    /// not specific to one connector.
     pub async fn topics_of_all(
         &self,
         connectors: &[Connector],
@@ -204,14 +214,18 @@ impl Connect {
     /// Returns the installed connectors, converters, transformations and predicates.
     pub async fn plugins(&self) -> Result<Vec<Plugin>, ConnectError> {
         self.rest
-            .get("connector-plugins?connectorsOnly=false", &Secrets::default())
+            .get(
+                "connector-plugins?connectorsOnly=false",
+                &Secrets::default(),
+            )
             .await
     }
 
     /// Returns the definitions of the settings of a plugin.
     pub async fn definitions(&self, class: &str) -> Result<Vec<Definition>, ConnectError> {
         let secrets = Secrets::default();
-        let definitions: Vec<Definition> = self.rest.get(&plugin_config_path(class)?, &secrets).await?;
+        let definitions: Vec<Definition> =
+            self.rest.get(&plugin_config_path(class)?, &secrets).await?;
         Ok(definitions
             .into_iter()
             .map(|definition| definition.mask(&secrets))
@@ -219,7 +233,10 @@ impl Connect {
     }
 
     /// Returns the unmasked settings of a connector, and the secrets in them.
-    pub(crate) async fn stored_settings(&self, name: &str) -> Result<(Settings, Secrets), ConnectError> {
+    pub(crate) async fn stored_settings(
+        &self,
+        name: &str,
+    ) -> Result<(Settings, Secrets), ConnectError> {
         let mut secrets = Secrets::default();
         let RawInfo { config, .. } = self.rest.get(&connector_path(name)?, &secrets).await?;
         let password_keys = self.password_keys(&[&config]).await;
@@ -227,8 +244,8 @@ impl Connect {
         Ok((config, secrets))
     }
 
-    /// Reads the definitions of the plugins that the connectors use. They are not cached, because an upgrade of a plugin
-    /// can add a password.
+    /// Reads the definitions of the plugins that the connectors use. They are not cached, because
+    /// an upgrade of a plugin can add a password.
     pub(crate) async fn password_keys(&self, connectors: &[&Settings]) -> PasswordKeys {
         let mut password_keys = PasswordKeys::new();
         for settings in connectors {

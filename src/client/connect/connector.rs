@@ -31,7 +31,8 @@ pub struct Connector {
     pub status: Option<Status>,
     /// Settings with masked secrets.
     pub settings: Settings,
-    /// Consumer group of a sink. A `consumer.group.id` in the settings of the worker is not visible to the API.
+    /// Consumer group of a sink. A `consumer.group.id` in the settings of the worker is not visible
+    /// to the API.
     pub consumer_group: Option<String>,
     /// Dead-letter topic of a sink, if it has one.
     pub dead_letter_topic: Option<String>,
@@ -72,7 +73,8 @@ pub enum State {
 /// States of a connector and its tasks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Status {
-    /// Effective state: `Failed` if any task has failed, although Connect then reports the connector as running.
+    /// Effective state: `Failed` if any task has failed, although Connect then reports the
+    /// connector as running.
     pub state: State,
     pub connector: InstanceStatus,
     /// Tasks by id.
@@ -91,8 +93,8 @@ pub struct InstanceStatus {
 
 /// Position of a connector in one partition.
 ///
-/// For a sink, `partition` contains `kafka_topic` and `kafka_partition`, and `offset` contains `kafka_offset`. A source
-/// connector defines its own fields.
+/// For a sink, `partition` contains `kafka_topic` and `kafka_partition`, and `offset` contains
+/// `kafka_offset`. A source connector defines its own fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offset {
     pub partition: Option<Map<String, Value>>,
@@ -100,7 +102,8 @@ pub struct Offset {
     pub offset: Option<Map<String, Value>>,
 }
 
-/// Unmasked description of a connector, as in the response to `GET /connectors?expand=status&expand=info`.
+/// Unmasked description of a connector, as in the response to
+/// `GET /connectors?expand=status&expand=info`.
 #[derive(Deserialize)]
 pub(crate) struct RawConnector {
     pub(crate) info: RawInfo,
@@ -133,7 +136,9 @@ struct RawInstance {
 
 fn without_nulls<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Settings, D::Error> {
     let settings = Patch::deserialize(deserializer)?.into_iter();
-    Ok(settings.filter_map(|(key, value)| Some((key, value?))).collect())
+    Ok(settings
+        .filter_map(|(key, value)| Some((key, value?)))
+        .collect())
 }
 
 impl Connector {
@@ -141,7 +146,8 @@ impl Connector {
         self.settings.get(CLASS).map(|class| class.trim())
     }
 
-    /// Returns the topics that the settings name. Connect tracks a topic only after the first record.
+    /// Returns the topics that the settings name. Connect tracks a topic only after the first
+    /// record.
     pub fn configured_topics(&self) -> impl Iterator<Item = &str> {
         let keys = if self.kind == ConnectorType::Source {
             &TOPICS[1..]
@@ -240,7 +246,8 @@ impl RawConnector {
         };
         let is_sink = kind == ConnectorType::Sink;
         Connector {
-            consumer_group: is_sink.then(|| get(GROUP).unwrap_or_else(|| format!("connect-{name}"))),
+            consumer_group: is_sink
+                .then(|| get(GROUP).unwrap_or_else(|| format!("connect-{name}"))),
             dead_letter_topic: get(DEAD_LETTER_TOPIC).filter(|_| is_sink),
             name,
             kind,

@@ -10,7 +10,8 @@ use crate::rest::{config_path, connector_path, parse, plugin_config_path};
 use crate::secrets::Secrets;
 use crate::{Connect, ConnectError, Definition, MASK, Patch, Settings};
 
-/// Change of one setting with masked values, for previews and audit lines. `None` means that the setting is absent.
+/// Change of one setting with masked values, for previews and audit lines. `None` means that the
+/// setting is absent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Change {
     pub key: String,
@@ -26,7 +27,8 @@ pub struct Validation {
     pub fields: Vec<Field>,
 }
 
-/// Validation result of one setting. It omits the value, because the worker returns it with references resolved.
+/// Validation result of one setting. It omits the value, because the worker returns it with
+/// references resolved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Field {
     pub name: String,
@@ -71,12 +73,21 @@ struct Edit {
 
 impl Connect {
     /// Validates the arguments of [`create`](Self::create) without saving them.
-    pub async fn validate_create(&self, name: &str, settings: &Settings) -> Result<Validation, ConnectError> {
+    pub async fn validate_create(
+        &self,
+        name: &str,
+        settings: &Settings,
+    ) -> Result<Validation, ConnectError> {
         self.validate(self.plan_create(name, settings).await?).await
     }
 
-    /// Creates and starts a connector, and returns its masked settings as changes. Fails if a value contains [`MASK`].
-    pub async fn create(&self, name: &str, settings: &Settings) -> Result<Vec<Change>, ConnectError> {
+    /// Creates and starts a connector, and returns its masked settings as changes. Fails if a value
+    /// contains [`MASK`].
+    pub async fn create(
+        &self,
+        name: &str,
+        settings: &Settings,
+    ) -> Result<Vec<Change>, ConnectError> {
         let edit = self.plan_create(name, settings).await?;
         let request = json!({ "name": name, "config": edit.settings });
         self.rest
@@ -85,16 +96,23 @@ impl Connect {
         Ok(edit.changes)
     }
 
-    /// Validates the settings that [`update`](Self::update) would produce, including the stored secrets, without saving them.
-    pub async fn validate_update(&self, name: &str, patch: &Patch) -> Result<Validation, ConnectError> {
+    /// Validates the settings that [`update`](Self::update) would produce, including the stored
+    /// secrets, without saving them.
+    pub async fn validate_update(
+        &self,
+        name: &str,
+        patch: &Patch,
+    ) -> Result<Validation, ConnectError> {
         let (stored, secrets) = self.stored_settings(name).await?;
-        self.validate(self.plan(stored, secrets, patch).await?).await
+        self.validate(self.plan(stored, secrets, patch).await?)
+            .await
     }
 
-    /// Changes settings of a connector, and returns the changes. Requires workers of Apache Kafka 3.8 or later.
+    /// Changes settings of a connector, and returns the changes. Requires workers of Apache Kafka
+    /// 3.8 or later.
     ///
-    /// Values that equal those in [`Connector::settings`](crate::Connector::settings) are not sent, so `patch` may contain
-    /// all fields of a form. Fails if any other value contains [`MASK`].
+    /// Values that equal those in [`Connector::settings`](crate::Connector::settings) are not sent,
+    /// so `patch` may contain all fields of a form. Fails if any other value contains [`MASK`].
     pub async fn update(&self, name: &str, patch: &Patch) -> Result<Vec<Change>, ConnectError> {
         let path = config_path(name)?;
         let (stored, secrets) = self.stored_settings(name).await?;
@@ -128,13 +146,16 @@ impl Connect {
         let mut patch = Patch::new();
         let mut changes = Vec::new();
         for (key, new) in requested {
-            // A comparison with the unmasked value would reveal whether a guessed password is correct.
+            // A comparison with the unmasked value would reveal whether a guessed password is
+            // correct.
             let old = settings.get(key).map(|old| secrets.mask_setting(key, old));
             if old == *new {
                 continue;
             }
             match new {
-                Some(new) if new.contains(MASK) => return Err(ConnectError::ContainsMask(key.clone())),
+                Some(new) if new.contains(MASK) => {
+                    return Err(ConnectError::ContainsMask(key.clone()));
+                }
                 Some(new) => settings.insert(key.clone(), new.clone()),
                 None => settings.remove(key),
             };
@@ -163,7 +184,12 @@ impl Connect {
         let path = format!("{}/validate", plugin_config_path(class)?);
         let response = self
             .rest
-            .send(Method::PUT, &path, Some(json!(edit.settings)), &edit.secrets)
+            .send(
+                Method::PUT,
+                &path,
+                Some(json!(edit.settings)),
+                &edit.secrets,
+            )
             .await?;
         off_reactor(move || Ok(parse::<RawValidation>(&response)?.mask(edit))).await?
     }
@@ -172,7 +198,9 @@ impl Connect {
 impl RawValidation {
     fn mask(self, edit: Edit) -> Validation {
         let Edit {
-            mut secrets, changes, ..
+            mut secrets,
+            changes,
+            ..
         } = edit;
         for raw in self.configs.iter().filter_map(|field| field.value.as_ref()) {
             secrets.add_resolved_value(&raw.name, raw.value.as_deref().unwrap_or_default());
@@ -180,7 +208,11 @@ impl RawValidation {
         let field = |RawField { definition, value }| {
             let raw = value?;
             let is_password = definition.as_ref().is_some_and(Definition::is_password);
-            let recommended = raw.recommended_values.iter().flatten().filter(|_| !is_password);
+            let recommended = raw
+                .recommended_values
+                .iter()
+                .flatten()
+                .filter(|_| !is_password);
             Some(Field {
                 definition: definition.map(|definition| definition.mask(&secrets)),
                 errors: raw.errors.iter().map(|error| secrets.mask(error)).collect(),

@@ -54,8 +54,8 @@ impl Definition {
     }
 }
 
-/// Returns the classes of the plugins that a connector uses, by the prefix of their settings. The prefix of the
-/// connector itself is empty, and so is its class if the setting is missing.
+/// Returns the classes of the plugins that a connector uses, by the prefix of their settings. The
+/// prefix of the connector itself is empty, and so is its class if the setting is missing.
 pub(crate) fn classes_by_prefix(settings: &Settings) -> BTreeMap<String, &str> {
     let get = |key: &str| settings.get(key).map(|value| value.trim());
     let mut classes = BTreeMap::from([(String::new(), get(CLASS).unwrap_or_default())]);

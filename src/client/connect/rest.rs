@@ -44,7 +44,8 @@ impl Rest {
         parse(&self.send(Method::GET, path, None, secrets).await?)
     }
 
-    /// Returns the unmasked body of a successful response. `secrets` are masked in the message of an error response.
+    /// Returns the unmasked body of a successful response. `secrets` are masked in the message of
+    /// an error response.
     pub(crate) async fn send(
         &self,
         method: Method,
@@ -70,12 +71,18 @@ impl Rest {
             // Jetty and proxies return HTML pages.
             let message = match parse::<ErrorResponse>(&body) {
                 Ok(response) => response.message,
-                Err(_) => status.canonical_reason().unwrap_or("unknown status").to_owned(),
+                Err(_) => status
+                    .canonical_reason()
+                    .unwrap_or("unknown status")
+                    .to_owned(),
             };
             // Connect also returns 409 if the name of a new connector is in use.
-            let is_rebalancing = status == StatusCode::CONFLICT && !message.ends_with("already exists");
+            let is_rebalancing =
+                status == StatusCode::CONFLICT && !message.ends_with("already exists");
             match backoffs_ms.next() {
-                Some(backoff_ms) if is_rebalancing => sleep(Duration::from_millis(backoff_ms)).await,
+                Some(backoff_ms) if is_rebalancing => {
+                    sleep(Duration::from_millis(backoff_ms)).await
+                }
                 _ => {
                     return Err(ConnectError::Refused {
                         status: status.as_u16(),
@@ -114,8 +121,9 @@ pub(crate) fn plugin_config_path(class: &str) -> Result<String, ConnectError> {
 
 /// Encodes a name as one segment of a path.
 ///
-/// Encoding is not sufficient for some characters: a proxy, or a worker that forwards a request to the leader, decodes
-/// the path and builds a new one. The workers of Apache Kafka 4.4 refuse an encoded `/` or `%` anyway.
+/// Encoding is not sufficient for some characters: a proxy, or a worker that forwards a request to
+/// the leader, decodes the path and builds a new one. The workers of Apache Kafka 4.4 refuse an
+/// encoded `/` or `%` anyway.
 fn segment(name: &str) -> Result<String, ConnectError> {
     let is_unsafe = |c: char| c.is_control() || matches!(c, '/' | '\\' | '%' | ';');
     if matches!(name.trim(), "" | "." | "..") || name.contains(is_unsafe) {

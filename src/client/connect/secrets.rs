@@ -17,7 +17,8 @@ use crate::rest::ENCODED;
 /// Replacement for a secret of any length.
 pub const MASK: &str = "********";
 
-/// Limits the time for masking. If a connector has more secret values, its texts are masked completely.
+/// Limits the time for masking. If a connector has more secret values, its texts are masked
+/// completely.
 const VALUES_MAX: usize = 500;
 /// Shorter secrets occur in other words by chance, so they are masked only as whole words.
 const SUBSTRING_BYTES_MIN: usize = 6;
@@ -64,8 +65,8 @@ const SECRET_NAMES: &[&str] = &[
 ];
 /// Last words of settings that only describe a secret, such as `token.endpoint.url`.
 const PUBLIC_SUFFIXES: &[&str] = &[
-    "class", "enable", "enabled", "endpoint", "location", "ms", "path", "provider", "seconds", "source",
-    "type", "url",
+    "class", "enable", "enabled", "endpoint", "location", "ms", "path", "provider", "seconds",
+    "source", "type", "url",
 ];
 
 /// A reference to a config provider.
@@ -92,7 +93,8 @@ static EMBEDDED: LazyLock<[Regex; 5]> = LazyLock::new(|| {
     .map(regex)
 });
 
-/// A secret HTTP header in a setting. In a message, the pattern would also match a subject such as `orders-key`.
+/// A secret HTTP header in a setting. In a message, the pattern would also match a subject such as
+/// `orders-key`.
 static HEADER: LazyLock<Regex> = LazyLock::new(|| {
     regex(
         r#"(?i)(?:\w-(?:auth|key|password|secret|signature|token)|\bapi_?key)["']?[ \t]*:[ \t]*["']?([^\s"',|]+)"#,
@@ -106,10 +108,12 @@ fn regex(pattern: &str) -> Regex {
     Regex::new(pattern).expect("valid pattern")
 }
 
-/// Names of the settings with the type `PASSWORD`, by plugin class. `None` if the worker does not describe the plugin.
+/// Names of the settings with the type `PASSWORD`, by plugin class. `None` if the worker does not
+/// describe the plugin.
 pub(crate) type PasswordKeys = BTreeMap<String, Option<BTreeSet<String>>>;
 
-/// The secrets of one connector. The default masks only secrets that are recognizable by their context.
+/// The secrets of one connector. The default masks only secrets that are recognizable by their
+/// context.
 #[derive(Default)]
 pub(crate) struct Secrets {
     /// Settings whose whole value is secret.
@@ -124,14 +128,16 @@ impl Secrets {
         let classes = classes_by_prefix(settings);
         let may_be_password = |key: &str| {
             let prefix_ends = once(0).chain(key.match_indices('.').map(|(dot, _)| dot + 1));
-            prefix_ends.map(|end| key.split_at(end)).any(|(prefix, name)| {
-                classes
-                    .get(prefix)
-                    .is_some_and(|class| match password_keys.get(*class) {
-                        Some(Some(names)) => names.contains(name),
-                        _ => true,
-                    })
-            })
+            prefix_ends
+                .map(|end| key.split_at(end))
+                .any(|(prefix, name)| {
+                    classes
+                        .get(prefix)
+                        .is_some_and(|class| match password_keys.get(*class) {
+                            Some(Some(names)) => names.contains(name),
+                            _ => true,
+                        })
+                })
         };
         for (key, value) in settings {
             let names_plugin = key
@@ -187,7 +193,8 @@ impl Secrets {
             &value.replace("\\\"", "\"").replace("\\\\", "\\"),
         ]
         .map(str::to_owned);
-        // A parser may quote one line of a PEM key, and the worker replaces the references in a value.
+        // A parser may quote one line of a PEM key, and the worker replaces the references in a
+        // value.
         let parts = value
             .lines()
             .flat_map(|line| REFERENCE.split(line))
@@ -266,11 +273,12 @@ fn has_secret_name(key: &str) -> bool {
     let last = words.last().copied().unwrap_or_default();
     let joined = words.concat();
     last == "pass"
-        || (!PUBLIC_SUFFIXES.contains(&last) && SECRET_NAMES.iter().any(|name| joined.contains(name)))
+        || (!PUBLIC_SUFFIXES.contains(&last)
+            && SECRET_NAMES.iter().any(|name| joined.contains(name)))
 }
 
-/// Whether the value of a secret setting must be masked. It need not if config providers supply the whole value, or all
-/// passwords of a JAAS text.
+/// Whether the value of a secret setting must be masked. It need not if config providers supply the
+/// whole value, or all passwords of a JAAS text.
 fn has_literal_secret(value: &str) -> bool {
     let blanked = blank_references(value);
     if value.contains("LoginModule") && REFERENCE.is_match(value) {
@@ -280,7 +288,8 @@ fn has_literal_secret(value: &str) -> bool {
     }
 }
 
-/// Overwrites references with NUL bytes, so that their colons do not look like those of a URL. Positions stay the same.
+/// Overwrites references with NUL bytes, so that their colons do not look like those of a URL.
+/// Positions stay the same.
 fn blank_references(text: &str) -> String {
     let blank = |found: &Captures<'_>| "\0".repeat(found[0].len());
     REFERENCE.replace_all(text, blank).into_owned()
@@ -304,7 +313,8 @@ fn embedded(blanked: &str) -> impl Iterator<Item = Range<usize>> {
         .map(|secret| secret.range())
 }
 
-/// Returns the segments of URL paths that look like tokens. The URL of a webhook is a credential, so its whole path is secret.
+/// Returns the segments of URL paths that look like tokens. The URL of a webhook is a credential,
+/// so its whole path is secret.
 fn secrets_in_paths<'a>(key: &str, blanked: &'a str) -> Vec<&'a str> {
     let is_token = |segment: &&str| {
         segment.len() >= PATH_TOKEN_BYTES_MIN && segment.contains(|c: char| c.is_ascii_digit())
@@ -312,7 +322,9 @@ fn secrets_in_paths<'a>(key: &str, blanked: &'a str) -> Vec<&'a str> {
     let mut secrets = Vec::new();
     for (url, [path]) in URL.captures_iter(blanked).map(|found| found.extract()) {
         secrets.extend(path.split(['/', '\0']).filter(is_token));
-        let is_webhook = [key, url].iter().any(|text| text.to_lowercase().contains("hook"));
+        let is_webhook = [key, url]
+            .iter()
+            .any(|text| text.to_lowercase().contains("hook"));
         if is_webhook && !path.contains('\0') {
             // A short path may be an ordinary word, so it is masked only as a part of its URL.
             let is_short = path.len() < PATH_TOKEN_BYTES_MIN;

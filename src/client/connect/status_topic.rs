@@ -25,8 +25,8 @@ pub struct StatusTopic {
 
 /// A connector as recorded in the status topic.
 ///
-/// Its stack traces have classes and frames, but no messages: the topic does not contain the settings, which are needed to
-/// find the secrets in a message.
+/// Its stack traces have classes and frames, but no messages: the topic does not contain the
+/// settings, which are needed to find the secrets in a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct RecordedConnector {
     pub name: String,
@@ -78,7 +78,8 @@ impl StatusTopic {
         self.size_bytes
     }
 
-    /// Applies a record. Call it in offset order for each partition. `value` is `None` for a tombstone.
+    /// Applies a record. Call it in offset order for each partition. `value` is `None` for a
+    /// tombstone.
     pub fn apply(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), StatusRecordError> {
         let id = parse_key(key).ok_or(StatusRecordError::InvalidKey)?;
         let previous = self.entries.get(&id);
@@ -97,7 +98,8 @@ impl StatusTopic {
             return Err(StatusRecordError::TooLarge);
         }
         if !matches!(id.1, Subject::Topic(_)) {
-            let raw: RawValue = serde_json::from_slice(value).map_err(|_| StatusRecordError::InvalidValue)?;
+            let raw: RawValue =
+                serde_json::from_slice(value).map_err(|_| StatusRecordError::InvalidValue)?;
             if previous.is_some_and(|previous| raw.is_stale(previous)) {
                 return Ok(());
             }
@@ -113,14 +115,18 @@ impl StatusTopic {
     pub fn into_connectors(self) -> Vec<RecordedConnector> {
         let mut connectors: Vec<RecordedConnector> = Vec::new();
         for ((name, subject), entry) in self.entries {
-            let current = connectors.last_mut().filter(|connector| connector.name == name);
+            let current = connectors
+                .last_mut()
+                .filter(|connector| connector.name == name);
             match (subject, entry.instance, current) {
                 (Subject::Connector, Some(instance), _) => connectors.push(RecordedConnector {
                     name,
                     status: Status::new(instance),
                     topics: Vec::new(),
                 }),
-                (Subject::Task(id), Some(task), Some(connector)) => connector.status.add_task(id, task),
+                (Subject::Task(id), Some(task), Some(connector)) => {
+                    connector.status.add_task(id, task)
+                }
                 (Subject::Topic(topic), _, Some(connector)) => connector.topics.push(topic),
                 _ => {}
             }
@@ -130,10 +136,12 @@ impl StatusTopic {
 }
 
 impl RawValue {
-    /// After a rebalance, the previous worker can write `UNASSIGNED` after the new worker has written `RUNNING`.
+    /// After a rebalance, the previous worker can write `UNASSIGNED` after the new worker has
+    /// written `RUNNING`.
     fn is_stale(&self, previous: &Entry) -> bool {
-        let runs_elsewhere =
-            |instance: &InstanceStatus| instance.state == State::Running && instance.worker != self.worker_id;
+        let runs_elsewhere = |instance: &InstanceStatus| {
+            instance.state == State::Running && instance.worker != self.worker_id
+        };
         self.state == State::Unassigned
             && self.generation <= previous.generation
             && previous.instance.as_ref().is_some_and(runs_elsewhere)

@@ -38,7 +38,10 @@ impl Cause {
             .exception
             .as_deref()
             .and_then(|class| class.rsplit('.').next());
-        let line = self.message.as_deref().and_then(|message| message.lines().next());
+        let line = self
+            .message
+            .as_deref()
+            .and_then(|message| message.lines().next());
         let parts: Vec<&str> = class.into_iter().chain(line).collect();
         parts.join(": ")
     }
@@ -49,7 +52,10 @@ impl Cause {
         let (heading, frames) = text.split_at(frames_start.unwrap_or(text.len()));
         let (class, message) = heading.split_once(':').unwrap_or((heading, ""));
         let class = class.trim_end();
-        let is_class = class.contains('.') && class.chars().all(|c| c.is_alphanumeric() || "._$".contains(c));
+        let is_class = class.contains('.')
+            && class
+                .chars()
+                .all(|c| c.is_alphanumeric() || "._$".contains(c));
         let message = if is_class { message } else { heading }.trim();
         Self {
             exception: is_class.then(|| class.to_owned()),

@@ -1,7 +1,8 @@
 //! Evaluates a syntax tree for a record.
 //!
-//! `None` is CEL's error value, which results from a missing field or a type mismatch. It propagates through all
-//! operators, also through `!`, unless another operand of `&&` or `||` decides the result.
+//! `None` is CEL's error value, which results from a missing field or a type mismatch. It
+//! propagates through all operators, also through `!`, unless another operand of `&&` or `||`
+//! decides the result.
 
 use memchr::memmem;
 use ottla_storage::batch::Record;
@@ -27,20 +28,27 @@ impl<'a> Scope<'a> {
             Node::Bool(value) => Value::Bool(*value),
             Node::Number(text) => Value::Number(text.into()),
             Node::String(text) => Value::String(text.into()),
-            Node::List(nodes) => {
-                Value::List(nodes.iter().map(|node| self.value(node)).collect::<Option<_>>()?)
-            }
+            Node::List(nodes) => Value::List(
+                nodes
+                    .iter()
+                    .map(|node| self.value(node))
+                    .collect::<Option<_>>()?,
+            ),
             Node::Variable(variable) => self.variable(*variable),
             Node::Index(target, index) => self.value(target)?.get(&self.value(index)?)?,
             Node::Has(field) => Value::Bool(self.value(field).is_some()),
             Node::Size(operand) => Value::integer(self.value(operand)?.size()?),
             Node::Int(operand) => self.value(operand)?.into_integer()?,
-            Node::Matches(operand, regex) => Value::Bool(regex.is_match(&self.value(operand)?.as_text()?)),
+            Node::Matches(operand, regex) => {
+                Value::Bool(regex.is_match(&self.value(operand)?.as_text()?))
+            }
             Node::Binary(operator, left, right) => {
                 Value::Bool(apply(*operator, &self.value(left)?, self.value(right)?)?)
             }
             Node::Not(operand) => Value::Bool(!self.condition(operand)?),
-            Node::Or(operands) => Value::Bool(any(operands.iter().map(|node| self.condition(node)))?),
+            Node::Or(operands) => {
+                Value::Bool(any(operands.iter().map(|node| self.condition(node)))?)
+            }
             Node::And(operands) => {
                 let failures = operands.iter().map(|node| Some(!self.condition(node)?));
                 Value::Bool(!any(failures)?)

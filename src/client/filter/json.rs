@@ -1,4 +1,5 @@
-//! Reads one level of a JSON object or array. Nested values remain text, so their depth needs no stack.
+//! Reads one level of a JSON object or array. Nested values remain text, so their depth needs no
+//! stack.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -16,8 +17,8 @@ pub fn string(json: &str) -> Option<Cow<'_, str>> {
     serde_json::from_str(json).ok().map(|Text(text)| text)
 }
 
-/// Calls `visit` with the name and the JSON text of each member of an object, or without a name for each element of an
-/// array. Returns `None` if `json` is neither, or is invalid.
+/// Calls `visit` with the name and the JSON text of each member of an object, or without a name for
+/// each element of an array. Returns `None` if `json` is neither, or is invalid.
 pub fn for_each<'a>(json: &'a str, visit: &mut dyn FnMut(Option<&str>, &'a str)) -> Option<()> {
     // Checked first, because the error of the parser is expensive.
     json.trim_start().strip_prefix(['{', '['])?;

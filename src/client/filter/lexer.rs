@@ -25,7 +25,8 @@ pub fn tokens(source: &str) -> Result<Vec<(usize, Token<'_>)>, FilterError> {
     let mut rest = source.trim_start();
     while !rest.is_empty() {
         let at = source.len() - rest.len();
-        let (token, size_bytes) = token(rest).map_err(|message| FilterError::new(source, at, message))?;
+        let (token, size_bytes) =
+            token(rest).map_err(|message| FilterError::new(source, at, message))?;
         tokens.push((at, token));
         rest = rest[size_bytes..].trim_start();
     }
@@ -37,7 +38,8 @@ fn token(text: &str) -> Result<(Token<'_>, usize), &'static str> {
     if let Some(symbol) = SYMBOLS.into_iter().find(|symbol| text.starts_with(symbol)) {
         return Ok((Token::Symbol(symbol), symbol.len()));
     }
-    let prefix = |is_part: fn(char) -> bool| &text[..text.find(|c| !is_part(c)).unwrap_or(text.len())];
+    let prefix =
+        |is_part: fn(char) -> bool| &text[..text.find(|c| !is_part(c)).unwrap_or(text.len())];
     let mut characters = text.char_indices();
     match characters.next().map_or(' ', |(_, first)| first) {
         quote @ ('"' | '\'') => string(characters, quote, false),
@@ -49,7 +51,8 @@ fn token(text: &str) -> Result<(Token<'_>, usize), &'static str> {
             let number = prefix(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '+' | '-'));
             if !number::is_valid(number) {
                 return Err(
-                    "invalid number; a string needs quotes, and so does a field such as value[\"a-b\"]",
+                    "invalid number; a string needs quotes, and so does a field such as \
+                     value[\"a-b\"]",
                 );
             }
             Ok((Token::Number(number), number.len()))
@@ -98,6 +101,8 @@ fn escaped(characters: &mut CharIndices<'_>) -> Option<char> {
         'U' => 8,
         _ => return None,
     };
-    let code = (0..digits).try_fold(0, |code, _| Some(code * 16 + characters.next()?.1.to_digit(16)?));
+    let code = (0..digits).try_fold(0, |code, _| {
+        Some(code * 16 + characters.next()?.1.to_digit(16)?)
+    });
     char::from_u32(code?)
 }

@@ -1,12 +1,14 @@
-//! Record filters: plain text, and expressions in a subset of the Common Expression Language (CEL). No I/O.
+//! Record filters: plain text, and expressions in a subset of the Common Expression Language (CEL).
+//! No I/O.
 //!
 //! ```text
 //! content of a search box -> Filter::parse -> TextSearch
 //!                                          -> Expression: lexer -> parser -> evaluate -> value, json, number
 //! ```
 //!
-//! Filters and records are not trusted. An expression has no loops, its size and depth are limited, and its evaluation
-//! takes linear time in the size of the record. The caller decodes keys and values to JSON or text first.
+//! Filters and records are not trusted. An expression has no loops, its size and depth are limited,
+//! and its evaluation takes linear time in the size of the record. The caller decodes keys and
+//! values to JSON or text first.
 
 mod evaluate;
 mod json;
@@ -30,7 +32,8 @@ pub use text::TextSearch;
 /// Maximum size of an expression or a search text.
 pub const FILTER_BYTES_MAX: usize = 4096;
 
-/// Converts the value of a header to text. Returns `None` if the value needs no conversion, or has no text.
+/// Converts the value of a header to text. Returns `None` if the value needs no conversion, or has
+/// no text.
 pub type DecodeHeader = fn(&[u8]) -> Option<String>;
 
 /// Patterns of input that is meant as an expression, even if it is not a valid one.
@@ -40,7 +43,8 @@ static EXPRESSION_SIGNS: LazyLock<RegexSet> = LazyLock::new(|| {
         r"^[\s(!]*(?i:key|value|headers?|partition|offset|timestamp)(\.\w|\.$|\[|\s*([=<>]|!=)|\s+in\s*[\[(])",
         // A function: `has(value.id`
         r#"^[\s(!]*(has|size|int)\(|^[^"{][^\s]*\.(?i:contains|startsWith|endsWith|matches)\("#,
-        // A comparison with a misspelled name: `ofset > 5`. Base64 text can end with `==`, so an operand must follow.
+        // A comparison with a misspelled name: `ofset > 5`. Base64 text can end with `==`, so an
+        // operand must follow.
         r#"^[\s(!]*[\w.]+(\[[^\]]*\][\w.]*)*(\s*[=!<>]=\s*[\w"'-]|\s+[=<>]\s+[\d"'-]|\s+in\s+\[)"#,
         // A membership test: `"source" in header`
         r#"^[\s(!]*("[^"]*"|'[^']*')\s+in\s+\w"#,
@@ -77,8 +81,8 @@ fn check_size(source: &str) -> Result<(), FilterError> {
     Ok(())
 }
 
-/// A condition on `key`, `value`, `headers`, `partition`, `offset` and `timestamp`, such as `value.customer.id == 17`.
-/// docs/using/filters.md describes the language.
+/// A condition on `key`, `value`, `headers`, `partition`, `offset` and `timestamp`, such as
+/// `value.customer.id == 17`. docs/using/filters.md describes the language.
 #[derive(Clone, Debug)]
 pub struct Expression {
     root: Node,
@@ -88,12 +92,18 @@ pub struct Expression {
 }
 
 impl Expression {
-    /// Returns whether the expression is true for a record. A missing field or a type mismatch is not a match.
+    /// Returns whether the expression is true for a record. A missing field or a type mismatch is
+    /// not a match.
     pub fn matches(&self, partition: i32, record: &Record) -> bool {
         self.matches_decoded(partition, record, |_| None)
     }
 
-    fn matches_decoded(&self, partition: i32, record: &Record, decode_header: DecodeHeader) -> bool {
+    fn matches_decoded(
+        &self,
+        partition: i32,
+        record: &Record,
+        decode_header: DecodeHeader,
+    ) -> bool {
         evaluate::Scope {
             partition,
             record,
@@ -133,7 +143,8 @@ pub enum Filter {
 impl Filter {
     /// Classifies the input as text or as an expression. Input in double quotes is always text.
     ///
-    /// Fails if the input resembles an expression but is invalid, because a text search for it would find nothing.
+    /// Fails if the input resembles an expression but is invalid, because a text search for it
+    /// would find nothing.
     pub fn parse(input: &str) -> Result<Self, FilterError> {
         check_size(input)?;
         let text = input.trim();
@@ -142,8 +153,11 @@ impl Filter {
         }
         let is_meant_as_expression = EXPRESSION_SIGNS.is_match(text.as_bytes());
         let error = match parser::parse(input) {
-            Ok(expression) if !expression.root.is_operand() => return Ok(Self::Expression(expression)),
-            // `key.pem` is a valid test of a boolean field, but is more likely text or an incomplete comparison.
+            Ok(expression) if !expression.root.is_operand() => {
+                return Ok(Self::Expression(expression));
+            }
+            // `key.pem` is a valid test of a boolean field, but is more likely text or an
+            // incomplete comparison.
             Ok(_) => FilterError::new(input, input.len(), "expected a comparison, such as == true"),
             Err(error) => error,
         };
@@ -157,7 +171,8 @@ impl Filter {
         TextSearch::new(unquoted(text).unwrap_or(text)).map(Self::Text)
     }
 
-    /// Returns an upper estimate of the memory that the automata of the filter take after many records.
+    /// Returns an upper estimate of the memory that the automata of the filter take after many
+    /// records.
     pub fn memory_bytes(&self) -> usize {
         match self {
             Self::All => 0,
@@ -171,16 +186,24 @@ impl Filter {
     }
 
     /// Like [`Self::matches`], for a caller that shows binary header values as text.
-    pub fn matches_decoded(&self, partition: i32, record: &Record, decode_header: DecodeHeader) -> bool {
+    pub fn matches_decoded(
+        &self,
+        partition: i32,
+        record: &Record,
+        decode_header: DecodeHeader,
+    ) -> bool {
         match self {
             Self::All => true,
             Self::Text(text) => text.matches(record) || text.matches_headers(record, decode_header),
-            Self::Expression(expression) => expression.matches_decoded(partition, record, decode_header),
+            Self::Expression(expression) => {
+                expression.matches_decoded(partition, record, decode_header)
+            }
         }
     }
 }
 
-/// Returns the text between the outer double quotes. A fragment of JSON, such as `"state":"paid"`, keeps its quotes.
+/// Returns the text between the outer double quotes. A fragment of JSON, such as `"state":"paid"`,
+/// keeps its quotes.
 fn unquoted(text: &str) -> Option<&str> {
     let inner = text.strip_prefix('"')?.strip_suffix('"')?;
     (!inner.is_empty() && !inner.contains("\":")).then_some(inner)

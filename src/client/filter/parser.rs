@@ -22,9 +22,11 @@ const DEPTH_MAX: usize = 32;
 /// Limits for the regular expressions of one expression.
 const REGEXES_MAX: usize = 8;
 const REGEX_BYTES_MAX: usize = 1 << 20;
-/// Memory of a regular expression with its forward and reverse lazy DFA, which have 2 MiB each by default.
+/// Memory of a regular expression with its forward and reverse lazy DFA, which have 2 MiB each by
+/// default.
 pub const REGEX_MEMORY_BYTES: usize = REGEX_BYTES_MAX + (4 << 20);
-/// In the worst case, each byte of a record takes one step for each position, and a match cannot be cancelled.
+/// In the worst case, each byte of a record takes one step for each position, and a match cannot be
+/// cancelled.
 const POSITIONS_MAX: usize = 300;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,7 +78,10 @@ impl Node {
     /// Returns whether the node only names a value, and tests nothing.
     pub fn is_operand(&self) -> bool {
         use Node::{And, Binary, Has, Matches, Not, Or};
-        !matches!(self, Has(_) | Matches(..) | Binary(..) | Not(_) | And(_) | Or(_))
+        !matches!(
+            self,
+            Has(_) | Matches(..) | Binary(..) | Not(_) | And(_) | Or(_)
+        )
     }
 
     fn may_be_bool(&self) -> bool {
@@ -110,7 +115,8 @@ pub fn parse(source: &str) -> Parsed<Expression> {
     })
 }
 
-/// Counts the characters, classes and assertions of a regular expression, with its repetitions expanded.
+/// Counts the characters, classes and assertions of a regular expression, with its repetitions
+/// expanded.
 fn positions(tree: &Hir) -> usize {
     match tree.kind() {
         HirKind::Literal(literal) => String::from_utf8_lossy(&literal.0).chars().count(),
@@ -148,7 +154,9 @@ impl<'a> Parser<'a> {
     }
 
     fn take(&mut self) -> (usize, Token<'a>) {
-        self.tokens.pop_front().unwrap_or((self.source.len(), Token::End))
+        self.tokens
+            .pop_front()
+            .unwrap_or((self.source.len(), Token::End))
     }
 
     /// Consumes the next token if it is this symbol.
@@ -198,7 +206,8 @@ impl<'a> Parser<'a> {
         self.chain(depth, "&&", Self::relation, Node::And)
     }
 
-    /// Parses the operands of a logical operator into one node, so that a long chain does not deepen the tree.
+    /// Parses the operands of a logical operator into one node, so that a long chain does not
+    /// deepen the tree.
     fn chain(
         &mut self,
         depth: usize,
@@ -287,10 +296,15 @@ impl<'a> Parser<'a> {
                 return Err(self.error_at(at, format!("unknown method {name}; expected {known}")));
             }
         };
-        Ok(Node::Binary(operator, target, self.until(")", depth)?.into()))
+        Ok(Node::Binary(
+            operator,
+            target,
+            self.until(")", depth)?.into(),
+        ))
     }
 
-    /// Parses the argument of `matches`. It must be a literal, so that records cannot supply patterns.
+    /// Parses the argument of `matches`. It must be a literal, so that records cannot supply
+    /// patterns.
     fn regex(&mut self) -> Parsed<Regex> {
         let (at, pattern) = match self.take() {
             (at, Token::String(pattern)) => (at, pattern),
@@ -299,10 +313,13 @@ impl<'a> Parser<'a> {
         self.expect(")")?;
         self.regexes += 1;
         if self.regexes > REGEXES_MAX {
-            let message = format!("an expression can have at most {REGEXES_MAX} regular expressions");
+            let message =
+                format!("an expression can have at most {REGEXES_MAX} regular expressions");
             return Err(self.error_at(at, message));
         }
-        let regex = RegexBuilder::new(&pattern).size_limit(REGEX_BYTES_MAX).build();
+        let regex = RegexBuilder::new(&pattern)
+            .size_limit(REGEX_BYTES_MAX)
+            .build();
         if regex.is_ok()
             && let Ok(tree) = ParserBuilder::new().utf8(false).build().parse(&pattern)
         {
@@ -310,7 +327,8 @@ impl<'a> Parser<'a> {
         }
         if self.positions > POSITIONS_MAX {
             let message = format!(
-                "regular expressions can have at most {POSITIONS_MAX} characters, including repetitions"
+                "regular expressions can have at most {POSITIONS_MAX} characters, including \
+                 repetitions"
             );
             return Err(self.error_at(at, message));
         }
@@ -324,7 +342,10 @@ impl<'a> Parser<'a> {
                 .trim_start_matches("error: ");
             self.error_at(
                 at,
-                format!("invalid regular expression: {}", reason.trim_end_matches('.')),
+                format!(
+                    "invalid regular expression: {}",
+                    reason.trim_end_matches('.')
+                ),
             )
         })
     }
@@ -335,7 +356,9 @@ impl<'a> Parser<'a> {
             (_, Token::String(text)) => Ok(Node::String(text)),
             (_, Token::Symbol("(")) => self.until(")", self.deeper(depth)?),
             (_, Token::Symbol("[")) => self.list(self.deeper(depth)?),
-            (at, Token::Name(name)) if *self.peek() == Token::Symbol("(") => self.call(at, name, depth),
+            (at, Token::Name(name)) if *self.peek() == Token::Symbol("(") => {
+                self.call(at, name, depth)
+            }
             (at, Token::Name(name)) => self.name(at, name),
             (at, _) => Err(self.error_at(at, "expected a value")),
         }
@@ -379,8 +402,11 @@ impl<'a> Parser<'a> {
             "offset" => Variable::Offset,
             "timestamp" => Variable::Timestamp,
             _ => {
-                let known = "key, value, headers, partition, offset, timestamp, or a string in quotes";
-                return Err(self.error_at(at_bytes, format!("unknown name {name}; expected {known}")));
+                let known =
+                    "key, value, headers, partition, offset, timestamp, or a string in quotes";
+                return Err(
+                    self.error_at(at_bytes, format!("unknown name {name}; expected {known}"))
+                );
             }
         };
         self.variables.push(variable);

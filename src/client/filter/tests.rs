@@ -28,7 +28,12 @@ fn record(key: Option<&[u8]>, value: &[u8]) -> Record {
 
 /// Returns `None` if neither the expression nor its negation matches.
 fn evaluate(source: &str, record: &Record) -> Option<bool> {
-    let matches = |source: &str| source.parse::<Expression>().expect(source).matches(2, record);
+    let matches = |source: &str| {
+        source
+            .parse::<Expression>()
+            .expect(source)
+            .matches(2, record)
+    };
     let (is_true, is_false) = (matches(source), matches(&format!("!({source})")));
     (is_true != is_false).then_some(is_true)
 }
@@ -49,9 +54,11 @@ fn true_expressions_match() {
         "value.paid && value.note == null && value.id != null",
         "value.customer.name == 'Müller' && size(value.customer.name) == 6",
         r#"value["customer"]['a-b'] < -4.5 && value.tags[2][0] == 3"#,
-        "value.tags == ['new', 2, [3]] && value.tags.size() == 3 && 2 in value.tags && 'id' in value",
+        "value.tags == ['new', 2, [3]] && value.tags.size() == 3 && 2 in value.tags && 'id' in \
+         value",
         "key == 17 && key == '17' && key in [1, 17,] && size(key) == 2 && int(value.long) == key",
-        "headers.source == 'Web' && headers['retries'] > 2 && headers.empty == null && 'empty' in headers",
+        "headers.source == 'Web' && headers['retries'] > 2 && headers.empty == null && 'empty' in \
+         headers",
         "partition == 2 && offset == 40 && timestamp == 1000",
         "has(value.note) && !has(value.none) && !has(value.none.deeper)",
         r"value.contains('price') && value.customer.name.startsWith('M\u00fc') && key.endsWith('7')",
@@ -153,7 +160,10 @@ fn errors_have_a_column() {
             "key.matches('(')",
             "column 13: invalid regular expression: unclosed group",
         ),
-        ("key.matches(value)", "column 13: expected a regular expression"),
+        (
+            "key.matches(value)",
+            "column 13: expected a regular expression",
+        ),
         ("offset == 1x", "column 11: invalid number"),
     ] {
         let error = source.parse::<Expression>().unwrap_err().to_string();
@@ -172,9 +182,18 @@ fn hostile_expressions_are_refused() {
         ("!".repeat(4000), "32 levels"),
         ("size(".repeat(800), "32 levels"),
         (format!("value{}", ".a".repeat(2000)), "32 levels"),
-        ("key.matches('((a{100}){100}){100}')".to_owned(), "size limit"),
-        ("key.matches('[ab]*a[ab]{5000}c')".to_owned(), "300 characters"),
-        (["key.matches('(ab?){100}')"; 2].join("||"), "300 characters"),
+        (
+            "key.matches('((a{100}){100}){100}')".to_owned(),
+            "size limit",
+        ),
+        (
+            "key.matches('[ab]*a[ab]{5000}c')".to_owned(),
+            "300 characters",
+        ),
+        (
+            ["key.matches('(ab?){100}')"; 2].join("||"),
+            "300 characters",
+        ),
         (["key.matches('a')"; 9].join("||"), "8 regular expressions"),
     ] {
         let error = source.parse::<Expression>().unwrap_err();
@@ -182,7 +201,8 @@ fn hostile_expressions_are_refused() {
     }
 }
 
-/// With backtracking, recursion or quadratic time, this test would not end or would overflow the stack.
+/// With backtracking, recursion or quadratic time, this test would not end or would overflow the
+/// stack.
 #[test]
 fn hostile_records_are_harmless() {
     let letters = record(None, ("a".repeat(1 << 20) + "b").as_bytes());
@@ -210,7 +230,14 @@ fn text_is_found_in_all_parts_and_in_escaped_json() {
         br#"{"a":"M\u00FCller \"x\" a\/b \ud83d\ude00"}"#,
     );
     let is_found = |text: &str| TextSearch::new(text).unwrap().matches(&record);
-    for text in ["ärger", "MÜLLER", "wEB", "RETRIES", "a.c", r#"r "x" a/b 😀"#] {
+    for text in [
+        "ärger",
+        "MÜLLER",
+        "wEB",
+        "RETRIES",
+        "a.c",
+        r#"r "x" a/b 😀"#,
+    ] {
         assert!(is_found(text), "{text}");
     }
     for text in [
@@ -240,7 +267,12 @@ fn input_is_classified() {
     assert_kind("all", &["", "  "]);
     assert_kind(
         "expression",
-        &["value.id == 17", " 5 < offset", "'a' in headers", "!value.paid"],
+        &[
+            "value.id == 17",
+            " 5 < offset",
+            "'a' in headers",
+            "!value.paid",
+        ],
     );
     let texts = [
         "17",

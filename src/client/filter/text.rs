@@ -5,14 +5,14 @@ use regex::bytes::{Regex, RegexBuilder};
 
 use crate::{DecodeHeader, FILTER_BYTES_MAX, FilterError, check_size};
 
-/// Limit of the lazy DFA, which grows on demand. The states of the longest text fit, so the search never falls back to a
-/// slower engine.
+/// Limit of the lazy DFA, which grows on demand. The states of the longest text fit, so the search
+/// never falls back to a slower engine.
 const DFA_BYTES_MAX: usize = 32 << 20;
 
 /// Finds a text in the key, the value, and the names and values of headers, ignoring case.
 ///
-/// It also finds the text in JSON strings that escape its characters, such as `M\u00fcller`. JSON is not parsed, and
-/// nothing is allocated for a record.
+/// It also finds the text in JSON strings that escape its characters, such as `M\u00fcller`. JSON
+/// is not parsed, and nothing is allocated for a record.
 #[derive(Clone, Debug)]
 pub struct TextSearch(Regex);
 
@@ -36,7 +36,10 @@ impl TextSearch {
     }
 
     pub(crate) fn matches_headers(&self, record: &Record, decode: DecodeHeader) -> bool {
-        let mut texts = record.headers.slices().filter_map(|(_, value)| decode(value?));
+        let mut texts = record
+            .headers
+            .slices()
+            .filter_map(|(_, value)| decode(value?));
         texts.any(|text| self.0.is_match(text.as_bytes()))
     }
 
@@ -49,7 +52,8 @@ impl TextSearch {
     }
 }
 
-/// Returns a pattern for a character, and for the escape sequences that common JSON encoders write for it.
+/// Returns a pattern for a character, and for the escape sequences that common JSON encoders write
+/// for it.
 fn spellings(character: char) -> String {
     let literal = regex::escape(character.encode_utf8(&mut [0; 4]));
     match character {

@@ -1,4 +1,5 @@
-//! Values of expressions, and the operations on them. An operation returns `None` for a missing field or a type mismatch.
+//! Values of expressions, and the operations on them. An operation returns `None` for a missing
+//! field or a type mismatch.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -23,7 +24,8 @@ pub enum Value<'a> {
     Headers(&'a RecordHeaders, DecodeHeader),
     /// A binary header value with its text, such as the digits of an integer.
     Decoded(&'a [u8], String),
-    /// A key, a value or a header value. It has no declared type, so each operation reads it as text or as JSON.
+    /// A key, a value or a header value. It has no declared type, so each operation reads it as
+    /// text or as JSON.
     Data(&'a [u8]),
 }
 
@@ -66,7 +68,8 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Returns the bytes of a string. Data that is a JSON string, such as a decoded Avro key, loses its quotes.
+    /// Returns the bytes of a string. Data that is a JSON string, such as a decoded Avro key, loses
+    /// its quotes.
     pub fn as_text(&self) -> Option<Cow<'_, [u8]>> {
         match self {
             Self::String(text) => Some(text.as_bytes().into()),
@@ -99,7 +102,10 @@ impl<'a> Value<'a> {
             (Self::Data(data), _) => Self::parse(data)?.get(index),
             (Self::Headers(headers, decode), _) => {
                 let wanted = index.as_text()?;
-                let (_, value) = headers.slices().filter(|(name, _)| **name == *wanted).last()?;
+                let (_, value) = headers
+                    .slices()
+                    .filter(|(name, _)| **name == *wanted)
+                    .last()?;
                 let decoded = value.and_then(|data| Some(Self::Decoded(data, decode(data)?)));
                 Some(decoded.unwrap_or_else(|| Self::data(value)))
             }
@@ -159,8 +165,8 @@ impl<'a> Value<'a> {
                 }
                 let mut is_found = false;
                 json::for_each(array, &mut |_, element| {
-                    is_found =
-                        is_found || Self::from_json(element).and_then(|e| e.equals(item)) == Some(true);
+                    is_found = is_found
+                        || Self::from_json(element).and_then(|e| e.equals(item)) == Some(true);
                 })?;
                 Some(is_found)
             }
@@ -179,7 +185,8 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Compares for equality. Null can be compared with everything, and an array with a list of the expression.
+    /// Compares for equality. Null can be compared with everything, and an array with a list of the
+    /// expression.
     pub fn equals(&self, other: &Self) -> Option<bool> {
         match (self, other) {
             (Self::Null, value) | (value, Self::Null) => Some(matches!(value, Self::Null)),
@@ -203,8 +210,12 @@ impl<'a> Value<'a> {
         match (self, other) {
             (Self::Bool(left), Self::Bool(right)) => Some(left.cmp(right)),
             (Self::Number(left), Self::Number(right)) => Some(number::compare(left, right)),
-            (Self::Data(data), Self::Bool(_) | Self::Number(_)) => Self::parse(data)?.compare(other),
-            (Self::Bool(_) | Self::Number(_), Self::Data(data)) => self.compare(&Self::parse(data)?),
+            (Self::Data(data), Self::Bool(_) | Self::Number(_)) => {
+                Self::parse(data)?.compare(other)
+            }
+            (Self::Bool(_) | Self::Number(_), Self::Data(data)) => {
+                self.compare(&Self::parse(data)?)
+            }
             (Self::Decoded(_, left), Self::Number(right)) => {
                 number::is_valid(left).then(|| number::compare(left, right))
             }

@@ -113,11 +113,12 @@ named_codes! {
 }
 
 impl ResourceType {
-    /// Operations that can be allowed or denied on resources of this type, in addition to [`Operation::All`].
+    /// Operations that can be allowed or denied on resources of this type, in addition to
+    /// [`Operation::All`].
     pub fn operations(self) -> &'static [Operation] {
         use Operation::{
-            Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe, DescribeConfigs,
-            DescribeTokens, IdempotentWrite, Read, TwoPhaseCommit, Write,
+            Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe,
+            DescribeConfigs, DescribeTokens, IdempotentWrite, Read, TwoPhaseCommit, Write,
         };
         match self {
             Self::Topic => &[
@@ -289,10 +290,11 @@ macro_rules! filter_message {
 }
 
 impl Client {
-    /// Returns whether the principal has all of these permissions on the cluster. The broker logs no denial for this request.
-    /// The result is false without Describe on the cluster (KIP-430).
+    /// Returns whether the principal has all of these permissions on the cluster. The broker logs
+    /// no denial for this request. The result is false without Describe on the cluster (KIP-430).
     pub async fn may_on_cluster(&self, operations: &[Operation]) -> Result<bool, ClientError> {
-        let request = DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
+        let request =
+            DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
         let response = self.retry(|| self.any(&request)).await?;
         check(response.error_code, response.error_message.as_ref())?;
         let allowed = response.cluster_authorized_operations;
@@ -377,7 +379,10 @@ mod tests {
 
     #[test]
     fn names_are_parsed_in_any_case() {
-        assert_eq!(Operation::parse("AlterConfigs"), Some(Operation::AlterConfigs));
+        assert_eq!(
+            Operation::parse("AlterConfigs"),
+            Some(Operation::AlterConfigs)
+        );
         assert_eq!(Operation::parse("READ"), Some(Operation::Read));
         assert_eq!(PatternType::parse("prefixed"), Some(PatternType::Prefixed));
         assert_eq!(Operation::parse("unknown"), None);

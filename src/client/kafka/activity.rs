@@ -9,7 +9,8 @@ use ottla_wire::activity::{ActivityRequest, KEY};
 use crate::{Client, ClientError, check};
 
 impl Client {
-    /// Returns the activity of one broker, or `None` if it is not an Ottla broker. Such a broker receives no request.
+    /// Returns the activity of one broker, or `None` if it is not an Ottla broker. Such a broker
+    /// receives no request.
     ///
     /// Requires Describe on the cluster. Does not retry; `limit` includes the time for connecting.
     pub async fn activity(
@@ -18,7 +19,10 @@ impl Client {
         query: &Query,
         limit: Duration,
     ) -> Result<Option<Report>, ClientError> {
-        match self.broker_within(broker, &ActivityRequest(query), limit).await {
+        match self
+            .broker_within(broker, &ActivityRequest(query), limit)
+            .await
+        {
             Ok(response) => {
                 check(response.error_code, None)?;
                 Ok(Some(response.report))

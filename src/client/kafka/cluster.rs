@@ -44,7 +44,8 @@ pub struct Cluster {
     /// `None` if the cluster is older than Kafka 0.10.1.
     pub id: Option<String>,
     pub nodes: BTreeMap<i32, Node>,
-    /// Node to which controller requests are sent. With KRaft, this is an arbitrary broker, which forwards them.
+    /// Node to which controller requests are sent. With KRaft, this is an arbitrary broker, which
+    /// forwards them.
     pub controller: Option<i32>,
 }
 
@@ -59,8 +60,8 @@ pub enum CoordinatorKind {
 pub struct Client {
     settings: ClientSettings,
     peers: Arc<BrokerPeers>,
-    /// Separate connections for controller requests. While there is no active controller, a broker cannot answer a
-    /// forwarded request, which blocks all later requests on the same connection.
+    /// Separate connections for controller requests. While there is no active controller, a broker
+    /// cannot answer a forwarded request, which blocks all later requests on the same connection.
     controller_peers: Arc<BrokerPeers>,
     /// Node that answered the last call of [`Self::any`]. The next call tries this node first.
     responsive: Arc<Mutex<Option<Arc<Peer>>>>,
@@ -70,13 +71,15 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects to a bootstrap server and fetches the cluster metadata. Retries until the API timeout expires.
+    /// Connects to a bootstrap server and fetches the cluster metadata. Retries until the API
+    /// timeout expires.
     pub async fn connect(settings: ClientSettings) -> Result<Self, ClientError> {
         let limit = settings.api_timeout;
         Self::connect_within(settings, limit, |_| {}).await
     }
 
-    /// Like [`Self::connect`], but retries for at most `limit`. Calls `on_failure` after each failed attempt.
+    /// Like [`Self::connect`], but retries for at most `limit`. Calls `on_failure` after each
+    /// failed attempt.
     pub async fn connect_within(
         settings: ClientSettings,
         limit: Duration,
@@ -101,7 +104,8 @@ impl Client {
         }
     }
 
-    /// Returns a client on the same connections that does not retry, and waits at most `limit` for a response.
+    /// Returns a client on the same connections that does not retry, and waits at most `limit` for
+    /// a response.
     pub fn without_retries(&self, limit: Duration) -> Self {
         Self {
             settings: ClientSettings {
@@ -117,8 +121,9 @@ impl Client {
         }
     }
 
-    /// Sends requests for the controller, and those that any broker can serve, only to `node`, so that the metadata in the
-    /// responses never goes back in time. A client inside a broker keeps that broker.
+    /// Sends requests for the controller, and those that any broker can serve, only to `node`, so
+    /// that the metadata in the responses never goes back in time. A client inside a broker keeps
+    /// that broker.
     pub fn pinned_to(mut self, node: &Node) -> Self {
         if self.settings.pinned_broker.is_none() {
             self.settings.pinned_broker = Some(node.id);
@@ -147,8 +152,8 @@ impl Client {
         self.cluster.lock().clone()
     }
 
-    /// Returns the cluster metadata. Refreshes it first if it is older than `metadata.max.age.ms` or a node has been
-    /// unreachable. Falls back to the cached metadata if the refresh fails.
+    /// Returns the cluster metadata. Refreshes it first if it is older than `metadata.max.age.ms`
+    /// or a node has been unreachable. Falls back to the cached metadata if the refresh fails.
     pub async fn current_cluster(&self) -> Arc<Cluster> {
         let refreshed_at = *self.refreshed_at.lock();
         if refreshed_at.is_none_or(|at| at.elapsed() >= self.settings.metadata_age) {
@@ -157,8 +162,8 @@ impl Client {
         self.cluster()
     }
 
-    /// Converts the error of a request to a node. If the node is unreachable, marks the cluster metadata as stale,
-    /// because the node may have a new address.
+    /// Converts the error of a request to a node. If the node is unreachable, marks the cluster
+    /// metadata as stale, because the node may have a new address.
     pub(crate) fn node_failed(&self, error: PeerError) -> ClientError {
         if error.is_unreachable() {
             *self.refreshed_at.lock() = None;
@@ -179,7 +184,8 @@ impl Client {
 
     /// Retries an operation after retriable errors, until the API timeout expires.
     ///
-    /// Pass `|| async { .. }`. The compiler cannot prove that the future of an `async ||` closure is `Send`.
+    /// Pass `|| async { .. }`. The compiler cannot prove that the future of an `async ||` closure
+    /// is `Send`.
     pub async fn retry<T, F: Future<Output = Result<T, ClientError>>>(
         &self,
         attempt: impl FnMut() -> F,
@@ -207,10 +213,12 @@ impl Client {
         }
     }
 
-    /// Returns the connections to all bootstrap servers and known nodes. The node that answered last comes first, because
-    /// the others may be down, and each would delay a request until the connection times out.
+    /// Returns the connections to all bootstrap servers and known nodes. The node that answered
+    /// last comes first, because the others may be down, and each would delay a request until the
+    /// connection times out.
     ///
-    /// This is not part of the generic [`Self::any`], so that the sort is compiled once and not for each request type.
+    /// This is not part of the generic [`Self::any`], so that the sort is compiled once and not for
+    /// each request type.
     fn all_peers(&self) -> Vec<Arc<Peer>> {
         if let Some((_, peer)) = self.pinned_peer() {
             return vec![peer];
@@ -219,7 +227,8 @@ impl Client {
         let known = cluster.nodes.values().map(|node| self.peer(node));
         let bootstrap = self.settings.bootstrap.iter().enumerate();
         // Bootstrap servers get negative ids, which cannot collide with broker ids.
-        let bootstrap = bootstrap.map(|(index, address)| self.peers.at(-1 - index as i32, address.clone()));
+        let bootstrap =
+            bootstrap.map(|(index, address)| self.peers.at(-1 - index as i32, address.clone()));
         let mut peers: Vec<Arc<Peer>> = bootstrap.chain(known).collect();
         if let Some(responsive) = &*self.responsive.lock() {
             peers.sort_by_key(|peer| !Arc::ptr_eq(peer, responsive));
@@ -228,7 +237,10 @@ impl Client {
     }
 
     fn pinned_peer(&self) -> Option<(i32, Arc<Peer>)> {
-        let (id, address) = (self.settings.pinned_broker?, self.settings.bootstrap.first()?);
+        let (id, address) = (
+            self.settings.pinned_broker?,
+            self.settings.bootstrap.first()?,
+        );
         Some((id, self.controller_peers.at(id, address.clone())))
     }
 
@@ -248,7 +260,11 @@ impl Client {
     }
 
     /// Sends a request to one broker.
-    pub async fn broker<R: PeerRequest>(&self, id: i32, request: &R) -> Result<R::Response, ClientError> {
+    pub async fn broker<R: PeerRequest>(
+        &self,
+        id: i32,
+        request: &R,
+    ) -> Result<R::Response, ClientError> {
         self.broker_within(id, request, self.settings.request_timeout)
             .await
     }
@@ -271,20 +287,28 @@ impl Client {
         Ok(self.peer(&self.node(id).await?))
     }
 
-    /// Returns the node with this id, even if it joined the cluster after the last metadata refresh.
+    /// Returns the node with this id, even if it joined the cluster after the last metadata
+    /// refresh.
     pub(crate) async fn node(&self, id: i32) -> Result<Node, ClientError> {
         let known = self.current_cluster().await.nodes.get(&id).cloned();
         match known {
             Some(node) => Ok(node),
             None => {
                 let cluster = self.refresh().await?;
-                cluster.nodes.get(&id).cloned().ok_or(ClientError::NoBroker(id))
+                cluster
+                    .nodes
+                    .get(&id)
+                    .cloned()
+                    .ok_or(ClientError::NoBroker(id))
             }
         }
     }
 
     /// Sends a request to the controller, or to the broker that forwards it.
-    pub async fn controller<R: PeerRequest>(&self, request: &R) -> Result<R::Response, ClientError> {
+    pub async fn controller<R: PeerRequest>(
+        &self,
+        request: &R,
+    ) -> Result<R::Response, ClientError> {
         let (id, peer) = self.controller_peer().await?;
         // As in Kafka's admin client, the API timeout also limits each request.
         let limit = match self.settings.api_timeout {
@@ -310,11 +334,14 @@ impl Client {
                 .controller
                 .ok_or(ClientError::NoController)?,
         };
-        Ok((id, self.controller_peers.at(id, self.node(id).await?.address)))
+        Ok((
+            id,
+            self.controller_peers.at(id, self.node(id).await?.address),
+        ))
     }
 
-    /// Handles a failed controller request: refreshes the metadata, so that the next attempt finds the new controller,
-    /// and returns the error to report.
+    /// Handles a failed controller request: refreshes the metadata, so that the next attempt finds
+    /// the new controller, and returns the error to report.
     async fn controller_failed(&self, id: i32, error: PeerError) -> ClientError {
         let is_forwarded = self.settings.endpoints == Endpoints::Brokers;
         let is_broker_running = is_forwarded
@@ -370,8 +397,12 @@ impl Client {
         })
     }
 
-    /// Returns each node and whether it is fenced, in response order. Fenced brokers are only included if `with_fenced` is set.
-    pub async fn describe_nodes(&self, with_fenced: bool) -> Result<Vec<(Node, bool)>, ClientError> {
+    /// Returns each node and whether it is fenced, in response order. Fenced brokers are only
+    /// included if `with_fenced` is set.
+    pub async fn describe_nodes(
+        &self,
+        with_fenced: bool,
+    ) -> Result<Vec<(Node, bool)>, ClientError> {
         let response = self.retry(|| self.describe_cluster(with_fenced)).await?;
         Ok(response
             .brokers
@@ -380,8 +411,9 @@ impl Client {
             .collect())
     }
 
-    /// Returns the incarnation id of each node, as known to one broker. It changes whenever the node starts. `None` if that broker
-    /// is Apache Kafka, or if the user may not describe the cluster.
+    /// Returns the incarnation id of each node, as known to one broker. It changes whenever the
+    /// node starts. `None` if that broker is Apache Kafka, or if the user may not describe the
+    /// cluster.
     ///
     /// Does not retry; `limit` includes the time for connecting.
     pub async fn incarnations(
@@ -389,7 +421,8 @@ impl Client {
         broker: i32,
         limit: Duration,
     ) -> Result<Option<BTreeMap<i32, Uuid>>, ClientError> {
-        let request = DescribeClusterRequest::default().with_unknown_tagged_field(TAG, Bytes::new());
+        let request =
+            DescribeClusterRequest::default().with_unknown_tagged_field(TAG, Bytes::new());
         let response = self.broker_within(broker, &request, limit).await?;
         check(response.error_code, response.error_message.as_ref())?;
         let field = response.unknown_tagged_fields.get(&TAG);
@@ -406,7 +439,10 @@ impl Client {
         .await
     }
 
-    async fn describe_cluster(&self, with_fenced: bool) -> Result<DescribeClusterResponse, ClientError> {
+    async fn describe_cluster(
+        &self,
+        with_fenced: bool,
+    ) -> Result<DescribeClusterResponse, ClientError> {
         let mut request = DescribeClusterRequest::default();
         let is_controller = self.settings.endpoints == Endpoints::Controllers;
         if is_controller {
@@ -414,7 +450,10 @@ impl Client {
         }
         let request = AtLeast {
             version: i16::from(is_controller),
-            request: DescribeCluster { request, with_fenced },
+            request: DescribeCluster {
+                request,
+                with_fenced,
+            },
         };
         let response = self.any(&request).await?;
         check(response.error_code, response.error_message.as_ref())?;
@@ -454,7 +493,8 @@ impl Retries {
         }
     }
 
-    /// Sleeps for the backoff before the next attempt. Fails if `error` is not retriable or the timeout expires.
+    /// Sleeps for the backoff before the next attempt. Fails if `error` is not retriable or the
+    /// timeout expires.
     pub async fn wait(&mut self, error: ClientError) -> Result<(), ClientError> {
         if !error.is_temporary() || self.limit.is_zero() {
             return Err(error);
@@ -485,7 +525,10 @@ impl PeerRequest for DescribeCluster {
 
     fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
         let with_fenced = self.with_fenced && version >= 2;
-        let request = self.request.clone().with_include_fenced_brokers(with_fenced);
+        let request = self
+            .request
+            .clone()
+            .with_include_fenced_brokers(with_fenced);
         request.write_body(version, frame)
     }
 }

@@ -7,7 +7,9 @@ use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult,
 };
-use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use kafka_protocol::messages::{
     DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest,
     ListConfigResourcesResponse,
@@ -30,7 +32,8 @@ pub enum ResourceKind {
     Group = 32,
 }
 
-/// A resource with configs. The name of a broker is its id, or empty for the default of all brokers.
+/// A resource with configs. The name of a broker is its id, or empty for the default of all
+/// brokers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigResource {
     pub kind: ResourceKind,
@@ -119,7 +122,8 @@ impl ConfigResource {
         Self { kind, name }
     }
 
-    /// Returns the id of the broker that serves requests for the resource, or `None` if every broker can serve them.
+    /// Returns the id of the broker that serves requests for the resource, or `None` if every
+    /// broker can serve them.
     fn broker(&self) -> Option<i32> {
         match self.kind {
             ResourceKind::Broker | ResourceKind::BrokerLogger => self.name.parse().ok(),
@@ -127,8 +131,8 @@ impl ConfigResource {
         }
     }
 
-    /// Replaces the generic INVALID_REQUEST error of a broker that does not support this resource type by an error that
-    /// names the required Kafka release.
+    /// Replaces the generic INVALID_REQUEST error of a broker that does not support this resource
+    /// type by an error that names the required Kafka release.
     fn explain(&self, error: ApiError) -> ApiError {
         let (what, release) = match self.kind {
             ResourceKind::Group => ("groups", "4.0"),
@@ -138,20 +142,27 @@ impl ConfigResource {
         if error.code != ErrorCode::InvalidRequest || error.message != error.code.message() {
             return error;
         }
-        let why =
-            format!("The broker does not support configs of {what}, which require Apache Kafka {release}.");
+        let why = format!(
+            "The broker does not support configs of {what}, which require Apache Kafka {release}."
+        );
         ApiError::new(ErrorCode::UnsupportedVersion, Some(&why))
     }
 }
 
 impl Client {
-    /// Returns the configs of a resource, including those with default values and the keys of the balancer.
-    pub async fn describe_configs(&self, resource: &ConfigResource) -> Result<Vec<ConfigEntry>, ClientError> {
-        let request = DescribeConfigsRequest::default().with_unknown_tagged_field(TAG, Bytes::new());
+    /// Returns the configs of a resource, including those with default values and the keys of the
+    /// balancer.
+    pub async fn describe_configs(
+        &self,
+        resource: &ConfigResource,
+    ) -> Result<Vec<ConfigEntry>, ClientError> {
+        let request =
+            DescribeConfigsRequest::default().with_unknown_tagged_field(TAG, Bytes::new());
         self.describe_with(request, resource).await
     }
 
-    /// Returns the configs of a resource that other clients see. Ottla's brokers omit the keys of the balancer.
+    /// Returns the configs of a resource that other clients see. Ottla's brokers omit the keys of
+    /// the balancer.
     pub async fn describe_public_configs(
         &self,
         resource: &ConfigResource,
@@ -178,7 +189,8 @@ impl Client {
         Ok(entries(result).map_err(|error| resource.explain(error))?)
     }
 
-    /// Returns the configs of each topic, or an error for that topic. If `name` is given, only that config is returned.
+    /// Returns the configs of each topic, or an error for that topic. If `name` is given, only that
+    /// config is returned.
     pub async fn topic_configs(
         &self,
         topics: &[&str],
@@ -193,12 +205,14 @@ impl Client {
         topics: &[&str],
         names: &[&str],
     ) -> Result<BTreeMap<String, Result<Vec<ConfigEntry>, ApiError>>, ClientError> {
-        let names = (!names.is_empty()).then(|| names.iter().copied().map(text).collect::<Vec<_>>());
+        let names =
+            (!names.is_empty()).then(|| names.iter().copied().map(text).collect::<Vec<_>>());
         let resource = |topic: &&str| {
             let resource = ConfigResource::new(ResourceKind::Topic, *topic);
             described(&resource).with_configuration_keys(names.clone())
         };
-        let request = DescribeConfigsRequest::default().with_resources(topics.iter().map(resource).collect());
+        let request =
+            DescribeConfigsRequest::default().with_resources(topics.iter().map(resource).collect());
         let response = self.retry(|| self.any_or_controller(&request));
         let results = response.await?.results.into_iter();
         Ok(results
@@ -206,7 +220,8 @@ impl Client {
             .collect())
     }
 
-    /// Sets configs, or resets them to their defaults if the value is `None`. Other configs keep their values.
+    /// Sets configs, or resets them to their defaults if the value is `None`. Other configs keep
+    /// their values.
     pub async fn alter_configs(
         &self,
         resource: &ConfigResource,
@@ -223,14 +238,15 @@ impl Client {
         Ok(outcome.map_err(|error| resource.explain(error))?)
     }
 
-    /// Changes the configs of several resources in one request, and returns the name and the result of each. A request for a
-    /// particular broker must have no other resource.
+    /// Changes the configs of several resources in one request, and returns the name and the result
+    /// of each. A request for a particular broker must have no other resource.
     pub async fn alter_resources(
         &self,
         resources: &[(ConfigResource, Vec<Alteration<'_>>)],
         validate_only: bool,
     ) -> Result<Vec<(String, Result<(), ApiError>)>, ClientError> {
-        let mut request = IncrementalAlterConfigsRequest::default().with_validate_only(validate_only);
+        let mut request =
+            IncrementalAlterConfigsRequest::default().with_validate_only(validate_only);
         for (resource, alterations) in resources {
             let configs = alterations.iter().map(|(name, operation, value)| {
                 AlterableConfig::default()
@@ -262,9 +278,12 @@ impl Client {
         Ok(results.collect())
     }
 
-    /// Returns the names of all resources of a kind that have configs, or `None` if the cluster cannot list them.
-    /// Kafka lists client metrics since 3.7, and other resources since 4.1.
-    pub async fn config_resources(&self, kind: ResourceKind) -> Result<Option<Vec<String>>, ClientError> {
+    /// Returns the names of all resources of a kind that have configs, or `None` if the cluster
+    /// cannot list them. Kafka lists client metrics since 3.7, and other resources since 4.1.
+    pub async fn config_resources(
+        &self,
+        kind: ResourceKind,
+    ) -> Result<Option<Vec<String>>, ClientError> {
         let request = ListConfigResources { kind };
         let response = match self.retry(|| self.any(&request)).await {
             Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => return Ok(None),
@@ -279,7 +298,8 @@ impl Client {
         ))
     }
 
-    /// Sends a request to any broker, or to the active controller if the client is connected to controllers.
+    /// Sends a request to any broker, or to the active controller if the client is connected to
+    /// controllers.
     pub(super) async fn any_or_controller<R: PeerRequest>(
         &self,
         request: &R,
@@ -324,7 +344,8 @@ fn entry(config: DescribeConfigsResourceResult) -> ConfigEntry {
     }
 }
 
-/// ListConfigResources request for one resource type. Version 0 has no fields and only lists client metrics.
+/// ListConfigResources request for one resource type. Version 0 has no fields and only lists client
+/// metrics.
 struct ListConfigResources {
     kind: ResourceKind,
 }

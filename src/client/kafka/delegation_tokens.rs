@@ -1,4 +1,5 @@
-//! Delegation tokens (KIP-48): credentials that a user creates for other processes, and that expire.
+//! Delegation tokens (KIP-48): credentials that a user creates for other processes, and that
+//! expire.
 
 use std::fmt;
 use std::str::FromStr;
@@ -76,8 +77,8 @@ impl fmt::Display for Principal {
 }
 
 impl Client {
-    /// Creates a token for `owner`, or for the user of this client. If the lifetime is negative, the broker's maximum
-    /// applies.
+    /// Creates a token for `owner`, or for the user of this client. If the lifetime is negative,
+    /// the broker's maximum applies.
     pub async fn create_token(
         &self,
         owner: Option<&Principal>,
@@ -110,7 +111,8 @@ impl Client {
         })
     }
 
-    /// Returns the tokens of these owners that the user may see. Without owners, returns all of them.
+    /// Returns the tokens of these owners that the user may see. Without owners, returns all of
+    /// them.
     pub async fn tokens(&self, owners: &[Principal]) -> Result<Vec<DelegationToken>, ClientError> {
         let owner = |owner: &Principal| {
             DescribeDelegationTokenOwner::default()
@@ -118,8 +120,8 @@ impl Client {
                 .with_principal_name(text(&owner.name))
         };
         let owners: Vec<_> = owners.iter().map(owner).collect();
-        let request =
-            DescribeDelegationTokenRequest::default().with_owners(Some(owners).filter(|all| !all.is_empty()));
+        let request = DescribeDelegationTokenRequest::default()
+            .with_owners(Some(owners).filter(|all| !all.is_empty()));
         let response = self.retry(|| self.any(&request)).await?;
         check_token(response.error_code)?;
         let tokens = response.tokens.into_iter().map(|token| DelegationToken {
@@ -142,8 +144,8 @@ impl Client {
         Ok(tokens.collect())
     }
 
-    /// Extends the time until the token expires, and returns the new time in milliseconds. With a negative period, the
-    /// broker's default applies.
+    /// Extends the time until the token expires, and returns the new time in milliseconds. With a
+    /// negative period, the broker's default applies.
     pub async fn renew_token(&self, hmac: &[u8], period_ms: i64) -> Result<i64, ClientError> {
         let request = RenewDelegationTokenRequest::default()
             .with_hmac(Bytes::copy_from_slice(hmac))
@@ -153,8 +155,8 @@ impl Client {
         Ok(response.expiry_timestamp_ms)
     }
 
-    /// Sets the time after which the token expires, and returns it in milliseconds. With a negative period, the token
-    /// expires immediately.
+    /// Sets the time after which the token expires, and returns it in milliseconds. With a negative
+    /// period, the token expires immediately.
     pub async fn expire_token(&self, hmac: &[u8], period_ms: i64) -> Result<i64, ClientError> {
         let request = ExpireDelegationTokenRequest::default()
             .with_hmac(Bytes::copy_from_slice(hmac))
@@ -165,7 +167,8 @@ impl Client {
     }
 }
 
-/// Like [`check`], but adds an error message, because delegation token responses only contain error codes.
+/// Like [`check`], but adds an error message, because delegation token responses only contain error
+/// codes.
 fn check_token(code: i16) -> Result<(), ApiError> {
     let message = match ErrorCode::from_code(code) {
         Some(ErrorCode::DelegationTokenAuthDisabled) => {
@@ -176,8 +179,8 @@ fn check_token(code: i16) -> Result<(), ApiError> {
             "The user is neither the owner nor a renewer of the delegation token."
         }
         Some(ErrorCode::DelegationTokenRequestNotAllowed) => {
-            "Delegation tokens can only be managed by users that log in with SASL or a TLS certificate, and \
-             not by those that log in with a delegation token."
+            "Delegation tokens can only be managed by users that log in with SASL or a TLS \
+             certificate, and not by those that log in with a delegation token."
         }
         Some(ErrorCode::DelegationTokenAuthorizationFailed) => {
             "The user may not manage delegation tokens of this owner."

@@ -29,7 +29,10 @@ pub enum ClientError {
     Api(#[from] ApiError),
     /// The operation timed out while retrying. `last` is the error of the last attempt.
     #[error("no success within {:.1} s: {last}", .after.as_secs_f32())]
-    TimedOut { after: Duration, last: Box<ClientError> },
+    TimedOut {
+        after: Duration,
+        last: Box<ClientError>,
+    },
     /// The cluster has no node with this id.
     #[error("broker {0} is not available")]
     NoBroker(i32),
@@ -67,11 +70,17 @@ const IRREGULAR_EXCEPTIONS: &[(ErrorCode, &str)] = &[
     (ErrorCode::RequestTimedOut, "TimeoutException"),
     (ErrorCode::MessageTooLarge, "RecordTooLargeException"),
     (ErrorCode::OffsetMetadataTooLarge, "OffsetMetadataTooLarge"),
-    (ErrorCode::RecordListTooLarge, "RecordBatchTooLargeException"),
+    (
+        ErrorCode::RecordListTooLarge,
+        "RecordBatchTooLargeException",
+    ),
     (ErrorCode::TopicAlreadyExists, "TopicExistsException"),
     (ErrorCode::InvalidConfig, "InvalidConfigurationException"),
     (ErrorCode::KafkaStorageError, "KafkaStorageException"),
-    (ErrorCode::SaslAuthenticationFailed, "SaslAuthenticationException"),
+    (
+        ErrorCode::SaslAuthenticationFailed,
+        "SaslAuthenticationException",
+    ),
     (
         ErrorCode::DelegationTokenAuthDisabled,
         "DelegationTokenDisabledException",
@@ -81,7 +90,10 @@ const IRREGULAR_EXCEPTIONS: &[(ErrorCode, &str)] = &[
         "UnsupportedByAuthenticationException",
     ),
     (ErrorCode::NonEmptyGroup, "GroupNotEmptyException"),
-    (ErrorCode::InvalidRegularExpression, "InvalidRegularExpression"),
+    (
+        ErrorCode::InvalidRegularExpression,
+        "InvalidRegularExpression",
+    ),
 ];
 
 impl ApiError {
@@ -91,9 +103,13 @@ impl ApiError {
         Self { code, message }
     }
 
-    /// Name of the exception that Kafka's Java clients throw, such as `UnknownTopicOrPartitionException`.
+    /// Name of the exception that Kafka's Java clients throw, such as
+    /// `UnknownTopicOrPartitionException`.
     pub fn exception(&self) -> String {
-        if let Some((_, name)) = IRREGULAR_EXCEPTIONS.iter().find(|(code, _)| *code == self.code) {
+        if let Some((_, name)) = IRREGULAR_EXCEPTIONS
+            .iter()
+            .find(|(code, _)| *code == self.code)
+        {
             return (*name).to_owned();
         }
         let words = self.code.name().split('_').map(|word| {
@@ -119,7 +135,8 @@ impl ApiError {
     }
 }
 
-/// Converts the error code of a response. Codes of later versions of Kafka become `UnknownServerError`.
+/// Converts the error code of a response. Codes of later versions of Kafka become
+/// `UnknownServerError`.
 pub fn check(code: i16, message: Option<&StrBytes>) -> Result<(), ApiError> {
     match ErrorCode::from_code(code) {
         Some(ErrorCode::None) => Ok(()),
@@ -136,7 +153,9 @@ impl ClientError {
         match self {
             Self::Api(error) => Some(error.code),
             Self::TimedOut { last, .. } => last.code(),
-            Self::Peer(error) if versions::is_unsupported(error) => Some(ErrorCode::UnsupportedVersion),
+            Self::Peer(error) if versions::is_unsupported(error) => {
+                Some(ErrorCode::UnsupportedVersion)
+            }
             _ => None,
         }
     }
@@ -154,7 +173,8 @@ impl ClientError {
         )
     }
 
-    /// Returns whether the error shows that the client has connected to a controller instead of a broker.
+    /// Returns whether the error shows that the client has connected to a controller instead of a
+    /// broker.
     pub fn is_from_controller(&self) -> bool {
         const METADATA: i16 = <MetadataRequest as PeerRequest>::KEY;
         matches!(
@@ -235,7 +255,10 @@ mod tests {
             name(ErrorCode::UnknownTopicOrPartition),
             "UnknownTopicOrPartitionException"
         );
-        assert_eq!(name(ErrorCode::InvalidTopicException), "InvalidTopicException");
+        assert_eq!(
+            name(ErrorCode::InvalidTopicException),
+            "InvalidTopicException"
+        );
         assert_eq!(
             name(ErrorCode::GroupAuthorizationFailed),
             "GroupAuthorizationException"

@@ -30,7 +30,10 @@ pub enum FeatureChange {
 
 impl Client {
     /// Returns the API versions and features of a node, or of any node if `node` is `None`.
-    pub async fn api_versions(&self, node: Option<i32>) -> Result<ApiVersionsResponse, ClientError> {
+    pub async fn api_versions(
+        &self,
+        node: Option<i32>,
+    ) -> Result<ApiVersionsResponse, ClientError> {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(text("ottla"))
             .with_client_software_version(text(env!("CARGO_PKG_VERSION")));
@@ -63,7 +66,8 @@ impl Client {
         })
     }
 
-    /// Updates feature levels, or only validates the update if `dry_run` is set. Returns the result for each feature.
+    /// Updates feature levels, or only validates the update if `dry_run` is set. Returns the result
+    /// for each feature.
     pub async fn update_features(
         &self,
         levels: &BTreeMap<String, i16>,
@@ -88,7 +92,8 @@ impl Client {
             }
         });
         let (overall, results) = response.await?;
-        // From version 2 on, the response has no per-feature results, so each feature gets the top-level result.
+        // From version 2 on, the response has no per-feature results, so each feature gets the
+        // top-level result.
         let mut by_feature: BTreeMap<String, Result<(), ApiError>> = levels
             .keys()
             .map(|name| (name.clone(), overall.clone()))

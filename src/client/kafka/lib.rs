@@ -5,12 +5,14 @@
 //!                                   -> retry: repeat while the error is temporary
 //! ```
 //!
-//! Requests and responses are the message types of kafka-protocol. [`Client`] finds the node that serves a request, and
-//! [`ottla_peers::Peer`] sends it in the newest version that the node supports.
+//! Requests and responses are the message types of kafka-protocol. [`Client`] finds the node that
+//! serves a request, and [`ottla_peers::Peer`] sends it in the newest version that the node
+//! supports.
 //!
 //! Reading order:
 //! - [`settings`], [`error`], [`cluster`]: the connections to the nodes
-//! - [`topics`], [`partitions`] (leaders, offsets, reassignments, log directories), [`configs`], [`retention`]
+//! - [`topics`], [`partitions`] (leaders, offsets, reassignments, log directories), [`configs`],
+//!   [`retention`]
 //! - [`producer`], [`consumer`], [`groups`], [`transactions`]
 //! - [`acls`], [`quotas`], [`scram`], [`delegation_tokens`]
 //! - [`quorum`], [`features`]
@@ -47,13 +49,13 @@ mod versions;
 
 pub use cluster::{Client, Cluster, CoordinatorKind, Node};
 pub use consumer::{
-    ConsumedRecord, Consumer, ConsumerEvent, ConsumerSettings, FetchedBatch, FetchedBatches, GroupConsumer,
-    GroupSettings, Membership, Subscription, TransactionOutcome,
+    ConsumedRecord, Consumer, ConsumerEvent, ConsumerSettings, FetchedBatch, FetchedBatches,
+    GroupConsumer, GroupSettings, Membership, Subscription, TransactionOutcome,
 };
 pub use error::{ApiError, ClientError, check};
 pub use groups::{
-    Adjustment, CommittedOffsets, Group, GroupKind, GroupMember, GroupPosition, GroupState, ListedGroup,
-    NewOffset, NewOffsets, OffsetAndEpoch,
+    Adjustment, CommittedOffsets, Group, GroupKind, GroupMember, GroupPosition, GroupState,
+    ListedGroup, NewOffset, NewOffsets, OffsetAndEpoch,
 };
 pub use partitions::elections::Election;
 pub use partitions::offsets::{Isolation, OffsetSpec, Position};

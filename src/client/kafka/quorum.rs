@@ -1,4 +1,5 @@
-//! The controller quorum: its voters and observers, and how far each of them has replicated the metadata log.
+//! The controller quorum: its voters and observers, and how far each of them has replicated the
+//! metadata log.
 
 use std::collections::BTreeMap;
 
@@ -126,7 +127,8 @@ impl Client {
         .await
     }
 
-    /// Removes a controller from the voters. The directory id distinguishes controllers that have the same node id.
+    /// Removes a controller from the voters. The directory id distinguishes controllers that have
+    /// the same node id.
     pub async fn remove_voter(&self, id: i32, directory: Uuid) -> Result<(), ClientError> {
         let request = RemoveRaftVoterRequest::default()
             .with_cluster_id(None)
@@ -139,7 +141,8 @@ impl Client {
         .await
     }
 
-    /// Removes the registration of a controller (KIP-1312). A controller that is still running registers again.
+    /// Removes the registration of a controller (KIP-1312). A controller that is still running
+    /// registers again.
     pub async fn unregister_controller(&self, id: i32) -> Result<(), ClientError> {
         let request = UnregisterControllerRequest { controller_id: id };
         self.retry(|| async {

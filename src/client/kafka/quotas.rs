@@ -19,10 +19,12 @@ pub enum QuotaEntityKind {
     Ip,
 }
 
-/// A user, a client id, both, or an IP address. A name of `None` selects the default entity of its type.
+/// A user, a client id, both, or an IP address. A name of `None` selects the default entity of its
+/// type.
 pub type QuotaEntity = BTreeMap<QuotaEntityKind, Option<String>>;
 
-/// Filter for one component of a quota entity. The variants correspond to the match types 0, 1 and 2.
+/// Filter for one component of a quota entity. The variants correspond to the match types 0, 1 and
+/// 2.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QuotaMatch {
     Name(String),
@@ -52,8 +54,12 @@ impl QuotaEntityKind {
 }
 
 impl Client {
-    /// Returns the quotas of the entities that have exactly the components in `filter`. An empty filter returns all quotas.
-    pub async fn quotas(&self, filter: &[(QuotaEntityKind, QuotaMatch)]) -> Result<Vec<Quota>, ClientError> {
+    /// Returns the quotas of the entities that have exactly the components in `filter`. An empty
+    /// filter returns all quotas.
+    pub async fn quotas(
+        &self,
+        filter: &[(QuotaEntityKind, QuotaMatch)],
+    ) -> Result<Vec<Quota>, ClientError> {
         let component = |(kind, condition): &(QuotaEntityKind, QuotaMatch)| {
             let (match_type, name) = match condition {
                 QuotaMatch::Name(name) => (0, Some(text(name))),
@@ -77,7 +83,8 @@ impl Client {
         Ok(response.entries.into_iter().flatten().map(quota).collect())
     }
 
-    /// Sets the limits of an entity, or removes those without a value. Other limits keep their values.
+    /// Sets the limits of an entity, or removes those without a value. Other limits keep their
+    /// values.
     pub async fn alter_quotas(
         &self,
         entity: &QuotaEntity,

@@ -3,23 +3,30 @@
 use ottla_peers::PeerError;
 use ottla_wire::PeerRequest;
 pub use ottla_wire::repair::{
-    Action, Damage, DamageState, Finding, Offsets, QuarantinedFile, RemoteTopic, RemoteWait, Scrub, Status,
+    Action, Damage, DamageState, Finding, Offsets, QuarantinedFile, RemoteTopic, RemoteWait, Scrub,
+    Status,
 };
 use ottla_wire::repair::{DescribeRepairsRequest, StatusResponse};
 
 use crate::{Client, ClientError, check};
 
 impl Client {
-    /// Returns the status of one broker, or `None` if it is not an Ottla broker. Such a broker receives no request.
+    /// Returns the status of one broker, or `None` if it is not an Ottla broker. Such a broker
+    /// receives no request.
     ///
     /// Requires Describe on the cluster. Does not retry.
     pub async fn describe_repairs(&self, broker: i32) -> Result<Option<Status>, ClientError> {
         self.repair_status(broker, &DescribeRepairsRequest).await
     }
 
-    /// Like [`Self::describe_repairs`], after the broker has started the action. Requires Alter on the cluster. To accept a loss,
-    /// it also requires Delete on the topic, and fails with OFFSET_OUT_OF_RANGE unless the broker reports that range as lost.
-    pub async fn alter_repairs(&self, broker: i32, action: &Action) -> Result<Option<Status>, ClientError> {
+    /// Like [`Self::describe_repairs`], after the broker has started the action. Requires Alter on
+    /// the cluster. To accept a loss, it also requires Delete on the topic, and fails with
+    /// OFFSET_OUT_OF_RANGE unless the broker reports that range as lost.
+    pub async fn alter_repairs(
+        &self,
+        broker: i32,
+        action: &Action,
+    ) -> Result<Option<Status>, ClientError> {
         self.repair_status(broker, action).await
     }
 
@@ -33,7 +40,9 @@ impl Client {
                 check(response.error_code, None)?;
                 Ok(Some(response.status))
             }
-            Err(ClientError::Peer(PeerError::UnsupportedVersion { key, .. })) if key == R::KEY => Ok(None),
+            Err(ClientError::Peer(PeerError::UnsupportedVersion { key, .. })) if key == R::KEY => {
+                Ok(None)
+            }
             Err(error) => Err(error),
         }
     }

@@ -2,7 +2,8 @@
 
 use crate::configs::{ConfigEntry, ConfigSource};
 
-/// Topic configs that control retention, with Kafka's defaults. The corresponding broker configs have the prefix `log.`.
+/// Topic configs that control retention, with Kafka's defaults. The corresponding broker configs
+/// have the prefix `log.`.
 const RETENTION: [(&str, &str); 4] = [
     ("retention.ms", "604800000"),
     ("retention.bytes", "-1"),
@@ -10,9 +11,11 @@ const RETENTION: [(&str, &str); 4] = [
     ("remote.storage.enable", "false"),
 ];
 
-/// Describes a change that lowers the retention, adds a cleanup policy or disables tiering. An unknown old value counts as unlimited.
+/// Describes a change that lowers the retention, adds a cleanup policy or disables tiering. An
+/// unknown old value counts as unlimited.
 ///
-/// `config` is the current entry, `value` is `None` for a reset, and `own` is the source of the values of the changed resource.
+/// `config` is the current entry, `value` is `None` for a reset, and `own` is the source of the
+/// values of the changed resource.
 pub fn describe_loss(
     key: &str,
     config: Option<&ConfigEntry>,
@@ -29,7 +32,8 @@ pub fn describe_loss(
             Some(config) => inherited(config, own).unwrap_or_else(|| (*default).to_owned()),
             None => {
                 return Some(format!(
-                    "resetting {key} can delete records, because the value that then applies is unknown"
+                    "resetting {key} can delete records, because the value that then applies is \
+                     unknown"
                 ));
             }
         },
@@ -57,14 +61,23 @@ pub fn describe_loss(
 
 /// Returns the value that applies once `own` no longer sets the config, in the unit of the config.
 fn inherited(config: &ConfigEntry, own: ConfigSource) -> Option<String> {
-    let synonym = config.synonyms.iter().find(|synonym| synonym.source != own)?;
+    let synonym = config
+        .synonyms
+        .iter()
+        .find(|synonym| synonym.source != own)?;
     let value = synonym.value.as_deref()?;
     let unit_ms = match synonym.name.as_str() {
         "log.retention.hours" => 3_600_000,
         "log.retention.minutes" => 60_000,
         _ => return Some(value.to_owned()),
     };
-    Some(value.parse::<i64>().ok()?.saturating_mul(unit_ms).to_string())
+    Some(
+        value
+            .parse::<i64>()
+            .ok()?
+            .saturating_mul(unit_ms)
+            .to_string(),
+    )
 }
 
 #[cfg(test)]
@@ -109,7 +122,15 @@ mod tests {
             is_sensitive: false,
             synonyms: Vec::new(),
         };
-        assert!(describe_loss(&config.name, Some(&config), None, ConfigSource::BrokerDefault).is_some());
+        assert!(
+            describe_loss(
+                &config.name,
+                Some(&config),
+                None,
+                ConfigSource::BrokerDefault
+            )
+            .is_some()
+        );
         assert!(describe_loss("retention.bytes", None, None, ConfigSource::Topic).is_some());
     }
 }

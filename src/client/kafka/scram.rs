@@ -7,7 +7,9 @@ use kafka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
 use kafka_protocol::messages::describe_user_scram_credentials_request::UserName;
-use kafka_protocol::messages::{AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest};
+use kafka_protocol::messages::{
+    AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest,
+};
 use ottla_base::{ErrorCode, Uuid};
 use ottla_security::scram::Mechanism;
 use ottla_tasks::spawn_blocking;
@@ -27,7 +29,8 @@ pub enum ScramChange {
 }
 
 impl Client {
-    /// Returns the given users with their credentials, or all users if there are no names. Unknown users are left out.
+    /// Returns the given users with their credentials, or all users if there are no names. Unknown
+    /// users are left out.
     pub async fn scram_users(
         &self,
         names: &[&str],
@@ -44,7 +47,9 @@ impl Client {
             let credentials = check(user.error_code, user.error_message.as_ref()).map(|()| {
                 let known = user.credential_infos.iter();
                 known
-                    .filter_map(|info| Some((Mechanism::from_code(info.mechanism)?, info.iterations)))
+                    .filter_map(|info| {
+                        Some((Mechanism::from_code(info.mechanism)?, info.iterations))
+                    })
                     .collect()
             });
             (user.user.to_string(), credentials)
@@ -54,14 +59,21 @@ impl Client {
             .collect())
     }
 
-    /// Changes the credentials of a user. Kafka rejects several changes of the same user in one request.
-    pub async fn alter_scram_user(&self, user: &str, changes: &[ScramChange]) -> Result<(), ClientError> {
+    /// Changes the credentials of a user. Kafka rejects several changes of the same user in one
+    /// request.
+    pub async fn alter_scram_user(
+        &self,
+        user: &str,
+        changes: &[ScramChange],
+    ) -> Result<(), ClientError> {
         let mut request = AlterUserScramCredentialsRequest::default();
         for change in changes {
             match change {
                 ScramChange::Set { password, .. } if password.is_empty() => {
                     let message = "Password must not be empty";
-                    return Err(ApiError::new(ErrorCode::UnacceptableCredential, Some(message)).into());
+                    return Err(
+                        ApiError::new(ErrorCode::UnacceptableCredential, Some(message)).into(),
+                    );
                 }
                 ScramChange::Set {
                     mechanism,
@@ -69,7 +81,8 @@ impl Client {
                     password,
                 } => {
                     let salt = Uuid::new_v4().into_bytes();
-                    let salted = salted_password(*mechanism, password.clone(), salt, *iterations).await?;
+                    let salted =
+                        salted_password(*mechanism, password.clone(), salt, *iterations).await?;
                     request.upsertions.push(
                         ScramCredentialUpsertion::default()
                             .with_name(text(user))

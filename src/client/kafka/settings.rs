@@ -34,7 +34,8 @@ pub struct ClientSettings {
     /// Time after which the metadata is requested again. `metadata.max.age.ms`
     pub metadata_age: Duration,
     pub(crate) peer: Connector,
-    /// Id of the broker that receives all requests that are not for a particular broker. It is the only bootstrap server.
+    /// Id of the broker that receives all requests that are not for a particular broker. It is the
+    /// only bootstrap server.
     pub(crate) pinned_broker: Option<i32>,
 }
 
@@ -51,10 +52,12 @@ impl ClientSettings {
         }
         let timeout = |key: &str, default_ms: u64| {
             let timeout_ms = config.number(key, default_ms);
-            timeout_ms.map(Duration::from_millis).map_err(StartError::from)
+            timeout_ms
+                .map(Duration::from_millis)
+                .map_err(StartError::from)
         };
-        let security =
-            Security::open(config.connection()?).map_err(|error| StartError::from(config.locate(error)))?;
+        let security = Security::open(config.connection()?)
+            .map_err(|error| StartError::from(config.locate(error)))?;
         Ok(Self {
             bootstrap,
             endpoints: Endpoints::Brokers,
@@ -70,8 +73,9 @@ impl ClientSettings {
         })
     }
 
-    /// Settings for a client inside a broker, which sends all requests through `connector`. Requests for the controller and
-    /// those that any broker can serve go only to this broker, even if it fails: other brokers would see another principal.
+    /// Settings for a client inside a broker, which sends all requests through `connector`.
+    /// Requests for the controller and those that any broker can serve go only to this broker, even
+    /// if it fails: other brokers would see another principal.
     pub fn inside_broker(
         broker_id: i32,
         address: Address,
@@ -92,5 +96,7 @@ impl ClientSettings {
 }
 
 fn address(entry: &str) -> Result<Address, ClientError> {
-    entry.parse().map_err(|()| ClientError::Address(entry.to_owned()))
+    entry
+        .parse()
+        .map_err(|()| ClientError::Address(entry.to_owned()))
 }

@@ -11,10 +11,12 @@ use tokio::time::{Instant, sleep};
 /// Exit codes after SIGINT and SIGTERM.
 const INTERRUPTED: u8 = 130;
 const TERMINATED: u8 = 143;
-/// Signals within this interval count as one, because `timeout(1)` signals both the process and its process group.
+/// Signals within this interval count as one, because `timeout(1)` signals both the process and its
+/// process group.
 const DUPLICATES_WITHIN: Duration = Duration::from_millis(100);
 
-/// Listener for SIGINT and SIGTERM. Creating it disables their default action of terminating the process.
+/// Listener for SIGINT and SIGTERM. Creating it disables their default action of terminating the
+/// process.
 pub struct Signals {
     interrupt: Signal,
     terminate: Signal,
@@ -37,7 +39,10 @@ impl Signals {
                 _ = self.interrupt.recv() => INTERRUPTED,
                 _ = self.terminate.recv() => TERMINATED,
             };
-            if self.last.is_none_or(|last| last.elapsed() >= DUPLICATES_WITHIN) {
+            if self
+                .last
+                .is_none_or(|last| last.elapsed() >= DUPLICATES_WITHIN)
+            {
                 self.last = Some(Instant::now());
                 return code;
             }
@@ -45,12 +50,14 @@ impl Signals {
     }
 }
 
-/// Graceful shutdown on SIGINT or SIGTERM. The first signal notifies the caller. On the second signal, a background task
-/// exits the process, which also works while the caller is blocked on a full pipe.
+/// Graceful shutdown on SIGINT or SIGTERM. The first signal notifies the caller. On the second
+/// signal, a background task exits the process, which also works while the caller is blocked on a
+/// full pipe.
 pub struct StopSignal(watch::Receiver<Option<u8>>);
 
 impl StopSignal {
-    /// Starts listening for signals. If `limit` is set, the process exits at most that long after the first signal.
+    /// Starts listening for signals. If `limit` is set, the process exits at most that long after
+    /// the first signal.
     pub fn listen(limit: Option<Duration>) -> io::Result<Self> {
         let mut signals = Signals::new()?;
         let (sender, received) = watch::channel(None);

@@ -1,11 +1,12 @@
 //! Escapes control characters in human-readable output.
 //!
-//! Clients choose group ids, client ids and the contents of records. A terminal executes the escape sequences in them,
-//! which can change its title, its clipboard or the lines on the screen.
+//! Clients choose group ids, client ids and the contents of records. A terminal executes the escape
+//! sequences in them, which can change its title, its clipboard or the lines on the screen.
 //!
-//! The commands and tools import the macros of this module in place of those of the standard library, so everything that
-//! they print is escaped. Line feeds and tabs are kept, because they are the layout; [`name`] escapes them too. The
-//! notation is that of JSON, such as `\u001b`, so JSON and YAML documents keep their meaning.
+//! The commands and tools import the macros of this module in place of those of the standard
+//! library, so everything that they print is escaped. Line feeds and tabs are kept, because they
+//! are the layout; [`name`] escapes them too. The notation is that of JSON, such as `\u001b`, so
+//! JSON and YAML documents keep their meaning.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -15,7 +16,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// Whether [`name`] and the macros leave the text for standard output unchanged.
 static IS_STDOUT_VERBATIM: AtomicBool = AtomicBool::new(false);
 
-/// Disables escaping for standard output unless it is a terminal. Scripts expect the exact output of Kafka's tools.
+/// Disables escaping for standard output unless it is a terminal. Scripts expect the exact output
+/// of Kafka's tools.
 pub fn escape_only_for_terminal() {
     IS_STDOUT_VERBATIM.store(!stdout().is_terminal(), Ordering::Relaxed);
 }
@@ -30,7 +32,8 @@ pub fn escape_text(text: &str) -> Cow<'_, str> {
     escape_except(text, &['\n', '\t'])
 }
 
-/// Formats a name or a table cell for standard output. Line feeds are escaped, so that a name cannot forge another row.
+/// Formats a name or a table cell for standard output. Line feeds are escaped, so that a name
+/// cannot forge another row.
 pub fn name(name: impl ToString) -> String {
     let name = name.to_string();
     if IS_STDOUT_VERBATIM.load(Ordering::Relaxed) {
@@ -39,7 +42,8 @@ pub fn name(name: impl ToString) -> String {
     escape_line(&name).into_owned()
 }
 
-/// Formats text for standard output, with control characters escaped unless [`escape_only_for_terminal`] has disabled that.
+/// Formats text for standard output, with control characters escaped unless
+/// [`escape_only_for_terminal`] has disabled that.
 pub fn for_stdout(text: fmt::Arguments<'_>) -> String {
     if IS_STDOUT_VERBATIM.load(Ordering::Relaxed) {
         return text.to_string();
@@ -52,7 +56,8 @@ pub fn for_stderr(text: fmt::Arguments<'_>) -> String {
     escape_text(&text.to_string()).into_owned()
 }
 
-/// Returns whether a character is a control character, separates lines, or overrides the direction of the text.
+/// Returns whether a character is a control character, separates lines, or overrides the direction
+/// of the text.
 fn is_special(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
@@ -73,8 +78,8 @@ fn escape_except<'a>(text: &'a str, kept: &[char]) -> Cow<'a, str> {
     Cow::Owned(escaped)
 }
 
-/// Writer that escapes like [`escape_text`], and writes bytes that are not UTF-8 as `\xff`. Each write must contain whole
-/// characters.
+/// Writer that escapes like [`escape_text`], and writes bytes that are not UTF-8 as `\xff`. Each
+/// write must contain whole characters.
 pub struct Escaping<W> {
     out: W,
     is_enabled: bool,
@@ -83,7 +88,8 @@ pub struct Escaping<W> {
 /// Buffered standard output for records.
 pub type RecordOutput = Escaping<BufWriter<Stdout>>;
 
-/// Opens standard output for records. Only a terminal gets them escaped; files and pipes get their exact bytes.
+/// Opens standard output for records. Only a terminal gets them escaped; files and pipes get their
+/// exact bytes.
 pub fn record_output() -> RecordOutput {
     Escaping {
         out: BufWriter::new(stdout()),

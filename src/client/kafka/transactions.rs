@@ -1,14 +1,17 @@
-//! Transactions and the producers of partitions: list, describe and abort them, and find transactions that hang.
+//! Transactions and the producers of partitions: list, describe and abort them, and find
+//! transactions that hang.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::describe_producers_response::ProducerState;
-use kafka_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use kafka_protocol::messages::write_txn_markers_request::{
+    WritableTxnMarker, WritableTxnMarkerTopic,
+};
 use kafka_protocol::messages::{
-    DescribeProducersRequest, DescribeTransactionsRequest, InitProducerIdRequest, ListTransactionsRequest,
-    ProducerId, TopicName, TransactionalId, WriteTxnMarkersRequest,
+    DescribeProducersRequest, DescribeTransactionsRequest, InitProducerIdRequest,
+    ListTransactionsRequest, ProducerId, TopicName, TransactionalId, WriteTxnMarkersRequest,
 };
 use ottla_base::{ErrorCode, TopicPartition};
 
@@ -74,7 +77,8 @@ impl From<&OpenTransaction> for AbortTarget {
             partition: open.partition.clone(),
             producer_id: open.producer.producer_id.0,
             producer_epoch: open.producer.producer_epoch as i16,
-            // The coordinator epoch is -1 until the producer's first marker is written. Use 0, the lowest valid epoch, instead.
+            // The coordinator epoch is -1 until the producer's first marker is written. Use 0, the
+            // lowest valid epoch, instead.
             coordinator_epoch: open.producer.coordinator_epoch.max(0),
         }
     }
@@ -107,7 +111,8 @@ impl Client {
             .with_transactional_id_pattern(filter.id_pattern.as_ref().map(text));
         let version = match filter {
             TransactionFilter {
-                id_pattern: Some(_), ..
+                id_pattern: Some(_),
+                ..
             } => 2,
             TransactionFilter {
                 min_duration_ms: Some(_),
@@ -121,27 +126,39 @@ impl Client {
             check(response.error_code, None)?;
             Ok(response.transaction_states)
         });
-        let found = response.await?.into_iter().map(|listed| TransactionListing {
-            transactional_id: listed.transactional_id.to_string(),
-            coordinator,
-            producer_id: listed.producer_id.0,
-            state: listed.transaction_state.to_string(),
-        });
+        let found = response
+            .await?
+            .into_iter()
+            .map(|listed| TransactionListing {
+                transactional_id: listed.transactional_id.to_string(),
+                coordinator,
+                producer_id: listed.producer_id.0,
+                state: listed.transaction_state.to_string(),
+            });
         Ok(found.collect())
     }
 
-    pub async fn describe_transaction(&self, transactional_id: &str) -> Result<Transaction, ClientError> {
+    pub async fn describe_transaction(
+        &self,
+        transactional_id: &str,
+    ) -> Result<Transaction, ClientError> {
         let request = DescribeTransactionsRequest::default()
             .with_transactional_ids(vec![TransactionalId(text(transactional_id))]);
         self.retry(|| async {
             let coordinator = self
                 .coordinator(CoordinatorKind::Transaction, transactional_id)
                 .await?;
-            let state = self.broker(coordinator, &request).await?.transaction_states.pop();
-            let state = state.ok_or_else(|| ApiError::new(ErrorCode::TransactionalIdNotFound, None))?;
+            let state = self
+                .broker(coordinator, &request)
+                .await?
+                .transaction_states
+                .pop();
+            let state =
+                state.ok_or_else(|| ApiError::new(ErrorCode::TransactionalIdNotFound, None))?;
             check(state.error_code, None)?;
             let topics = state.topics.iter();
-            let partitions = topics.flat_map(|topic| topic_partitions(&topic.topic, &topic.partitions));
+            let partitions =
+                topics.flat_map(|topic| topic_partitions(&topic.topic, &topic.partitions));
             Ok(Transaction {
                 coordinator,
                 producer_id: state.producer_id.0,
@@ -170,7 +187,8 @@ impl Client {
         .await
     }
 
-    /// Returns the active producers of a partition, as reported by `broker`, or by the leader if `broker` is `None`.
+    /// Returns the active producers of a partition, as reported by `broker`, or by the leader if
+    /// `broker` is `None`.
     pub async fn producers(
         &self,
         partition: &TopicPartition,
@@ -180,12 +198,20 @@ impl Client {
             Some(broker) => broker,
             None => self.leader(partition).await?,
         };
-        let found = self.producers_on(broker, std::slice::from_ref(partition)).await?;
-        Ok(found.into_iter().flat_map(|(_, producers)| producers).collect())
+        let found = self
+            .producers_on(broker, std::slice::from_ref(partition))
+            .await?;
+        Ok(found
+            .into_iter()
+            .flat_map(|(_, producers)| producers)
+            .collect())
     }
 
     async fn leader(&self, partition: &TopicPartition) -> Result<i32, ClientError> {
-        Ok(self.topic(&partition.topic).await?.leader(partition.partition)?)
+        Ok(self
+            .topic(&partition.topic)
+            .await?
+            .leader(partition.partition)?)
     }
 
     async fn producers_on(
@@ -225,16 +251,19 @@ impl Client {
         let response = self
             .broker(self.leader(&target.partition).await?, &request)
             .await?;
-        let topics = response.markers.into_iter().flat_map(|marker| marker.topics);
+        let topics = response
+            .markers
+            .into_iter()
+            .flat_map(|marker| marker.topics);
         for partition in topics.flat_map(|topic| topic.partitions) {
             check(partition.error_code, None)?;
         }
         Ok(())
     }
 
-    /// Returns the hanging transactions in these topics: transactions that have been open for longer than `min_age` and
-    /// that no coordinator will end. They block `read_committed` consumers. If `broker` is given, only its replicas are
-    /// searched.
+    /// Returns the hanging transactions in these topics: transactions that have been open for
+    /// longer than `min_age` and that no coordinator will end. They block `read_committed`
+    /// consumers. If `broker` is given, only its replicas are searched.
     pub async fn hanging_transactions(
         &self,
         topics: &[Topic],
@@ -254,19 +283,25 @@ impl Client {
             return Ok(hanging);
         }
         let filter = TransactionFilter {
-            producer_ids: hanging.iter().map(|open| open.producer.producer_id.0).collect(),
+            producer_ids: hanging
+                .iter()
+                .map(|open| open.producer.producer_id.0)
+                .collect(),
             ..TransactionFilter::default()
         };
         for listed in self.list_transactions(&filter).await? {
             let waiting = match self.describe_transaction(&listed.transactional_id).await {
                 Ok(transaction) => transaction.partitions,
-                Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => Vec::new(),
+                Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => {
+                    Vec::new()
+                }
                 Err(error) => return Err(error),
             };
-            // A transaction is not hanging if its coordinator still lists the partition, because the coordinator will
-            // write the marker.
+            // A transaction is not hanging if its coordinator still lists the partition, because
+            // the coordinator will write the marker.
             hanging.retain(|open| {
-                open.producer.producer_id.0 != listed.producer_id || !waiting.contains(&open.partition)
+                open.producer.producer_id.0 != listed.producer_id
+                    || !waiting.contains(&open.partition)
             });
         }
         Ok(hanging)
@@ -296,8 +331,9 @@ impl Client {
                 let found = self.retry(|| self.producers_on(*id, batch)).await?;
                 let now = now_ms();
                 for (partition, producers) in found {
-                    let is_old =
-                        |producer: &ProducerState| now - producer.last_timestamp > min_age.as_millis() as i64;
+                    let is_old = |producer: &ProducerState| {
+                        now - producer.last_timestamp > min_age.as_millis() as i64
+                    };
                     let producers = producers.into_iter().filter(is_open).filter(is_old);
                     open.extend(producers.map(|producer| OpenTransaction {
                         partition: partition.clone(),

@@ -5,8 +5,8 @@ use ottla_config::Address;
 use ottla_peers::PeerError;
 use ottla_wire::{PeerRequest, WireError, schema};
 
-/// Kafka release that introduced each API version, as (API, version, release). Version 0 stands for the API itself. The
-/// table only lists requests that brokers from Kafka 2.8 on may lack.
+/// Kafka release that introduced each API version, as (API, version, release). Version 0 stands for
+/// the API itself. The table only lists requests that brokers from Kafka 2.8 on may lack.
 const RELEASES: &[(&str, i16, &str)] = &[
     ("ListOffsets", 7, "3.0"),
     ("ListOffsets", 8, "3.5"),
@@ -68,7 +68,8 @@ pub(crate) fn is_unsupported(error: &PeerError) -> bool {
     missing(error).is_some()
 }
 
-/// Describes an error of a node. If the node is too old, the text names the release that the request requires.
+/// Describes an error of a node. If the node is too old, the text names the release that the
+/// request requires.
 pub(crate) fn describe(error: &PeerError) -> String {
     let known = missing(error).and_then(|(address, key, version)| {
         let name = schema::message(key)?.name;
@@ -83,8 +84,11 @@ pub(crate) fn describe(error: &PeerError) -> String {
         ))
     });
     known.unwrap_or_else(|| match error {
-        // The `Display` output of these errors names a listener, which only brokers and controllers have.
-        PeerError::Tls { address, source, .. } => format!("TLS handshake with {address} failed: {source}"),
+        // The `Display` output of these errors names a listener, which only brokers and controllers
+        // have.
+        PeerError::Tls {
+            address, source, ..
+        } => format!("TLS handshake with {address} failed: {source}"),
         PeerError::Login {
             address,
             mechanism,
@@ -95,7 +99,8 @@ pub(crate) fn describe(error: &PeerError) -> String {
     })
 }
 
-/// Returns the address, API key and version if the error means that a node does not support that API version.
+/// Returns the address, API key and version if the error means that a node does not support that
+/// API version.
 fn missing(error: &PeerError) -> Option<(&Address, i16, i16)> {
     match error {
         PeerError::UnsupportedVersion { address, key } => Some((address, *key, 0)),
@@ -114,10 +119,14 @@ mod tests {
     #[test]
     fn errors_name_the_required_release() {
         let address: Address = "localhost:9092".parse().expect("an address");
-        let source = WireError::UnsupportedVersion { key: 66, version: 2 };
+        let source = WireError::UnsupportedVersion {
+            key: 66,
+            version: 2,
+        };
         assert_eq!(
             describe(&PeerError::Wire { address, source }),
-            "localhost:9092 does not support version 2 of ListTransactions, which requires Apache Kafka 4.1"
+            "localhost:9092 does not support version 2 of ListTransactions, which requires Apache \
+             Kafka 4.1"
         );
     }
 }

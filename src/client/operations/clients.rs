@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures::future::{join, join_all};
 pub use ottla_activity::{
-    Application, Cause, ClientInstance, Hint, HintKind, Metric, Query, Range, Reads, Rebalance, Refusal,
-    Report, Series, SeriesName, Telemetry, Writes,
+    Application, Cause, ClientInstance, Hint, HintKind, Metric, Query, Range, Reads, Rebalance,
+    Refusal, Report, Series, SeriesName, Telemetry, Writes,
 };
 use ottla_activity::{GroupProgress, Subject, hints};
 use ottla_base::ErrorCode;
@@ -65,7 +65,8 @@ pub struct BrokerActivity {
     pub started_ms: i64,
     /// Whether the broker has omitted rows because its report was too large.
     pub is_truncated: bool,
-    /// Whether the table of applications was full, so that a topic without rows may still be in use.
+    /// Whether the table of applications was full, so that a topic without rows may still be in
+    /// use.
     pub has_overflowed: bool,
     pub series: Vec<Series>,
 }
@@ -81,17 +82,25 @@ pub struct MissingBroker {
 impl ClusterActivity {
     /// Queries all running brokers concurrently. Fenced brokers are reported as missing.
     ///
-    /// `filter` is called for each report before the reports are merged. A caller that uses more privileged credentials than
-    /// its user must remove the rows that the user may not see; others pass `|_| {}`.
+    /// `filter` is called for each report before the reports are merged. A caller that uses more
+    /// privileged credentials than its user must remove the rows that the user may not see; others
+    /// pass `|_| {}`.
     ///
     /// # Errors
-    /// Fails if the brokers cannot be listed, or if no broker returns data and one denies the permission.
+    /// Fails if the brokers cannot be listed, or if no broker returns data and one denies the
+    /// permission.
     pub async fn read(
         client: &Client,
         query: &Query,
         filter: impl Fn(&mut Report) + Send,
     ) -> Result<Self, OperationError> {
-        let brokers: Vec<i32> = client.current_cluster().await.nodes.keys().copied().collect();
+        let brokers: Vec<i32> = client
+            .current_cluster()
+            .await
+            .nodes
+            .keys()
+            .copied()
+            .collect();
         let mut requests = Vec::new();
         for broker in &brokers {
             requests.push(client.activity(*broker, query, RESPONSE_WAIT_MAX));
@@ -114,7 +123,10 @@ impl ClusterActivity {
                     }
                     reports.push((broker, report));
                 }
-                Ok(None) => missing.push(MissingBroker { broker, error: None }),
+                Ok(None) => missing.push(MissingBroker {
+                    broker,
+                    error: None,
+                }),
                 Err(error) => {
                     missing.push(MissingBroker {
                         broker,
@@ -183,7 +195,9 @@ impl ClusterActivity {
             .rebalances
             .sort_by_key(|rebalance| Reverse(rebalance.time_ms));
         merged.refusals = refusals.into_values().collect();
-        merged.refusals.sort_by_key(|one| Reverse(one.refusal.last_ms));
+        merged
+            .refusals
+            .sort_by_key(|one| Reverse(one.refusal.last_ms));
         for application in applications.into_values() {
             if is_for_topic && application.writes.is_empty() && application.reads.is_empty() {
                 continue;
@@ -196,9 +210,9 @@ impl ClusterActivity {
         merged
     }
 
-    /// Combines the series of all brokers that have responded. A step is unknown if it is unknown on any of them; for a group,
-    /// the value of its coordinator is enough. Returns `None` if the series was not queried, and for latencies and disks,
-    /// which cannot be added.
+    /// Combines the series of all brokers that have responded. A step is unknown if it is unknown
+    /// on any of them; for a group, the value of its coordinator is enough. Returns `None` if the
+    /// series was not queried, and for latencies and disks, which cannot be added.
     pub fn series(&self, name: &SeriesName) -> Option<Series> {
         let (subject, is_counter) = (name.metric.subject(), name.metric.is_counter());
         if !is_counter && matches!(subject, Subject::Node | Subject::Disk) {
@@ -260,7 +274,10 @@ mod tests {
                 .series(&name)
                 .map(|series| series.values)
         };
-        assert_eq!(combined(Metric::TopicBytesIn), Some(vec![None, Some(12.0), None]));
+        assert_eq!(
+            combined(Metric::TopicBytesIn),
+            Some(vec![None, Some(12.0), None])
+        );
         assert_eq!(
             combined(Metric::GroupLag),
             Some(vec![Some(1.0), Some(10.0), Some(3.0)])

@@ -75,13 +75,18 @@ pub async fn features(client: &Client) -> Result<Vec<Feature>, ClientError> {
     Ok(listed.collect())
 }
 
-/// Fails unless a broker is fenced and has no replicas of the topics that the user may describe. The controller does not
-/// check this: it would also unregister a broker that is in use, and remove it from all ISRs.
+/// Fails unless a broker is fenced and has no replicas of the topics that the user may describe.
+/// The controller does not check this: it would also unregister a broker that is in use, and remove
+/// it from all ISRs.
 pub async fn check_unused(client: &Client, id: i32) -> Result<(), OperationError> {
     let nodes = client.describe_nodes(true).await?;
-    if nodes.iter().any(|(node, is_fenced)| node.id == id && !is_fenced) {
+    if nodes
+        .iter()
+        .any(|(node, is_fenced)| node.id == id && !is_fenced)
+    {
         return Err(OperationError::Failed(format!(
-            "broker {id} is still active. Stop it, and wait until 'ottla cluster brokers' shows it as fenced"
+            "broker {id} is still active. Stop it, and wait until 'ottla cluster brokers' shows \
+             it as fenced"
         )));
     }
     let mut topics = client.all_topics().await?;
@@ -92,7 +97,8 @@ pub async fn check_unused(client: &Client, id: i32) -> Result<(), OperationError
     match topics.first() {
         None => Ok(()),
         Some(topic) => Err(OperationError::Failed(format!(
-            "broker {id} still has replicas of {}, such as {}. Move them with: ottla broker decommission {id}",
+            "broker {id} still has replicas of {}, such as {}. Move them with: ottla broker \
+             decommission {id}",
             count(topics.len(), "topic"),
             topic.name
         ))),

@@ -1,4 +1,5 @@
-//! Checks config changes for misspelled names, and for values that would make the brokers delete records.
+//! Checks config changes for misspelled names, and for values that would make the brokers delete
+//! records.
 
 use ottla_client::Client;
 use ottla_client::configs::{ConfigEntry, ConfigResource, ConfigSource, ResourceKind};
@@ -36,10 +37,11 @@ pub async fn check(
     let (mut warnings, mut losses) = (Vec::new(), Vec::new());
     for (key, value) in changes {
         let config = current.iter().find(|config| config.name == *key);
-        let with_suggestion = |message: String| suggestion(resource.kind, [key], &message).unwrap_or(message);
+        let with_suggestion =
+            |message: String| suggestion(resource.kind, [key], &message).unwrap_or(message);
         if config.is_none() && !is_known(resource.kind, key) {
-            // Check unknown keys here, because brokers do not: they accept a reset of any key, and accept any key as a
-            // broker config, since a plugin might read it.
+            // Check unknown keys here, because brokers do not: they accept a reset of any key, and
+            // accept any key as a broker config, since a plugin might read it.
             match (value, &described) {
                 (None, Some(_)) => {
                     let message = format!("there is no config {key} to reset");
@@ -48,13 +50,19 @@ pub async fn check(
                 (None, None) => warnings.push(format!("{key} is not a config of Apache Kafka")),
                 (Some(_), _) if resource.kind == ResourceKind::Broker => {
                     warnings.push(with_suggestion(format!(
-                        "brokers have no config {key}, so it only has an effect if a plugin reads it"
+                        "brokers have no config {key}, so it only has an effect if a plugin reads \
+                         it"
                     )));
                 }
                 (Some(_), _) => {}
             }
         }
-        losses.extend(describe_loss(key, config, value.as_deref(), own_source(resource)));
+        losses.extend(describe_loss(
+            key,
+            config,
+            value.as_deref(),
+            own_source(resource),
+        ));
     }
     Ok(Checked {
         current: described.unwrap_or_default(),
@@ -93,7 +101,8 @@ fn is_known(kind: ResourceKind, key: &str) -> bool {
     scope(kind, key).is_none_or(|scope| ottla_config::find(scope, key).is_some())
 }
 
-/// Returns the scope in which to look up the definition of a key, or `None` if only the brokers can validate the key.
+/// Returns the scope in which to look up the definition of a key, or `None` if only the brokers can
+/// validate the key.
 fn scope(kind: ResourceKind, key: &str) -> Option<Scope> {
     match kind {
         ResourceKind::Topic => Some(Scope::Topic),

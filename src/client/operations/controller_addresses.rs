@@ -10,11 +10,14 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// Settings of a broker with the addresses of the controllers, in order of precedence.
-const KEYS: [&str; 2] = ["controller.quorum.voters", "controller.quorum.bootstrap.servers"];
+const KEYS: [&str; 2] = [
+    "controller.quorum.voters",
+    "controller.quorum.bootstrap.servers",
+];
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the controllers in a broker's configuration that this machine cannot connect to, as `HOST:PORT` or
-/// `ID@HOST:PORT`. The result is empty if the configuration cannot be described.
+/// Returns the controllers in a broker's configuration that this machine cannot connect to, as
+/// `HOST:PORT` or `ID@HOST:PORT`. The result is empty if the configuration cannot be described.
 pub async fn unreachable(client: &Client, broker: i32) -> Vec<String> {
     let resource = ConfigResource::new(ResourceKind::Broker, broker.to_string());
     let Ok(Ok(configs)) = timeout(TIMEOUT, client.describe_configs(&resource)).await else {
@@ -27,7 +30,11 @@ pub async fn unreachable(client: &Client, broker: i32) -> Vec<String> {
     let entries = KEYS.iter().find_map(value).unwrap_or_default().split(',');
     let checks = entries.map(str::trim).map(|entry| async move {
         let address: Address = entry.rsplit('@').next()?.parse().ok()?;
-        let connected = timeout(TIMEOUT, TcpStream::connect((address.host.as_str(), address.port))).await;
+        let connected = timeout(
+            TIMEOUT,
+            TcpStream::connect((address.host.as_str(), address.port)),
+        )
+        .await;
         (!matches!(connected, Ok(Ok(_)))).then(|| entry.to_owned())
     });
     join_all(checks).await.into_iter().flatten().collect()

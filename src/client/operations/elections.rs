@@ -36,9 +36,15 @@ pub fn candidates(topics: &[Topic]) -> Vec<Candidate> {
 }
 
 /// Elects the preferred leaders of `partitions`, or of all partitions if it is `None`.
-pub async fn elect(client: &Client, partitions: Option<&[TopicPartition]>) -> Result<Outcome, ClientError> {
+pub async fn elect(
+    client: &Client,
+    partitions: Option<&[TopicPartition]>,
+) -> Result<Outcome, ClientError> {
     let mut outcome = Outcome::default();
-    for (partition, result) in client.elect_leaders(Election::Preferred, partitions).await? {
+    for (partition, result) in client
+        .elect_leaders(Election::Preferred, partitions)
+        .await?
+    {
         match result {
             Ok(()) => outcome.elected.push(partition),
             Err(error) if error.code == ErrorCode::ElectionNotNeeded => {}

@@ -4,7 +4,8 @@ use ottla_client::{ApiError, ClientError, join};
 use ottla_peers::MemoryExhausted;
 use thiserror::Error;
 
-/// Reason why an operation fails. The messages name no commands or options; the caller can add advice.
+/// Reason why an operation fails. The messages name no commands or options; the caller can add
+/// advice.
 #[derive(Debug, Error)]
 pub enum OperationError {
     #[error(transparent)]
@@ -16,7 +17,10 @@ pub enum OperationError {
     #[error("{0}")]
     Failed(String),
     #[error("topic {name} does not exist")]
-    UnknownTopic { name: String, similar: Option<String> },
+    UnknownTopic {
+        name: String,
+        similar: Option<String>,
+    },
     #[error("{0} is not a valid topic name")]
     InvalidTopicName(String),
     #[error("group {0} does not exist")]

@@ -1,7 +1,7 @@
 //! Operations on a Kafka cluster that take several requests, for the command line and the console.
 //!
-//! They print nothing and return typed results, and their futures are `Send`. A change has two steps, so that the caller
-//! can show the plan before it is applied.
+//! They print nothing and return typed results, and their futures are `Send`. A change has two
+//! steps, so that the caller can show the plan before it is applied.
 
 pub mod access;
 pub mod balancer;

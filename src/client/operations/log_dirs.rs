@@ -29,12 +29,14 @@ pub struct Directory {
     /// Free space on the disk. `None` before Kafka 3.3.
     pub free_bytes: Option<i64>,
     pub total_bytes: Option<i64>,
-    /// Estimated time until the disk is full. `None` unless the history of an Ottla broker shows that it is filling up.
+    /// Estimated time until the disk is full. `None` unless the history of an Ottla broker shows
+    /// that it is filling up.
     pub full_in_ms: Option<i64>,
 }
 
 impl Directory {
-    /// Sets `full_in_ms` from the series that the directory's broker has returned for [`history_query`].
+    /// Sets `full_in_ms` from the series that the directory's broker has returned for
+    /// [`history_query`].
     pub fn forecast(&mut self, history: &[Series]) {
         let own = history
             .iter()
@@ -64,7 +66,8 @@ pub struct TopicUsage {
     pub bytes: i64,
 }
 
-/// Returns the log directories of brokers, and the replicas of topics in them. An empty list selects all brokers or topics.
+/// Returns the log directories of brokers, and the replicas of topics in them. An empty list
+/// selects all brokers or topics.
 pub async fn usage(
     client: &Client,
     brokers: &[i32],
@@ -169,12 +172,12 @@ pub async fn add_forecasts(client: &Client, directories: &mut [Directory]) {
     join_all(requests).await;
 }
 
-/// Estimates when a disk is full, from a least-squares line through the history of its usable bytes. Returns `None` if the
-/// history is too short, or if the free space does not shrink.
+/// Estimates when a disk is full, from a least-squares line through the history of its usable
+/// bytes. Returns `None` if the history is too short, or if the free space does not shrink.
 fn time_until_full_ms(usable_bytes: &Series) -> Option<i64> {
     let steps = usable_bytes.values.iter().enumerate();
-    let points =
-        steps.filter_map(|(step, bytes)| Some((step as f64 * usable_bytes.step_ms as f64, (*bytes)?)));
+    let points = steps
+        .filter_map(|(step, bytes)| Some((step as f64 * usable_bytes.step_ms as f64, (*bytes)?)));
     let points: Vec<(f64, f64)> = points.collect();
     let (&(first_ms, _), &(last_ms, free_bytes)) = (points.first()?, points.last()?);
     if last_ms - first_ms < TREND_SPAN_MIN_MS {

@@ -12,7 +12,9 @@ pub async fn find_topic(client: &Client, name: &str) -> Result<Topic, OperationE
     let code = topic.as_ref().err().and_then(ClientError::code);
     match code {
         Some(ErrorCode::UnknownTopicOrPartition) => Err(missing_topic(client, name).await),
-        Some(ErrorCode::InvalidTopicException) => Err(OperationError::InvalidTopicName(name.to_owned())),
+        Some(ErrorCode::InvalidTopicException) => {
+            Err(OperationError::InvalidTopicName(name.to_owned()))
+        }
         _ => Ok(topic?),
     }
 }
@@ -21,14 +23,16 @@ pub async fn find_topic(client: &Client, name: &str) -> Result<Topic, OperationE
 pub async fn missing_topic(client: &Client, name: &str) -> OperationError {
     let topics = client.all_topics().await.unwrap_or_default();
     let names = topics.iter().map(|topic| topic.name.as_str());
-    let similar = nearest_key(name, names.filter(|other| *other != name)).map(|similar| similar.to_owned());
+    let similar =
+        nearest_key(name, names.filter(|other| *other != name)).map(|similar| similar.to_owned());
     OperationError::UnknownTopic {
         name: name.to_owned(),
         similar,
     }
 }
 
-/// Fails if the broker is not running, so that the caller does not retry requests to it until the timeout.
+/// Fails if the broker is not running, so that the caller does not retry requests to it until the
+/// timeout.
 pub fn check_broker(cluster: &Cluster, id: i32) -> Result<(), OperationError> {
     if cluster.nodes.contains_key(&id) {
         return Ok(());

@@ -69,7 +69,10 @@ impl Measurement {
         for (id, node) in &client.cluster().nodes {
             let broker = Broker {
                 address: node.address.to_string(),
-                leaders: leaders.values().filter(|leader| **leader == Some(*id)).count(),
+                leaders: leaders
+                    .values()
+                    .filter(|leader| **leader == Some(*id))
+                    .count(),
                 size: 0,
             };
             brokers.insert(*id, broker);
@@ -89,8 +92,8 @@ impl Measurement {
     }
 }
 
-/// Returns the size of each replica. Brokers that refuse the request, for example because of missing permissions, have
-/// no entries.
+/// Returns the size of each replica. Brokers that refuse the request, for example because of
+/// missing permissions, have no entries.
 async fn replica_sizes(client: &Client) -> BTreeMap<(i32, TopicPartition), i64> {
     let cluster = client.cluster();
     let brokers = cluster

@@ -28,7 +28,8 @@ pub struct Moving {
     pub removing: Vec<i32>,
 }
 
-/// Returns the partitions whose replicas a plan of the balancer changes. The brokers choose the log directories.
+/// Returns the partitions whose replicas a plan of the balancer changes. The brokers choose the log
+/// directories.
 pub fn assignments(plan: &ottla_balancer::Plan) -> Plan {
     let moves = plan.moves.iter().filter(|one| one.from != one.to);
     let targets = moves.map(|one| {
@@ -132,7 +133,10 @@ fn moving((partition, change): (TopicPartition, Reassignment)) -> Moving {
 pub async fn cancel(client: &Client, moves: &[Moving]) -> Result<(), OperationError> {
     let mut cancelled = BTreeMap::new();
     for moving in moves {
-        cancelled.insert(TopicPartition::new(moving.topic.as_str(), moving.partition), None);
+        cancelled.insert(
+            TopicPartition::new(moving.topic.as_str(), moving.partition),
+            None,
+        );
     }
     finish(client.reassign(&cancelled, true).await?)
 }

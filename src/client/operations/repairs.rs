@@ -43,7 +43,8 @@ pub struct ScrubReport {
     pub replicas: u64,
     pub read_bytes: u64,
     pub findings: Vec<FindingRow>,
-    /// Number of findings beyond the limit of a broker, or in topics that the user may not describe.
+    /// Number of findings beyond the limit of a broker, or in topics that the user may not
+    /// describe.
     pub omitted_findings: u64,
     pub unchecked: Vec<Unchecked>,
 }
@@ -81,14 +82,21 @@ pub struct QuarantineRow {
 }
 
 impl Selection {
-    /// Selects `brokers` or, if the list is empty, all brokers with a replica of the topics, including those that are down.
-    pub async fn new(client: &Client, topics: &[String], brokers: &[i32]) -> Result<Self, OperationError> {
+    /// Selects `brokers` or, if the list is empty, all brokers with a replica of the topics,
+    /// including those that are down.
+    pub async fn new(
+        client: &Client,
+        topics: &[String],
+        brokers: &[i32],
+    ) -> Result<Self, OperationError> {
         let mut found = Vec::new();
         for name in BTreeSet::from_iter(topics) {
             found.push(find_topic(client, name).await?);
         }
         let cluster = client.refresh().await?;
-        brokers.iter().try_for_each(|id| check_broker(&cluster, *id))?;
+        brokers
+            .iter()
+            .try_for_each(|id| check_broker(&cluster, *id))?;
         let mut ids: BTreeSet<i32> = brokers.iter().copied().collect();
         if ids.is_empty() {
             let mut hosted = found.clone();
@@ -119,7 +127,8 @@ impl Unchecked {
         }
     }
 
-    /// Returns the result of a broker, or adds it to `unchecked`. A denial is an error, because all brokers have the same ACLs.
+    /// Returns the result of a broker, or adds it to `unchecked`. A denial is an error, because all
+    /// brokers have the same ACLs.
     fn sort<T>(
         broker: i32,
         result: Result<Option<T>, OperationError>,
@@ -142,14 +151,19 @@ impl Unchecked {
     }
 }
 
-/// Scrubs the selected replicas on all brokers at the same time, and waits for the results. `progress` receives a broker and the bytes
-/// that it has read so far. The brokers continue if the future is dropped.
+/// Scrubs the selected replicas on all brokers at the same time, and waits for the results.
+/// `progress` receives a broker and the bytes that it has read so far. The brokers continue if the
+/// future is dropped.
 pub async fn scrub(
     client: &Client,
     selection: &Selection,
     progress: impl Fn(i32, u64),
 ) -> Result<ScrubReport, OperationError> {
-    let topics = selection.topics.iter().map(|topic| topic.name.clone()).collect();
+    let topics = selection
+        .topics
+        .iter()
+        .map(|topic| topic.name.clone())
+        .collect();
     let action = Action::Scrub { topics };
     let scrubs = selection
         .brokers
@@ -204,7 +218,11 @@ async fn scrub_broker(
     }
 }
 
-async fn poll(client: &Client, broker: i32, interval: &mut Duration) -> Result<Status, ClientError> {
+async fn poll(
+    client: &Client,
+    broker: i32,
+    interval: &mut Duration,
+) -> Result<Status, ClientError> {
     sleep(*interval).await;
     *interval = POLL_INTERVAL_MAX.min(*interval * 2);
     let status = client.retry(|| client.describe_repairs(broker)).await?;
@@ -212,11 +230,19 @@ async fn poll(client: &Client, broker: i32, interval: &mut Duration) -> Result<S
 }
 
 /// Returns the damaged ranges that the brokers know, and the files in their quarantines.
-pub async fn damage(client: &Client, selection: &Selection) -> Result<DamageReport, OperationError> {
-    let requests = selection.brokers.iter().map(|id| client.describe_repairs(*id));
+pub async fn damage(
+    client: &Client,
+    selection: &Selection,
+) -> Result<DamageReport, OperationError> {
+    let requests = selection
+        .brokers
+        .iter()
+        .map(|id| client.describe_repairs(*id));
     let mut report = DamageReport::default();
     for (&broker, result) in selection.brokers.iter().zip(join_all(requests).await) {
-        let Some(status) = Unchecked::sort(broker, result.map_err(Into::into), &mut report.unchecked)? else {
+        let Some(status) =
+            Unchecked::sort(broker, result.map_err(Into::into), &mut report.unchecked)?
+        else {
             continue;
         };
         if status.omitted_damage > 0 {
@@ -246,8 +272,8 @@ pub async fn damage(client: &Client, selection: &Selection) -> Result<DamageRepo
     Ok(report)
 }
 
-/// Returns the lost ranges to drop. Of ranges that overlap, only one is dropped, if possible on the leader. The other replicas then
-/// copy its replacement, so that all replicas stay equal.
+/// Returns the lost ranges to drop. Of ranges that overlap, only one is dropped, if possible on the
+/// leader. The other replicas then copy its replacement, so that all replicas stay equal.
 pub fn plan_losses(selection: &Selection, damage: &[DamageRow]) -> Vec<DamageRow> {
     let is_leader = |row: &DamageRow| {
         let topic = selection
@@ -269,7 +295,10 @@ pub fn plan_losses(selection: &Selection, damage: &[DamageRow]) -> Vec<DamageRow
     });
     let mut planned: Vec<DamageRow> = Vec::new();
     for row in lost {
-        if !planned.iter().any(|other| overlap(&other.offsets, &row.offsets)) {
+        if !planned
+            .iter()
+            .any(|other| overlap(&other.offsets, &row.offsets))
+        {
             planned.push(row.clone());
         }
     }
@@ -279,8 +308,11 @@ pub fn plan_losses(selection: &Selection, damage: &[DamageRow]) -> Vec<DamageRow
 
 /// Drops the records of lost ranges, and waits until their brokers no longer report them.
 pub async fn accept_losses(client: &Client, lost: &[DamageRow]) -> Result<(), OperationError> {
-    let name = |DamageRow { offsets, broker, .. }: &DamageRow| {
-        let (topic, partition, first_offset) = (&offsets.topic, offsets.partition, offsets.first_offset);
+    let name = |DamageRow {
+                    offsets, broker, ..
+                }: &DamageRow| {
+        let (topic, partition, first_offset) =
+            (&offsets.topic, offsets.partition, offsets.first_offset);
         format!("the range at offset {first_offset} of {topic}-{partition} on broker {broker}")
     };
     // A segment is only rewritten when all of its lost ranges are accepted.
@@ -301,7 +333,10 @@ pub async fn accept_losses(client: &Client, lost: &[DamageRow]) -> Result<(), Op
         let (deadline, mut interval) = (Instant::now() + REWRITE_WAIT_MAX, POLL_INTERVAL_MIN);
         loop {
             let damage = poll(client, row.broker, &mut interval).await?.damage;
-            if !damage.iter().any(|found| overlap(&found.offsets, &row.offsets)) {
+            if !damage
+                .iter()
+                .any(|found| overlap(&found.offsets, &row.offsets))
+            {
                 break;
             }
             if damage.iter().any(|found| is_further_loss(found, row, lost)) {
@@ -336,8 +371,8 @@ pub async fn accept_losses(client: &Client, lost: &[DamageRow]) -> Result<(), Op
     Ok(())
 }
 
-/// Returns whether `found` extends the loss of the partition of `row`. In a compacted topic, the repair may find only after the
-/// first confirmation that the remaining copies are outdated.
+/// Returns whether `found` extends the loss of the partition of `row`. In a compacted topic, the
+/// repair may find only after the first confirmation that the remaining copies are outdated.
 fn is_further_loss(found: &Damage, row: &DamageRow, accepted: &[DamageRow]) -> bool {
     let lost = &found.offsets;
     let covers = |DamageRow { offsets, .. }: &DamageRow| {
@@ -350,7 +385,8 @@ fn is_further_loss(found: &Damage, row: &DamageRow, accepted: &[DamageRow]) -> b
         && !accepted.iter().any(covers)
 }
 
-/// Returns whether `found` is only accepted on other brokers. The broker of `row` may be unable to copy their replacement.
+/// Returns whether `found` is only accepted on other brokers. The broker of `row` may be unable to
+/// copy their replacement.
 fn needs_own_acceptance(found: &Damage, row: &DamageRow, accepted: &[DamageRow]) -> bool {
     let own: Vec<_> = accepted
         .iter()

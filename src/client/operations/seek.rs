@@ -5,8 +5,8 @@ use std::slice;
 
 use ottla_base::TopicPartition;
 use ottla_client::{
-    Adjustment, Client, ClientError, CommittedOffsets, GroupKind, GroupPosition, NewOffset, NewOffsets,
-    topic_names,
+    Adjustment, Client, ClientError, CommittedOffsets, GroupKind, GroupPosition, NewOffset,
+    NewOffsets, topic_names,
 };
 use serde::Serialize;
 
@@ -17,12 +17,13 @@ use crate::{OperationError, groups};
 pub enum Target {
     Position {
         position: GroupPosition,
-        /// Entries of the form `TOPIC[:PARTITION,...]`. An empty list selects all topics with committed offsets.
+        /// Entries of the form `TOPIC[:PARTITION,...]`. An empty list selects all topics with
+        /// committed offsets.
         topics: Vec<String>,
     },
     Offsets(BTreeMap<TopicPartition, i64>),
-    /// The offset after the first unread record of a partition. Unlike a shift by one, this also passes the transaction
-    /// markers and the aborted or deleted records before that record.
+    /// The offset after the first unread record of a partition. Unlike a shift by one, this also
+    /// passes the transaction markers and the aborted or deleted records before that record.
     SkipRecord(TopicPartition),
 }
 
@@ -44,8 +45,9 @@ pub struct Move {
     pub partition: i32,
     pub old_offset: Option<i64>,
     pub new_offset: i64,
-    /// Number of unread records that the group skips. `None` without an old offset. This and `read_again` are upper bounds,
-    /// because they include transaction markers and records that compaction has removed.
+    /// Number of unread records that the group skips. `None` without an old offset. This and
+    /// `read_again` are upper bounds, because they include transaction markers and records that
+    /// compaction has removed.
     pub skipped: Option<i64>,
     /// Number of records that the group reads again. `None` without an old offset.
     pub read_again: Option<i64>,
@@ -136,8 +138,12 @@ async fn new_offsets(
             continue;
         };
         for index in indexes.split(',') {
-            let found = index.parse().ok().and_then(|index| described.partition(index));
-            let missing = || OperationError::Invalid(format!("topic {name} has no partition {index}"));
+            let found = index
+                .parse()
+                .ok()
+                .and_then(|index| described.partition(index));
+            let missing =
+                || OperationError::Invalid(format!("topic {name} has no partition {index}"));
             partitions.push(TopicPartition::new(name, found.ok_or_else(missing)?.index));
         }
     }
@@ -155,7 +161,9 @@ async fn new_offsets(
     if partitions.is_empty() {
         return Err(OperationError::NoCommittedOffsets(group.to_owned()));
     }
-    let offsets = client.group_position(position, &partitions, committed).await?;
+    let offsets = client
+        .group_position(position, &partitions, committed)
+        .await?;
     match partitions
         .iter()
         .find(|partition| !offsets.contains_key(partition))
@@ -204,7 +212,8 @@ async fn after_first_unread(
     }
 }
 
-/// Returns the committed offsets of the selected partitions, limited to the log so that deleted records are not counted.
+/// Returns the committed offsets of the selected partitions, limited to the log so that deleted
+/// records are not counted.
 async fn old_offsets(
     client: &Client,
     selected: &NewOffsets,

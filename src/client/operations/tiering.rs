@@ -14,10 +14,16 @@ pub struct TierStatus {
     pub unchecked: BTreeMap<i32, String>,
 }
 
-/// Adds up the reports of all brokers. Requires Describe on the cluster, and omits the topics that the user may not describe.
+/// Adds up the reports of all brokers. Requires Describe on the cluster, and omits the topics that
+/// the user may not describe.
 pub async fn status(client: &Client) -> Result<TierStatus, ClientError> {
     let brokers = client.describe_nodes(false).await?;
-    let responses = join_all(brokers.iter().map(|(node, _)| client.describe_repairs(node.id))).await;
+    let responses = join_all(
+        brokers
+            .iter()
+            .map(|(node, _)| client.describe_repairs(node.id)),
+    )
+    .await;
     let (mut reports, mut unchecked) = (Vec::new(), BTreeMap::new());
     for ((node, _), response) in brokers.iter().zip(responses) {
         match response {

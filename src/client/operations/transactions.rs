@@ -1,4 +1,5 @@
-//! Open and hanging transactions of a whole cluster. A broker that fails does not hide the transactions of the others.
+//! Open and hanging transactions of a whole cluster. A broker that fails does not hide the
+//! transactions of the others.
 
 use std::time::Duration;
 
@@ -43,13 +44,21 @@ pub async fn open(
     client: &Client,
     is_wanted: &(dyn Fn(&str) -> bool + Sync),
 ) -> Found<(String, Transaction)> {
-    let brokers: Vec<i32> = client.current_cluster().await.nodes.keys().copied().collect();
+    let brokers: Vec<i32> = client
+        .current_cluster()
+        .await
+        .nodes
+        .keys()
+        .copied()
+        .collect();
     let mut searches = Vec::new();
     for broker in &brokers {
         searches.push(open_on(client, *broker, is_wanted));
     }
     let mut found = Found::merge(brokers.into_iter().zip(join_all(searches).await));
-    found.items.sort_by_key(|(_, transaction)| transaction.start_ms);
+    found
+        .items
+        .sort_by_key(|(_, transaction)| transaction.start_ms);
     found
 }
 
@@ -80,12 +89,26 @@ async fn open_on(
         }
     }
     let message = format!("{omitted} more open transactions are not listed");
-    (found, (omitted > 0).then_some(OperationError::Failed(message)))
+    (
+        found,
+        (omitted > 0).then_some(OperationError::Failed(message)),
+    )
 }
 
-/// Returns the transactions in `topics` that no coordinator will end, and whose last record is older than `age_min`.
-pub async fn hanging(client: &Client, topics: &[Topic], age_min: Duration) -> Found<OpenTransaction> {
-    let brokers: Vec<i32> = client.current_cluster().await.nodes.keys().copied().collect();
+/// Returns the transactions in `topics` that no coordinator will end, and whose last record is
+/// older than `age_min`.
+pub async fn hanging(
+    client: &Client,
+    topics: &[Topic],
+    age_min: Duration,
+) -> Found<OpenTransaction> {
+    let brokers: Vec<i32> = client
+        .current_cluster()
+        .await
+        .nodes
+        .keys()
+        .copied()
+        .collect();
     let mut searches = Vec::new();
     for broker in &brokers {
         let led = led_by(topics, *broker);
@@ -123,8 +146,13 @@ pub async fn starting_at(
     offset: i64,
 ) -> Result<OpenTransaction, OperationError> {
     let mut producers = client.producers(&partition, None).await?.into_iter();
-    match producers.find(|producer| is_open(producer) && producer.current_txn_start_offset == offset) {
-        Some(producer) => Ok(OpenTransaction { partition, producer }),
+    match producers
+        .find(|producer| is_open(producer) && producer.current_txn_start_offset == offset)
+    {
+        Some(producer) => Ok(OpenTransaction {
+            partition,
+            producer,
+        }),
         None => Err(OperationError::Failed(format!(
             "{partition} has no open transaction that starts at offset {offset}"
         ))),

@@ -13,7 +13,8 @@ use crate::{Schema, parse_in_background};
 /// Limits of the cache. It is cleared when it reaches either one.
 const SCHEMAS_MAX: usize = 1000;
 const BYTES_MAX: usize = 256 << 20;
-/// Maximum number of cached failures. They have their own limit, so that binary data with random ids evicts no schemas.
+/// Maximum number of cached failures. They have their own limit, so that binary data with random
+/// ids evicts no schemas.
 const FAILURES_MAX: usize = 10_000;
 /// Time for which a failure is cached. A missing schema or reference can be registered later.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(60);
@@ -26,7 +27,8 @@ pub(crate) type Lookup = Result<Option<Arc<Schema>>, Invalid>;
 #[derive(Default)]
 pub(crate) struct SchemaCache {
     entries: RwLock<Entries>,
-    /// Held while a schema is loaded. Concurrent requests thus parse it only once, and share one timeout.
+    /// Held while a schema is loaded. Concurrent requests thus parse it only once, and share one
+    /// timeout.
     loading: tokio::sync::Mutex<()>,
 }
 
@@ -51,7 +53,11 @@ impl SchemaCache {
     }
 
     /// Returns a schema from the cache, or else from the registry.
-    pub async fn load(&self, registry: &Registry, id: &SchemaId) -> Result<Lookup, RegistryUnavailable> {
+    pub async fn load(
+        &self,
+        registry: &Registry,
+        id: &SchemaId,
+    ) -> Result<Lookup, RegistryUnavailable> {
         if let Some(lookup) = self.get(id) {
             return Ok(lookup);
         }
@@ -74,7 +80,8 @@ impl SchemaCache {
         Ok(lookup)
     }
 
-    /// Adds the result of a lookup. The size of the schema text is added to the memory estimate to account for long names.
+    /// Adds the result of a lookup. The size of the schema text is added to the memory estimate to
+    /// account for long names.
     pub fn insert(&self, id: SchemaId, lookup: Lookup, text_bytes: usize) {
         let mut entries = self.entries.write();
         let Ok(Some(schema)) = lookup else {
@@ -101,7 +108,9 @@ async fn read(registry: &Registry, id: &SchemaId) -> Result<(Schema, usize), Reg
     let text_bytes = text.text.len() + text.references.iter().map(String::len).sum::<usize>();
     match parse_in_background(move || Schema::parse(&text)).await {
         Ok(schema) => Ok((schema, text_bytes)),
-        Err(reason) => Err(RegistryError::Schema(format!("schema {id}: {reason}").into())),
+        Err(reason) => Err(RegistryError::Schema(
+            format!("schema {id}: {reason}").into(),
+        )),
     }
 }
 

@@ -33,7 +33,8 @@ enum Format {
     Json,
 }
 
-/// Encodes keys or values with one Avro, Protobuf or JSON Schema. It accepts the JSON that the decoders print.
+/// Encodes keys or values with one Avro, Protobuf or JSON Schema. It accepts the JSON that the
+/// decoders print.
 pub struct Encoder {
     schema_id: u32,
     /// Magic byte, schema id and, for Protobuf, the message indexes.
@@ -42,11 +43,11 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// Reads a schema and its references from the registry. `message` is the name of a Protobuf message, with or without
-    /// its package; the default is the first message of the schema.
+    /// Reads a schema and its references from the registry. `message` is the name of a Protobuf
+    /// message, with or without its package; the default is the first message of the schema.
     ///
-    /// Fails with [`RegistryError::NotFound`] if the registry does not have the schema, and with [`RegistryError::Schema`]
-    /// if the schema is invalid or lacks the message.
+    /// Fails with [`RegistryError::NotFound`] if the registry does not have the schema, and with
+    /// [`RegistryError::Schema`] if the schema is invalid or lacks the message.
     pub async fn load(
         registry: &Registry,
         selector: &SchemaSelector,
@@ -59,10 +60,15 @@ impl Encoder {
                 (found.id, found.schema)
             }
         };
-        let text = registry.with_references(&SchemaId::Number(id), schema).await?;
+        let text = registry
+            .with_references(&SchemaId::Number(id), schema)
+            .await?;
         let message = message.map(str::to_owned);
-        let encoder = crate::parse_in_background(move || Self::new(id, &text, message.as_deref())).await;
-        encoder.map_err(|Invalid(reason)| RegistryError::Schema(format!("schema {id}: {reason}").into()))
+        let encoder =
+            crate::parse_in_background(move || Self::new(id, &text, message.as_deref())).await;
+        encoder.map_err(|Invalid(reason)| {
+            RegistryError::Schema(format!("schema {id}: {reason}").into())
+        })
     }
 
     fn new(schema_id: u32, schema: &SchemaText, message: Option<&str>) -> Result<Self, Invalid> {
@@ -94,10 +100,11 @@ impl Encoder {
         self.schema_id
     }
 
-    /// Returns the complete key or value, beginning with the schema id. Integers and decimals are never rounded: a number
-    /// that does not fit its type is an error.
+    /// Returns the complete key or value, beginning with the schema id. Integers and decimals are
+    /// never rounded: a number that does not fit its type is an error.
     ///
-    /// The text can have at most 8 MiB. A large text can take a second, so a server calls this on a blocking thread.
+    /// The text can have at most 8 MiB. A large text can take a second, so a server calls this on a
+    /// blocking thread.
     pub fn encode(&self, json: &str) -> Result<Vec<u8>, EncodeError> {
         if json.len() > JSON_BYTES_MAX {
             return Err(EncodeError::new(format!(
@@ -116,9 +123,12 @@ impl Encoder {
     }
 }
 
-/// Quotes text that does not look like JSON, so that the key `customer-7` works with a string schema.
+/// Quotes text that does not look like JSON, so that the key `customer-7` works with a string
+/// schema.
 pub fn as_json(text: &str) -> Cow<'_, str> {
-    if text.trim_start().starts_with(['{', '[', '"']) || serde_json::from_str::<IgnoredAny>(text).is_ok() {
+    if text.trim_start().starts_with(['{', '[', '"'])
+        || serde_json::from_str::<IgnoredAny>(text).is_ok()
+    {
         Cow::Borrowed(text)
     } else {
         Cow::Owned(serde_json::Value::from(text).to_string())
@@ -146,7 +156,8 @@ mod tests {
 
     #[tokio::test]
     async fn data_begins_with_the_schema_id_and_the_message_indexes() {
-        let protobuf = "syntax = 'proto3'; package p; message A {} message B { map<int32, A> m = 1; message C { bool b = 1; } }";
+        let protobuf = "syntax = 'proto3'; package p; message A {} message B { map<int32, A> m = \
+                        1; message C { bool b = 1; } }";
         let protobuf = json!({"schemaType": "PROTOBUF", "schema": protobuf}).to_string();
         let latest = json!({"subject": "t-value", "version": 2, "id": 258, "schemaType": "JSON",
             "schema": r#"{"$ref":"http://example.com/n"}"#,
@@ -185,6 +196,8 @@ mod tests {
     #[test]
     fn encoders_can_be_loaded_and_used_on_any_thread() {
         fn assert_send<F: Future<Output: Send + Sync> + Send>(_: impl FnOnce(Registry) -> F) {}
-        assert_send(|registry| async move { Encoder::load(&registry, &SchemaSelector::Id(1), None).await });
+        assert_send(|registry| async move {
+            Encoder::load(&registry, &SchemaSelector::Id(1), None).await
+        });
     }
 }

@@ -1,6 +1,7 @@
 //! Input reader and helpers shared by the Avro and Protobuf conversions.
 
-/// Maximum length of a full name. The limit bounds the memory, because each use of a name stores a copy.
+/// Maximum length of a full name. The limit bounds the memory, because each use of a name stores a
+/// copy.
 const NAME_LENGTH_MAX: usize = 500;
 /// Steps that a [`Budget`] allows.
 const STEPS_MAX: usize = 128 << 20;
@@ -46,7 +47,10 @@ impl<'a> Input<'a> {
     }
 
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], Invalid> {
-        let (taken, rest) = self.0.split_first_chunk().ok_or("the data ends unexpectedly")?;
+        let (taken, rest) = self
+            .0
+            .split_first_chunk()
+            .ok_or("the data ends unexpectedly")?;
         self.0 = rest;
         Ok(*taken)
     }
@@ -79,13 +83,16 @@ pub fn text(bytes: &[u8]) -> Result<&str, Invalid> {
 /// Returns the name of a type in a namespace, package or message.
 pub fn full_name(scope: &str, name: &str) -> Result<String, Invalid> {
     if scope.len() + name.len() > NAME_LENGTH_MAX {
-        return Err(format!("the schema has a name with more than {NAME_LENGTH_MAX} characters").into());
+        return Err(
+            format!("the schema has a name with more than {NAME_LENGTH_MAX} characters").into(),
+        );
     }
     let dot = if scope.is_empty() { "" } else { "." };
     Ok(format!("{scope}{dot}{name}"))
 }
 
-/// Limits the work for one value. A hostile schema can multiply it, for example by nested defaults or huge unions.
+/// Limits the work for one value. A hostile schema can multiply it, for example by nested defaults
+/// or huge unions.
 #[derive(Default)]
 pub struct Budget {
     steps: usize,

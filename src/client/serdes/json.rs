@@ -1,4 +1,5 @@
-//! Writes decoded values as JSON. Size and depth are limited, because a few input bytes can expand to a lot of text.
+//! Writes decoded values as JSON. Size and depth are limited, because a few input bytes can expand
+//! to a lot of text.
 
 use std::io;
 
@@ -10,7 +11,8 @@ use serde::Serialize;
 
 use super::input::{Budget, Invalid, text};
 
-/// The size limit of the JSON text is `GROWTH_MAX` times the input size, clamped to `SIZE_MIN..=SIZE_MAX`.
+/// The size limit of the JSON text is `GROWTH_MAX` times the input size, clamped to
+/// `SIZE_MIN..=SIZE_MAX`.
 const SIZE_MIN: usize = 1 << 20;
 const GROWTH_MAX: usize = 1000;
 const SIZE_MAX: usize = 64 << 20;
@@ -48,7 +50,9 @@ impl JsonWriter {
     pub fn new(data_size: usize) -> Self {
         Self {
             text: Vec::new(),
-            size_max: data_size.saturating_mul(GROWTH_MAX).clamp(SIZE_MIN, SIZE_MAX),
+            size_max: data_size
+                .saturating_mul(GROWTH_MAX)
+                .clamp(SIZE_MIN, SIZE_MAX),
             depth: 0,
             budget: Budget::default(),
         }
@@ -70,7 +74,10 @@ impl JsonWriter {
     }
 
     /// Calls `write` one nesting level deeper. Fails if that exceeds the depth limit.
-    pub fn nested(&mut self, write: impl FnOnce(&mut Self) -> Result<(), Invalid>) -> Result<(), Invalid> {
+    pub fn nested(
+        &mut self,
+        write: impl FnOnce(&mut Self) -> Result<(), Invalid>,
+    ) -> Result<(), Invalid> {
         if self.depth == DEPTH_MAX {
             return Err(format!("the value has more than {DEPTH_MAX} levels").into());
         }
@@ -87,7 +94,10 @@ impl JsonWriter {
 
     fn append(&mut self, text: &[u8]) -> Result<(), String> {
         if self.text.len() + text.len() > self.size_max {
-            return Err(format!("the decoded value has more than {} bytes", self.size_max));
+            return Err(format!(
+                "the decoded value has more than {} bytes",
+                self.size_max
+            ));
         }
         self.text.extend_from_slice(text);
         Ok(())
@@ -95,7 +105,8 @@ impl JsonWriter {
 
     /// Writes the comma before an element, unless it is the first one.
     pub fn separate(&mut self) -> Result<(), Invalid> {
-        // A complete value never ends with an opening bracket, so a bracket means that this is the first element.
+        // A complete value never ends with an opening bracket, so a bracket means that this is the
+        // first element.
         match self.text.last() {
             Some(b'{' | b'[') => Ok(()),
             _ => self.raw(","),
@@ -114,7 +125,8 @@ impl JsonWriter {
         serde_json::to_writer(Limited(self), &value).map_err(|error| error.to_string().into())
     }
 
-    /// Writes a float. NaN and the infinities, which JSON lacks, are written as strings, as in Protobuf's JSON mapping.
+    /// Writes a float. NaN and the infinities, which JSON lacks, are written as strings, as in
+    /// Protobuf's JSON mapping.
     pub fn float(&mut self, value: f64, number: impl Serialize) -> Result<(), Invalid> {
         if value.is_finite() {
             self.value(number)
@@ -132,7 +144,8 @@ impl JsonWriter {
     }
 }
 
-/// Converts a time since 1970 in units of 10^-`digits` seconds. Returns `None` beyond the year 9999.
+/// Converts a time since 1970 in units of 10^-`digits` seconds. Returns `None` beyond the year
+/// 9999.
 pub fn date_time(units: i64, digits: u32) -> Option<DateTime> {
     let nanos = i128::from(units) * 10_i128.pow(9 - digits);
     // Avoid `jiff::Timestamp`: its range ends before 9999-12-31, which databases use for "never".
@@ -166,7 +179,11 @@ pub fn decimal(bytes: &[u8], scale: usize) -> Result<String, Invalid> {
     if is_negative {
         append(1, 1);
     }
-    let digits: String = limbs.iter().rev().map(|limb| format!("{limb:09}")).collect();
+    let digits: String = limbs
+        .iter()
+        .rev()
+        .map(|limb| format!("{limb:09}"))
+        .collect();
     let digits = digits.trim_start_matches('0');
     let digits = format!("{digits:0>width$}", width = scale + 1);
     let (whole, fraction) = digits.split_at(digits.len() - scale);

@@ -21,7 +21,8 @@ const DECIMAL_DIGITS_MAX: usize = 4096;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
 #[error("{path}{}{reason}", if self.path.is_empty() { "" } else { ": " })]
 pub struct EncodeError {
-    /// Path of the invalid field, such as `lines[1].price`. Empty if the reason applies to the whole value.
+    /// Path of the invalid field, such as `lines[1].price`. Empty if the reason applies to the
+    /// whole value.
     pub path: String,
     pub reason: String,
 }
@@ -141,7 +142,8 @@ impl<'a> Json<'a> {
         bytes.ok_or_else(|| self.mismatch("bytes in base64"))
     }
 
-    /// Returns the text of a number. A number can also be given as a string, which JavaScript does not round.
+    /// Returns the text of a number. A number can also be given as a string, which JavaScript does
+    /// not round.
     fn digits(&self) -> Option<&str> {
         match self {
             Self::Number(text) => Some(text),
@@ -151,17 +153,20 @@ impl<'a> Json<'a> {
     }
 
     pub fn integer<T: FromStr + TryFrom<i8>>(&self) -> Result<T, EncodeError> {
-        self.digits().and_then(|text| text.parse().ok()).ok_or_else(|| {
-            let sign = if T::try_from(-1_i8).is_ok() {
-                "a"
-            } else {
-                "an unsigned"
-            };
-            self.mismatch(&format!("{sign} {}-bit integer", size_of::<T>() * 8))
-        })
+        self.digits()
+            .and_then(|text| text.parse().ok())
+            .ok_or_else(|| {
+                let sign = if T::try_from(-1_i8).is_ok() {
+                    "a"
+                } else {
+                    "an unsigned"
+                };
+                self.mismatch(&format!("{sign} {}-bit integer", size_of::<T>() * 8))
+            })
     }
 
-    /// Reads a float, including `"NaN"` and `"Infinity"`. A number beyond the range of the type is an error.
+    /// Reads a float, including `"NaN"` and `"Infinity"`. A number beyond the range of the type is
+    /// an error.
     pub fn float<T: FromStr + Copy + Into<f64>>(&self) -> Result<T, EncodeError> {
         let parse = |text: &str| {
             let number = text.parse::<T>().ok()?;
@@ -169,14 +174,21 @@ impl<'a> Json<'a> {
             (wide.is_finite() || matches!(text, "NaN" | "Infinity" | "-Infinity")).then_some(number)
         };
         let number = self.digits().and_then(parse);
-        number.ok_or_else(|| self.mismatch(&format!("a {}-bit floating-point number", size_of::<T>() * 8)))
+        number.ok_or_else(|| {
+            self.mismatch(&format!(
+                "a {}-bit floating-point number",
+                size_of::<T>() * 8
+            ))
+        })
     }
 
     pub fn decimal(&self) -> Result<BigDecimal, EncodeError> {
         self.digits()
             .filter(|text| text.len() <= DECIMAL_DIGITS_MAX)
             .and_then(|text| text.parse::<BigDecimal>().ok())
-            .filter(|number| number.fractional_digit_count().unsigned_abs() <= DECIMAL_DIGITS_MAX as u64)
+            .filter(|number| {
+                number.fractional_digit_count().unsigned_abs() <= DECIMAL_DIGITS_MAX as u64
+            })
             .ok_or_else(|| self.mismatch("a decimal"))
     }
 }

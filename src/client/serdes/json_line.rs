@@ -65,8 +65,8 @@ impl DecodedRecord {
     }
 }
 
-/// A key or value as JSON, or as base64 if it is not UTF-8. Base64 goes in a separate field, because it could not be
-/// distinguished from ordinary text.
+/// A key or value as JSON, or as base64 if it is not UTF-8. Base64 goes in a separate field,
+/// because it could not be distinguished from ordinary text.
 type Part = (Option<Box<RawValue>>, Option<String>);
 
 fn part(bytes: Option<&[u8]>) -> Part {
@@ -76,13 +76,16 @@ fn part(bytes: Option<&[u8]>) -> Part {
     }
 }
 
-/// Like [`part`], but decoded data is JSON already, and data that cannot be decoded is always base64.
+/// Like [`part`], but decoded data is JSON already, and data that cannot be decoded is always
+/// base64.
 fn decoded_part(bytes: Option<&[u8]>, decoding: &Decoding) -> Part {
     let json = match decoding {
         Decoding::None => return part(bytes),
         Decoding::Json => bytes.and_then(|json| serde_json::from_slice(json).ok()),
         Decoding::Failed(_) => None,
     };
-    let base64 = bytes.filter(|_| json.is_none()).map(|bytes| BASE64.encode(bytes));
+    let base64 = bytes
+        .filter(|_| json.is_none())
+        .map(|bytes| BASE64.encode(bytes));
     (json, base64)
 }

@@ -1,14 +1,17 @@
-//! Decodes and encodes keys and values with a schema registry, in the format of Confluent's serializers.
+//! Decodes and encodes keys and values with a schema registry, in the format of Confluent's
+//! serializers.
 //!
 //! ```text
 //! record -> id of the schema, in front of the data or in a header -> registry (cached)
 //!        -> avro, protobuf or JSON -> JSON text in place of the key or value
 //! ```
 //!
-//! [`SchemaDecoder`] serves one command, and stops if the registry is unavailable. [`Decoder`] serves all requests of a
-//! server, and also decodes formats without a registry. [`Encoder`] converts JSON back to the wire format.
+//! [`SchemaDecoder`] serves one command, and stops if the registry is unavailable. [`Decoder`]
+//! serves all requests of a server, and also decodes formats without a registry. [`Encoder`]
+//! converts JSON back to the wire format.
 //!
-//! Schemas and records are not trusted: their sizes, their nesting and the number of references are limited.
+//! Schemas and records are not trusted: their sizes, their nesting and the number of references are
+//! limited.
 
 mod avro;
 mod cache;
@@ -49,7 +52,8 @@ pub use registry::{
 pub use subject_changes::SubjectChange;
 pub use subjects::{Compatibility, SubjectVersion};
 
-/// Maximum number of message indexes, which is the nesting depth of the Protobuf message definition.
+/// Maximum number of message indexes, which is the nesting depth of the Protobuf message
+/// definition.
 const INDEXES_MAX: i64 = 100;
 
 /// Which keys or values are decoded.
@@ -130,13 +134,16 @@ impl Schema {
     fn parse(schema: &SchemaText) -> Result<Self, Invalid> {
         match schema.kind.as_str() {
             "AVRO" => AvroSchema::parse(&schema.text, &schema.references).map(Self::Avro),
-            "PROTOBUF" => ProtobufSchema::parse(&schema.text, &schema.references).map(Self::Protobuf),
+            "PROTOBUF" => {
+                ProtobufSchema::parse(&schema.text, &schema.references).map(Self::Protobuf)
+            }
             "JSON" => Ok(Self::Json),
             kind => Err(format!("unknown type {kind}").into()),
         }
     }
 
-    /// Returns the estimated size in memory, which can be a thousand times the size of the schema text.
+    /// Returns the estimated size in memory, which can be a thousand times the size of the schema
+    /// text.
     fn memory_bytes(&self) -> usize {
         match self {
             Self::Avro(schema) => schema.memory_bytes,
@@ -146,7 +153,8 @@ impl Schema {
     }
 }
 
-/// Parses a schema on a blocking thread, because a large one would delay the other tasks of the runtime.
+/// Parses a schema on a blocking thread, because a large one would delay the other tasks of the
+/// runtime.
 async fn parse_in_background<T: Send + 'static>(
     parse: impl FnOnce() -> Result<T, Invalid> + Send + 'static,
 ) -> Result<T, Invalid> {
@@ -196,7 +204,8 @@ impl<'a> Encoded<'a> {
     }
 }
 
-/// Reads the message indexes that select a Protobuf message in its schema. An empty list is short for `[0]`.
+/// Reads the message indexes that select a Protobuf message in its schema. An empty list is short
+/// for `[0]`.
 fn message_indexes(input: &mut Input<'_>) -> Result<Vec<i64>, Invalid> {
     match input.zigzag()? {
         0 => Ok(vec![0]),
@@ -222,8 +231,12 @@ impl SchemaDecoder {
         }
     }
 
-    /// Decodes the key and the value. Fails only if the registry is unavailable, because later records would then fail too.
-    pub async fn decode(&mut self, record: ConsumedRecord) -> Result<DecodedRecord, RegistryUnavailable> {
+    /// Decodes the key and the value. Fails only if the registry is unavailable, because later
+    /// records would then fail too.
+    pub async fn decode(
+        &mut self,
+        record: ConsumedRecord,
+    ) -> Result<DecodedRecord, RegistryUnavailable> {
         let mut decoded = DecodedRecord::from(record);
         if self.registry.is_none() {
             return Ok(decoded);
@@ -264,15 +277,16 @@ impl SchemaDecoder {
                 Decoding::None
             });
         };
-        // A big-endian integer, a common key type, can also begin with the magic byte 0. No schema has the id 0, so such
-        // data is left undecoded.
+        // A big-endian integer, a common key type, can also begin with the magic byte 0. No schema
+        // has the id 0, so such data is left undecoded.
         let may_be_number = mode == Mode::IfEncoded && header.is_none();
         if may_be_number && encoded.id == SchemaId::Number(0) {
             return Ok(Decoding::None);
         }
         let schema = self.schema(&encoded.id).await?;
-        let is_number_key =
-            may_be_number && is_key && (matches!(schema, Ok(None)) || data.len() == size_of::<i64>());
+        let is_number_key = may_be_number
+            && is_key
+            && (matches!(schema, Ok(None)) || data.len() == size_of::<i64>());
         let json = schema.and_then(|schema| {
             let missing = || format!("the schema registry does not have schema {}", encoded.id);
             let schema = schema.ok_or_else(missing)?;
@@ -307,11 +321,13 @@ mod tests {
         let avro = r#"{"type":"record","name":"R","fields":[{"name":"a","type":["null","R",{"type":"map","values":"int"}]},
             {"name":"b","type":{"type":"array","items":{"type":"bytes","logicalType":"decimal","precision":9,"scale":3}}},
             {"name":"c","type":{"type":"long","logicalType":"timestamp-micros"}}]}"#;
-        let protobuf = "syntax = \"proto3\"; message M { M m = 1; map<int64, M> x = 2; repeated sint32 n = 3 [packed = true];
-            google.protobuf.Any any = 4; google.protobuf.Timestamp t = 5; enum E { A = 0; } optional E e = 6; }";
+        let protobuf = "syntax = \"proto3\"; message M { M m = 1; map<int64, M> x = 2; repeated \
+                        sint32 n = 3 [packed = true];
+            google.protobuf.Any any = 4; google.protobuf.Timestamp t = 5; enum E { A = 0; } \
+                        optional E e = 6; }";
         let data = [
-            0, 0, 0, 0, 1, 0, 2, 4, 2, 2, 65, 2, 0, 2, 2, 5, 0, 8, 10, 4, 26, 2, 1, 2, 18, 2, 8, 1, 42, 2, 8,
-            1,
+            0, 0, 0, 0, 1, 0, 2, 4, 2, 2, 65, 2, 0, 2, 2, 5, 0, 8, 10, 4, 26, 2, 1, 2, 18, 2, 8, 1,
+            42, 2, 8, 1,
         ];
         let mut seed = 1_u64;
         let mut random = |bound: usize| {
@@ -322,7 +338,9 @@ mod tests {
         };
         for round in 0..3000 {
             let kind = ["AVRO", "PROTOBUF", "JSON"][round % 3];
-            let mut text = if kind == "AVRO" { avro } else { protobuf }.as_bytes().to_vec();
+            let mut text = if kind == "AVRO" { avro } else { protobuf }
+                .as_bytes()
+                .to_vec();
             let mut data = data.to_vec();
             for _ in 0..random(3) {
                 let at = random(text.len());

@@ -1,4 +1,5 @@
-//! Converts MessagePack to JSON. Binary data is written in base64, and an extension as `{"type": 1, "data": "AA=="}`.
+//! Converts MessagePack to JSON. Binary data is written in base64, and an extension as
+//! `{"type": 1, "data": "AA=="}`.
 
 use rmpv::ValueRef;
 use rmpv::decode::read_value_ref;
@@ -9,7 +10,8 @@ use crate::json::JsonWriter;
 /// Maximum size of the data, which limits the time for one value.
 const DATA_BYTES_MAX: usize = 2 << 20;
 
-/// Returns whether the data begins like a map or an array with elements. Most single bytes are valid MessagePack too.
+/// Returns whether the data begins like a map or an array with elements. Most single bytes are
+/// valid MessagePack too.
 pub fn is_collection(data: &[u8]) -> bool {
     matches!(data.first(), Some(0x81..=0x8f | 0x91..=0x9f | 0xdc..=0xdf))
 }
@@ -26,7 +28,8 @@ pub fn to_json(mut data: &[u8]) -> Result<Vec<u8>, Invalid> {
     Ok(out.into_text())
 }
 
-/// Converts the next value. The library reads only the scalars, because its arrays take up to 150 times their encoded size.
+/// Converts the next value. The library reads only the scalars, because its arrays take up to 150
+/// times their encoded size.
 fn write(data: &mut &[u8], out: &mut JsonWriter) -> Result<(), Invalid> {
     let Some((is_map, count)) = read_collection(data)? else {
         return write_scalar(&read_scalar(data)?, out);
@@ -45,7 +48,8 @@ fn write(data: &mut &[u8], out: &mut JsonWriter) -> Result<(), Invalid> {
     })
 }
 
-/// Reads the header of a map or an array, if one is next. Returns whether it is a map, and the number of its entries.
+/// Reads the header of a map or an array, if one is next. Returns whether it is a map, and the
+/// number of its entries.
 fn read_collection(data: &mut &[u8]) -> Result<Option<(bool, usize)>, Invalid> {
     let (is_map, count, count_bytes) = match data.first() {
         Some(marker @ 0x80..=0x9f) => (*marker < 0x90, usize::from(marker & 0x0f), 0),

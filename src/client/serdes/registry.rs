@@ -26,7 +26,8 @@ const REFERENCES_MAX: usize = 1000;
 /// Time for which a node is skipped after a failed connection or a timeout.
 const RETRY_BACKOFF: Duration = Duration::from_secs(15);
 
-/// Identifies a schema in the registry. It is serialized as a string: the number, or the GUID with hyphens.
+/// Identifies a schema in the registry. It is serialized as a string: the number, or the GUID with
+/// hyphens.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum SchemaId {
     Number(u32),
@@ -65,7 +66,8 @@ pub enum RegistryError {
     /// The field describes the requested subject, version or schema.
     #[error("the schema registry does not have {0}")]
     NotFound(String),
-    /// The schema is invalid or too large, a schema that it refers to is missing, or the registry has refused a change.
+    /// The schema is invalid or too large, a schema that it refers to is missing, or the registry
+    /// has refused a change.
     #[error(transparent)]
     Schema(#[from] Invalid),
     #[error(transparent)]
@@ -79,7 +81,8 @@ pub enum OpenError {
     MissingUrl,
     /// The error message omits the URL, because a malformed URL could contain a password anywhere.
     #[error(
-        "invalid URL of the schema registry: expected http[s]://[USER:PASSWORD@]HOST[:PORT], with %2C for a comma"
+        "invalid URL of the schema registry: expected http[s]://[USER:PASSWORD@]HOST[:PORT], with \
+         %2C for a comma"
     )]
     InvalidUrl,
     #[error(transparent)]
@@ -129,16 +132,19 @@ impl From<SchemaResponse> for StoredSchema {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Reference {
-    /// Name in the referring schema: an Avro type, an imported Protobuf file, or the URL of a `$ref`.
+    /// Name in the referring schema: an Avro type, an imported Protobuf file, or the URL of a
+    /// `$ref`.
     #[serde(default)]
     pub name: String,
     pub subject: String,
     pub version: i32,
 }
 
-/// Client for a schema registry. It sends requests only to the configured URLs, and follows no redirects.
+/// Client for a schema registry. It sends requests only to the configured URLs, and follows no
+/// redirects.
 ///
-/// A node that does not respond is skipped for 15 seconds. Requests fail at once while all nodes are skipped.
+/// A node that does not respond is skipped for 15 seconds. Requests fail at once while all nodes
+/// are skipped.
 pub struct Registry {
     /// Nodes of the registry. Each has all schemas.
     nodes: Vec<Node>,
@@ -153,9 +159,12 @@ struct Node {
 }
 
 impl Registry {
-    /// Creates a client from the settings of Confluent's clients. `url` overrides `schema.registry.url`.
+    /// Creates a client from the settings of Confluent's clients. `url` overrides
+    /// `schema.registry.url`.
     pub fn open(url: Option<&str>, config: &ClientConfig) -> Result<Self, OpenError> {
-        let urls = url.or_else(|| config.get(URL)).ok_or(OpenError::MissingUrl)?;
+        let urls = url
+            .or_else(|| config.get(URL))
+            .ok_or(OpenError::MissingUrl)?;
         let tls = config.tls_with_prefix(PREFIX)?;
         let mut nodes = Vec::new();
         for url in urls.split(',').map(str::trim) {
@@ -176,11 +185,12 @@ impl Registry {
         Ok(Self { nodes })
     }
 
-    /// Creates a client for the registry of a server's configuration. `key` is the setting that contains the URL. Blocks on
-    /// file I/O.
+    /// Creates a client for the registry of a server's configuration. `key` is the setting that
+    /// contains the URL. Blocks on file I/O.
     pub fn of_service(key: &str, service: &WebService) -> Result<Self, SettingError> {
         let password = service.password.as_deref().unwrap_or_default();
-        let basic = |user: &String| format!("Basic {}", BASE64.encode(format!("{user}:{password}")));
+        let basic =
+            |user: &String| format!("Basic {}", BASE64.encode(format!("{user}:{password}")));
         let node = Node {
             client: HttpClient::open(key, service.location.clone())?,
             authorization: service.username.as_ref().map(basic),
@@ -205,13 +215,15 @@ impl Registry {
         id: &SchemaId,
         mut schema: StoredSchema,
     ) -> Result<SchemaText, RegistryError> {
-        // Records with a JSON Schema are plain JSON, so encoding and decoding do not need the referenced schemas.
+        // Records with a JSON Schema are plain JSON, so encoding and decoding do not need the
+        // referenced schemas.
         if schema.kind == "JSON" {
             schema.references.clear();
         }
         let mut references = Vec::new();
         let mut size = schema.text.len();
-        // Depth-first search: the schemas on the current path, each with the references that remain to be read.
+        // Depth-first search: the schemas on the current path, each with the references that remain
+        // to be read.
         let mut stack = vec![(schema.text, schema.references)];
         let mut known = BTreeSet::new();
         while let Some((text, mut remaining)) = stack.pop() {
@@ -220,7 +232,9 @@ impl Registry {
                 continue;
             };
             stack.push((text, remaining));
-            let Reference { subject, version, .. } = reference;
+            let Reference {
+                subject, version, ..
+            } = reference;
             if !known.insert((subject.clone(), version)) {
                 continue;
             }
@@ -229,7 +243,8 @@ impl Registry {
                 .references
                 .iter()
                 .map(|next| next.name.len() + next.subject.len());
-            size += found.text.len() + names.sum::<usize>() + size_of_val(found.references.as_slice());
+            size +=
+                found.text.len() + names.sum::<usize>() + size_of_val(found.references.as_slice());
             if known.len() > REFERENCES_MAX || size > SCHEMA_BYTES_MAX {
                 let reason = format!("schema {id} is too large or has too many references");
                 return Err(RegistryError::Schema(reason.into()));
@@ -260,8 +275,13 @@ impl Registry {
         self.get(&path, &what).await.map_err(invalid)
     }
 
-    /// Sends a GET request to the first node that responds. `what` names the requested resource in errors.
-    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str, what: &str) -> Result<T, RegistryError> {
+    /// Sends a GET request to the first node that responds. `what` names the requested resource in
+    /// errors.
+    pub(crate) async fn get<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        what: &str,
+    ) -> Result<T, RegistryError> {
         let mut failures = Vec::new();
         for node in &self.nodes {
             let failure = match node.get(path).await {
@@ -283,7 +303,8 @@ impl Registry {
         Err(RegistryUnavailable { schema, failures }.into())
     }
 
-    /// Sends a request to the first node that accepts a connection. It is never repeated, because it may change a subject.
+    /// Sends a request to the first node that accepts a connection. It is never repeated, because
+    /// it may change a subject.
     pub(crate) async fn send_once(
         &self,
         method: Method,
@@ -320,15 +341,20 @@ impl Node {
         if let Some((_, failure)) = outage.filter(|(since, _)| since.elapsed() < RETRY_BACKOFF) {
             return Err(failure);
         }
-        match self.client.get_below(path, self.authorization.as_deref()).await {
+        match self
+            .client
+            .get_below(path, self.authorization.as_deref())
+            .await
+        {
             Ok(response) => Ok(Some(response)),
             Err(HttpError::Status(status)) if status == 404 => Ok(None),
             Err(HttpError::Status(status)) if status == 401 || status == 403 => Err(format!(
-                "{status}; the credentials are in basic.auth.user.info or bearer.auth.token, or for the console in \
-                 ottla.console.schema.registry.username and .password"
+                "{status}; the credentials are in basic.auth.user.info or bearer.auth.token, or \
+                 for the console in ottla.console.schema.registry.username and .password"
             )),
             Err(error) => {
-                // Other errors can be specific to the path, and must not let one request block all others.
+                // Other errors can be specific to the path, and must not let one request block all
+                // others.
                 if matches!(error, HttpError::Connect(_) | HttpError::TimedOut(_)) {
                     *self.outage.lock() = Some((Instant::now(), error.to_string()));
                 }
@@ -338,8 +364,8 @@ impl Node {
     }
 }
 
-/// Splits a URL into the URL without credentials, and `USER:PASSWORD`. The credentials end at the last `@`, so a password
-/// may contain a slash. Returns `None` for an invalid scheme or port.
+/// Splits a URL into the URL without credentials, and `USER:PASSWORD`. The credentials end at the
+/// last `@`, so a password may contain a slash. Returns `None` for an invalid scheme or port.
 fn split_credentials(url: &str) -> Option<(String, Option<String>)> {
     let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
     let scheme = scheme.to_lowercase();
@@ -367,13 +393,23 @@ fn decoded(text: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Returns the value of the `Authorization` header. `url_user` is the `USER:PASSWORD` part of the URL.
-fn authorization(config: &ClientConfig, url_user: Option<String>) -> Result<Option<String>, StartError> {
+/// Returns the value of the `Authorization` header. `url_user` is the `USER:PASSWORD` part of the
+/// URL.
+fn authorization(
+    config: &ClientConfig,
+    url_user: Option<String>,
+) -> Result<Option<String>, StartError> {
     // Confluent's clients accept these keys with and without the prefix.
-    let get = |key: &str| config.get(&format!("{PREFIX}{key}")).or_else(|| config.get(key));
+    let get = |key: &str| {
+        config
+            .get(&format!("{PREFIX}{key}"))
+            .or_else(|| config.get(key))
+    };
     let refuse = |key: &str, source: &str, supported: &str| {
         let problem = format!("{source} is not supported; supported are {supported}");
-        Err(StartError::from(config.locate(SettingError::new(key, problem))))
+        Err(StartError::from(
+            config.locate(SettingError::new(key, problem)),
+        ))
     };
     const BEARER_SOURCE: &str = "bearer.auth.credentials.source";
     const BASIC_SOURCE: &str = "basic.auth.credentials.source";
@@ -395,14 +431,16 @@ fn authorization(config: &ClientConfig, url_user: Option<String>) -> Result<Opti
                 );
             }
         },
-        None | Some("USER_INFO" | "URL") => get("basic.auth.user.info").map(str::to_owned).or(url_user),
+        None | Some("USER_INFO" | "URL") => {
+            get("basic.auth.user.info").map(str::to_owned).or(url_user)
+        }
         Some(source) => return refuse(BASIC_SOURCE, source, "USER_INFO, URL and SASL_INHERIT"),
     };
     Ok(user.map(|user| format!("Basic {}", BASE64.encode(user))))
 }
 
-/// Encodes a subject as one segment of the path of a URL. Names such as `../x` are refused although the slash is encoded,
-/// because some proxies decode a path before they normalize it.
+/// Encodes a subject as one segment of the path of a URL. Names such as `../x` are refused although
+/// the slash is encoded, because some proxies decode a path before they normalize it.
 pub(crate) fn path_segment(subject: &str) -> Result<String, RegistryError> {
     let is_relative = |part: &str| matches!(part, "." | "..");
     if subject.is_empty() || subject.split(['/', '\\']).any(is_relative) {
@@ -426,13 +464,15 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_that_did_not_respond_is_skipped_for_a_while() {
-        let refusing = Registry::open(Some("127.0.0.1:1"), &ClientConfig::default()).expect("a URL");
+        let refusing =
+            Registry::open(Some("127.0.0.1:1"), &ClientConfig::default()).expect("a URL");
         assert!(refusing.subjects().await.is_err());
         assert!(refusing.nodes[0].outage.lock().is_some());
 
         let server = TestRegistry::start(&[("/subjects", "[]")]);
         let registry = server.client();
-        let fail_at = |time| *registry.nodes[0].outage.lock() = Some((time, "response timed out".to_owned()));
+        let fail_at =
+            |time| *registry.nodes[0].outage.lock() = Some((time, "response timed out".to_owned()));
         fail_at(Instant::now() + Duration::from_secs(3600));
         let error = registry.subjects().await.expect_err("skipped").to_string();
         assert!(error.ends_with("response timed out"), "{error}");
@@ -444,7 +484,8 @@ mod tests {
     #[test]
     fn credentials_are_removed_from_urls_and_belong_to_one_node() {
         let open = |urls| Registry::open(Some(urls), &ClientConfig::default());
-        let registry = open("HTTP://u:a%40b%@one:1/x, [::1]:2, v:SEC/RET@three").expect("valid URLs");
+        let registry =
+            open("HTTP://u:a%40b%@one:1/x, [::1]:2, v:SEC/RET@three").expect("valid URLs");
         let nodes = registry
             .nodes
             .into_iter()

@@ -1,4 +1,5 @@
-//! Changes the subjects of a schema registry: registers and deletes versions, and sets compatibility levels.
+//! Changes the subjects of a schema registry: registers and deletes versions, and sets
+//! compatibility levels.
 
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
@@ -10,7 +11,8 @@ use crate::registry::{Registry, RegistryError, RegistryUnavailable, StoredSchema
 
 const KINDS: [&str; 3] = ["AVRO", "PROTOBUF", "JSON"];
 
-/// A request that changes a subject. The fields allow the caller to show it before [`Registry::apply`] sends it.
+/// A request that changes a subject. The fields allow the caller to show it before
+/// [`Registry::apply`] sends it.
 #[derive(Clone, Debug)]
 pub struct SubjectChange {
     pub method: Method,
@@ -21,7 +23,8 @@ pub struct SubjectChange {
 
 /// Each of these fails with [`RegistryError::InvalidSubject`] for a name such as `..`.
 impl SubjectChange {
-    /// Registers a version. Fails if a JSON Schema refers to a URL, because some registries would download it.
+    /// Registers a version. Fails if a JSON Schema refers to a URL, because some registries would
+    /// download it.
     pub fn register(subject: &str, schema: &StoredSchema) -> Result<Self, RegistryError> {
         Ok(Self {
             method: Method::POST,
@@ -30,7 +33,8 @@ impl SubjectChange {
         })
     }
 
-    /// Deletes one version, or all. Confluent's registry keeps their schemas by id; Apicurio Registry can remove them.
+    /// Deletes one version, or all. Confluent's registry keeps their schemas by id; Apicurio
+    /// Registry can remove them.
     pub fn delete(subject: &str, version: Option<i32>) -> Result<Self, RegistryError> {
         let version = version.map(|version| format!("/versions/{version}"));
         Ok(Self {
@@ -44,8 +48,12 @@ impl SubjectChange {
         })
     }
 
-    /// Sets the compatibility level of a subject, or without one the registry's default. Without a level, the default applies again.
-    pub fn set_compatibility(subject: Option<&str>, level: Option<&str>) -> Result<Self, RegistryError> {
+    /// Sets the compatibility level of a subject, or without one the registry's default. Without a
+    /// level, the default applies again.
+    pub fn set_compatibility(
+        subject: Option<&str>,
+        level: Option<&str>,
+    ) -> Result<Self, RegistryError> {
         Ok(Self {
             method: level.map_or(Method::DELETE, |_| Method::PUT),
             path: match subject {
@@ -74,11 +82,13 @@ fn request_body(schema: &StoredSchema) -> Result<String, RegistryError> {
             )));
         }
     }
-    let body = json!({"schemaType": schema.kind, "schema": schema.text, "references": schema.references});
+    let body =
+        json!({"schemaType": schema.kind, "schema": schema.text, "references": schema.references});
     Ok(body.to_string())
 }
 
-/// Finds a URL that is neither in the document, a reference, nor a standard dialect. The JSON parser has limited the depth.
+/// Finds a URL that is neither in the document, a reference, nor a standard dialect. The JSON
+/// parser has limited the depth.
 fn foreign_url<'a>(value: &'a Value, schema: &StoredSchema) -> Option<&'a str> {
     let is_foreign = |key: &str, url: &str| match key {
         "$schema" => !["http://json-schema.org/", "https://json-schema.org/"]
@@ -92,10 +102,12 @@ fn foreign_url<'a>(value: &'a Value, schema: &StoredSchema) -> Option<&'a str> {
     };
     match value {
         Value::Array(values) => values.iter().find_map(|value| foreign_url(value, schema)),
-        Value::Object(members) => members.iter().find_map(|(key, value)| match value.as_str() {
-            Some(url) => is_foreign(key, url).then_some(url),
-            None => foreign_url(value, schema),
-        }),
+        Value::Object(members) => members
+            .iter()
+            .find_map(|(key, value)| match value.as_str() {
+                Some(url) => is_foreign(key, url).then_some(url),
+                None => foreign_url(value, schema),
+            }),
         _ => None,
     }
 }
@@ -116,15 +128,19 @@ struct ErrorBody {
     message: String,
 }
 
-/// If the registry rejects a schema or a change, the error is [`RegistryError::Schema`] with the registry's message.
+/// If the registry rejects a schema or a change, the error is [`RegistryError::Schema`] with the
+/// registry's message.
 impl Registry {
     /// Sends a change.
     pub async fn apply(&self, change: &SubjectChange) -> Result<(), RegistryError> {
         let response = self
             .send(change.method.clone(), &change.path, change.json.clone())
             .await?;
-        let missing =
-            || RegistryError::NotFound("this subject or version, or does not support the request".to_owned());
+        let missing = || {
+            RegistryError::NotFound(
+                "this subject or version, or does not support the request".to_owned(),
+            )
+        };
         response.map(drop).ok_or_else(missing)
     }
 
@@ -139,7 +155,8 @@ impl Registry {
         Ok(found.map(|found| found.version))
     }
 
-    /// Returns the reasons why the compatibility level of an existing subject forbids this schema. Empty if it is allowed.
+    /// Returns the reasons why the compatibility level of an existing subject forbids this schema.
+    /// Empty if it is allowed.
     pub async fn incompatibilities(
         &self,
         subject: &str,
@@ -158,7 +175,9 @@ impl Registry {
                 return Ok(Vec::new());
             }
             let reasons = verdict.messages.filter(|reasons| !reasons.is_empty());
-            return Ok(reasons.unwrap_or_else(|| vec!["The registry reports no details.".to_owned()]));
+            return Ok(
+                reasons.unwrap_or_else(|| vec!["The registry reports no details.".to_owned()])
+            );
         }
         Err(RegistryError::NotFound(format!("subject {subject}")))
     }
@@ -169,7 +188,9 @@ impl Registry {
         path: &str,
         schema: &StoredSchema,
     ) -> Result<Option<T>, RegistryError> {
-        let body = self.send(Method::POST, path, Some(request_body(schema)?)).await?;
+        let body = self
+            .send(Method::POST, path, Some(request_body(schema)?))
+            .await?;
         let parsed = body.map(|body| serde_json::from_slice(&body)).transpose();
         parsed.map_err(|error| unavailable(format!("invalid response: {error}")))
     }

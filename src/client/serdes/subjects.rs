@@ -49,23 +49,30 @@ impl Registry {
         Ok(versions)
     }
 
-    /// Returns a version of a subject, or [`RegistryError::NotFound`]. `None` selects the latest version.
+    /// Returns a version of a subject, or [`RegistryError::NotFound`]. `None` selects the latest
+    /// version.
     pub async fn version(
         &self,
         subject: &str,
         version: Option<i32>,
     ) -> Result<SubjectVersion, RegistryError> {
         let (version, what) = match version {
-            Some(version) => (version.to_string(), format!("version {version} of {subject}")),
+            Some(version) => (
+                version.to_string(),
+                format!("version {version} of {subject}"),
+            ),
             None => ("latest".to_owned(), format!("subject {subject}")),
         };
         let path = format!("subjects/{}/versions/{version}", path_segment(subject)?);
         self.get(&path, &what).await
     }
 
-    /// Returns the compatibility level that applies to a subject. The subject does not have to exist.
+    /// Returns the compatibility level that applies to a subject. The subject does not have to
+    /// exist.
     pub async fn compatibility(&self, subject: &str) -> Result<Compatibility, RegistryError> {
-        let own = self.level(&format!("config/{}", path_segment(subject)?)).await?;
+        let own = self
+            .level(&format!("config/{}", path_segment(subject)?))
+            .await?;
         let is_default = own.is_none();
         let level = if is_default {
             self.default_compatibility().await?
@@ -75,13 +82,17 @@ impl Registry {
         Ok(Compatibility { level, is_default })
     }
 
-    /// Returns the level of the subjects that have none of their own. `None` if the registry does not report it.
+    /// Returns the level of the subjects that have none of their own. `None` if the registry does
+    /// not report it.
     pub async fn default_compatibility(&self) -> Result<Option<String>, RegistryError> {
         self.level("config").await
     }
 
     async fn level(&self, path: &str) -> Result<Option<String>, RegistryError> {
-        match self.get::<ConfigResponse>(path, "the compatibility level").await {
+        match self
+            .get::<ConfigResponse>(path, "the compatibility level")
+            .await
+        {
             Ok(config) => Ok(config.level),
             Err(RegistryError::NotFound(_)) => Ok(None),
             Err(error) => Err(error),
@@ -135,7 +146,10 @@ mod tests {
                 registry.compatibility(name).await.err(),
             ];
             for error in errors {
-                assert!(matches!(error, Some(RegistryError::InvalidSubject(_))), "{name}");
+                assert!(
+                    matches!(error, Some(RegistryError::InvalidSubject(_))),
+                    "{name}"
+                );
             }
         }
         let id = SchemaId::Number(1);

@@ -16,7 +16,8 @@ pub struct TestRegistry {
 }
 
 impl TestRegistry {
-    /// Serves pairs of path and body. A body that is a URL is sent as a redirect. Other paths get status 404.
+    /// Serves pairs of path and body. A body that is a URL is sent as a redirect. Other paths get
+    /// status 404.
     pub fn start(responses: &[(&str, &str)]) -> Self {
         let responses = responses
             .iter()
@@ -33,7 +34,9 @@ impl TestRegistry {
                 let path = head[0].split(' ').nth(1).expect("a path");
                 requested.lock().push(path.to_owned());
                 let (status, body) = match responses.get(path) {
-                    Some(url) if url.starts_with("http") => (format!("307 Moved\r\nLocation: {url}"), ""),
+                    Some(url) if url.starts_with("http") => {
+                        (format!("307 Moved\r\nLocation: {url}"), "")
+                    }
                     Some(body) => ("200 OK".to_owned(), body.as_str()),
                     None => ("404 Not Found".to_owned(), ""),
                 };

@@ -13,15 +13,17 @@ use crate::{Refetch, SAMPLE_INTERVAL_MS, Telemetry, shortened};
 pub(crate) const INSTANCES_MAX: usize = 100;
 const UUID_BYTES: usize = 36;
 
-/// All connections with the same principal and the same client id, apart from a trailing number or UUID. Counts start at
-/// `first_seen_ms`.
+/// All connections with the same principal and the same client id, apart from a trailing number or
+/// UUID. Counts start at `first_seen_ms`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Application {
-    /// Authenticated by the broker. `None` for the sum of the principals that did not fit into the table.
+    /// Authenticated by the broker. `None` for the sum of the principals that did not fit into the
+    /// table.
     pub principal: Option<String>,
-    /// Chosen by the client, so it proves nothing. `None` for the sum of the client ids that did not fit into the table.
+    /// Chosen by the client, so it proves nothing. `None` for the sum of the client ids that did
+    /// not fit into the table.
     pub client_id: Option<String>,
     pub first_seen_ms: i64,
     pub last_seen_ms: i64,
@@ -37,16 +39,19 @@ pub struct Application {
     pub producer_ids: u64,
     /// Total time for which quotas have delayed the application.
     pub throttle_ms: u64,
-    /// Number and total duration of the Produce requests that were timed. See [`Self::produce_latency_ms`].
+    /// Number and total duration of the Produce requests that were timed. See
+    /// [`Self::produce_latency_ms`].
     pub timed_produce_requests: u64,
     pub produce_time_us: u64,
     /// Oldest version in use, by API name.
     pub oldest_versions: BTreeMap<String, i16>,
-    /// Groups in which the application is a member or commits offsets. Only their coordinators know them.
+    /// Groups in which the application is a member or commits offsets. Only their coordinators know
+    /// them.
     pub groups: BTreeSet<String>,
     pub writes: Vec<Writes>,
     pub reads: Vec<Reads>,
-    /// Metrics of the 16 instances that have pushed most recently (KIP-714). Empty if the application sends no telemetry.
+    /// Metrics of the 16 instances that have pushed most recently (KIP-714). Empty if the
+    /// application sends no telemetry.
     pub telemetry: Vec<Telemetry>,
 }
 
@@ -62,8 +67,8 @@ pub struct ClientInstance {
     pub software: Option<(String, String)>,
 }
 
-/// Writes of an application to a topic. Rates cover the last one to two minutes. Settings are those of the latest minute
-/// with writes.
+/// Writes of an application to a topic. Rates cover the last one to two minutes. Settings are those
+/// of the latest minute with writes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -105,11 +110,12 @@ pub struct Reads {
     pub last_seen_ms: i64,
     pub bytes: u64,
     pub bytes_per_second: f64,
-    /// Values of `isolation.level`. Empty for share groups, whose isolation level is a setting of the group.
+    /// Values of `isolation.level`. Empty for share groups, whose isolation level is a setting of
+    /// the group.
     pub isolation: BTreeSet<String>,
     pub is_share_group: bool,
-    /// Largest distance in offsets between a fetch and the end of its partition, during the latest 10 seconds with
-    /// fetches. `None` for share groups, and if all fetches failed.
+    /// Largest distance in offsets between a fetch and the end of its partition, during the latest
+    /// 10 seconds with fetches. `None` for share groups, and if all fetches failed.
     pub lag_max: Option<u64>,
     /// Number of failed fetches of a partition by error name.
     pub errors: BTreeMap<String, u64>,
@@ -121,7 +127,8 @@ pub struct Reads {
 }
 
 impl Application {
-    /// Returns the mean duration of Produce requests in the broker, including the wait for replicas.
+    /// Returns the mean duration of Produce requests in the broker, including the wait for
+    /// replicas.
     pub fn produce_latency_ms(&self) -> Option<f64> {
         let requests = self.timed_produce_requests;
         (requests > 0).then(|| self.produce_time_us as f64 / requests as f64 / 1000.0)
@@ -141,7 +148,10 @@ impl Application {
         add(&mut self.records, other.records);
         add(&mut self.producer_ids, other.producer_ids);
         add(&mut self.throttle_ms, other.throttle_ms);
-        add(&mut self.timed_produce_requests, other.timed_produce_requests);
+        add(
+            &mut self.timed_produce_requests,
+            other.timed_produce_requests,
+        );
         add(&mut self.produce_time_us, other.produce_time_us);
         for (api, version) in other.oldest_versions {
             let oldest = self.oldest_versions.entry(api).or_insert(version);
@@ -149,12 +159,18 @@ impl Application {
         }
         self.groups.extend(other.groups);
         self.telemetry.extend(other.telemetry);
-        self.telemetry.sort_by_key(|instance| Reverse(instance.pushed_ms));
+        self.telemetry
+            .sort_by_key(|instance| Reverse(instance.pushed_ms));
         let mut instance_ids = BTreeSet::new();
         self.telemetry
             .retain(|instance| instance_ids.insert(instance.instance_id.clone()));
         self.telemetry.truncate(TELEMETRY_INSTANCES_MAX);
-        merge_rows(&mut self.writes, other.writes, |row| &row.topic, Writes::merge);
+        merge_rows(
+            &mut self.writes,
+            other.writes,
+            |row| &row.topic,
+            Writes::merge,
+        );
         merge_rows(&mut self.reads, other.reads, |row| &row.topic, Reads::merge);
     }
 }
@@ -211,7 +227,12 @@ fn add_errors(errors: &mut BTreeMap<String, u64>, more: BTreeMap<String, u64>) {
     }
 }
 
-fn merge_rows<T>(rows: &mut Vec<T>, more: Vec<T>, topic: fn(&T) -> &Option<String>, merge: fn(&mut T, T)) {
+fn merge_rows<T>(
+    rows: &mut Vec<T>,
+    more: Vec<T>,
+    topic: fn(&T) -> &Option<String>,
+    merge: fn(&mut T, T),
+) {
     let mut by_topic = BTreeMap::new();
     for row in rows.drain(..).chain(more) {
         if let Some(known) = by_topic.get_mut(topic(&row)) {
@@ -223,12 +244,14 @@ fn merge_rows<T>(rows: &mut Vec<T>, more: Vec<T>, topic: fn(&T) -> &Option<Strin
     rows.extend(by_topic.into_values());
 }
 
-/// Returns the client id without the trailing numbers and UUIDs with which libraries distinguish their instances.
+/// Returns the client id without the trailing numbers and UUIDs with which libraries distinguish
+/// their instances.
 pub fn application_id(client_id: &str) -> &str {
     let client_id = shortened(client_id);
     let mut id = client_id;
     loop {
-        let rest = strip_uuid(id).unwrap_or_else(|| id.trim_end_matches(|c: char| c.is_ascii_digit()));
+        let rest =
+            strip_uuid(id).unwrap_or_else(|| id.trim_end_matches(|c: char| c.is_ascii_digit()));
         if rest.len() == id.len() {
             return id;
         }

@@ -1,12 +1,15 @@
 //! Counters of one connection.
 //!
-//! A successful request takes no lock and allocates nothing, except for the first one for each topic or group. The
-//! collector resets the counters, so they contain only the activity since the last collection.
+//! A successful request takes no lock and allocates nothing, except for the first one for each
+//! topic or group. The collector resets the counters, so they contain only the activity since the
+//! last collection.
 
 use std::collections::BTreeMap;
 use std::ops::BitOr;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU8, AtomicU16, AtomicU64, AtomicUsize};
+use std::sync::atomic::{
+    AtomicBool, AtomicI32, AtomicI64, AtomicU8, AtomicU16, AtomicU64, AtomicUsize,
+};
 use std::sync::{Arc, OnceLock};
 
 use ottla_base::{ErrorCode, Uuid};
@@ -16,8 +19,8 @@ use crate::NAME_BYTES_MAX;
 use crate::refetches::FarthestFetch;
 use crate::telemetry::PushedMetrics;
 
-/// Maximum number of topics with their own counters, for one connection and for all together. Further topics share the
-/// counters of the nil id.
+/// Maximum number of topics with their own counters, for one connection and for all together.
+/// Further topics share the counters of the nil id.
 const CONNECTION_TOPICS_MAX: usize = 2_000;
 const NODE_TOPICS_MAX: usize = 100_000;
 /// A consumer has one group. Only tools that commit offsets for other applications have more.
@@ -84,8 +87,8 @@ pub struct ConnectionCounters {
     node_topic_count: Arc<AtomicUsize>,
 }
 
-/// Insert-only search tree. Each level branches on two more bits of the topic id. Topic ids are random, so the tree is
-/// balanced.
+/// Insert-only search tree. Each level branches on two more bits of the topic id. Topic ids are
+/// random, so the tree is balanced.
 type TopicTree = OnceLock<Box<TopicCounters>>;
 
 #[derive(Default)]
@@ -181,7 +184,8 @@ impl ConnectionCounters {
         self.add(&self.timed_produce_requests, 1);
     }
 
-    /// Counts a request of a group member. Ignores overlong ids, because ACLs would not match a shortened id.
+    /// Counts a request of a group member. Ignores overlong ids, because ACLs would not match a
+    /// shortened id.
     pub fn record_group(&self, group_id: &str) {
         if group_id.is_empty() || group_id.len() > NAME_BYTES_MAX {
             return;
@@ -194,7 +198,8 @@ impl ConnectionCounters {
         }
     }
 
-    /// Stores the known metrics of a push (KIP-714). `metrics` is an uncompressed `MetricsData` of OpenTelemetry.
+    /// Stores the known metrics of a push (KIP-714). `metrics` is an uncompressed `MetricsData` of
+    /// OpenTelemetry.
     pub fn record_telemetry(&self, instance_id: Uuid, metrics: &[u8]) {
         let pushed = PushedMetrics::decode(metrics);
         match &mut *self.telemetry.lock() {
@@ -218,8 +223,8 @@ impl ConnectionCounters {
         self.add(&self.topic(&self.writes, topic_id).duplicates, 1);
     }
 
-    /// Counts a partition in a fetch response. `position` is its index and the fetch offset. `lag` is the number of offsets
-    /// between the fetch offset and the end.
+    /// Counts a partition in a fetch response. `position` is its index and the fetch offset. `lag`
+    /// is the number of offsets between the fetch offset and the end.
     #[inline]
     pub fn record_read(
         &self,
@@ -334,7 +339,8 @@ impl TopicCounters {
     #[cold]
     fn record_farthest(&self, (partition, offset): (i32, i64), bytes: u64, lag: u64) {
         self.lag_max.store(lag, Relaxed);
-        // A full response has no records for some partitions, so the client must request the same offset again.
+        // A full response has no records for some partitions, so the client must request the same
+        // offset again.
         if bytes == 0 {
             return;
         }
@@ -360,7 +366,10 @@ impl TopicCounters {
 }
 
 /// Returns the counts of the topics with activity, and resets them.
-fn take_topics(tree: &TopicTree, topic_name: &dyn Fn(Uuid) -> Option<Arc<str>>) -> Vec<TopicCounts> {
+fn take_topics(
+    tree: &TopicTree,
+    topic_name: &dyn Fn(Uuid) -> Option<Arc<str>>,
+) -> Vec<TopicCounts> {
     let (mut taken, mut unvisited) = (Vec::new(), Vec::from_iter(tree.get()));
     while let Some(topic) = unvisited.pop() {
         unvisited.extend(topic.children.iter().filter_map(OnceLock::get));
@@ -405,7 +414,8 @@ mod tests {
             counters.record_write(Uuid::from_u128(id), 10, 1, ClientFlags::ACKS_ALL);
         }
         let writes = counters.take(&name).unwrap().writes;
-        let (named, others): (Vec<_>, Vec<_>) = writes.iter().partition(|counts| counts.topic.is_some());
+        let (named, others): (Vec<_>, Vec<_>) =
+            writes.iter().partition(|counts| counts.topic.is_some());
         assert_eq!(named.len(), CONNECTION_TOPICS_MAX);
         assert!(named.iter().all(|counts| counts.bytes == 20));
         assert_eq!((others.len(), others[0].records), (1, 2000));

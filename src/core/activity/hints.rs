@@ -16,7 +16,8 @@ const REBALANCE_WINDOW_MINUTES: i64 = 10;
 #[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Hint {
     pub kind: HintKind,
-    /// The figures that show the problem, as a phrase such as `acks=1 on topic orders with 3 replicas`.
+    /// The figures that show the problem, as a phrase such as
+    /// `acks=1 on topic orders with 3 replicas`.
     pub evidence: String,
     /// The consequence and the remedy, as sentences.
     pub advice: &'static str,
@@ -38,16 +39,19 @@ impl HintKind {
         let advice = match self {
             Self::WeakAcks => "Records can be lost when the leader changes. Set acks=all.",
             Self::NoBatching => {
-                "Small batches cost CPU time and disk space. Raise linger.ms, and do not wait for each record."
+                "Small batches cost CPU time and disk space. Raise linger.ms, and do not wait for \
+                 each record."
             }
             Self::ConnectionPerRecord => {
                 "New connections are slow. Keep one producer for the lifetime of the process."
             }
             Self::ProducerIdPerRecord => {
-                "Brokers keep state for each producer id. Keep one producer for the lifetime of the process."
+                "Brokers keep state for each producer id. Keep one producer for the lifetime of \
+                 the process."
             }
             Self::ConstantRebalances => {
-                "Rebalances interrupt consumers. Check whether members restart or exceed max.poll.interval.ms."
+                "Rebalances interrupt consumers. Check whether members restart or exceed \
+                 max.poll.interval.ms."
             }
         };
         Hint {
@@ -58,7 +62,8 @@ impl HintKind {
     }
 }
 
-/// Returns the hints for an application. They name topics and groups, so filter the arguments by permission first.
+/// Returns the hints for an application. They name topics and groups, so filter the arguments by
+/// permission first.
 pub fn hints(application: &Application, rebalances: &[Rebalance], now_ms: i64) -> Vec<Hint> {
     let writes = application.writes.iter();
     let mut hints: Vec<Hint> = writes
@@ -91,15 +96,21 @@ fn weak_acks(writes: &Writes) -> Option<Hint> {
     let topic = writes.topic.as_ref()?;
     let acks = writes.acks.iter().find(|acks| **acks >= 0)?;
     let replicas = writes.replicas.filter(|replicas| *replicas > 1)?;
-    Some(HintKind::WeakAcks.with(format!("acks={acks} on topic {topic} with {replicas} replicas")))
+    Some(HintKind::WeakAcks.with(format!(
+        "acks={acks} on topic {topic} with {replicas} replicas"
+    )))
 }
 
 fn no_batching(writes: &Writes) -> Option<Hint> {
-    let Writes { records, batches, .. } = *writes;
+    let Writes {
+        records, batches, ..
+    } = *writes;
     let topic = writes.topic.as_ref()?;
     let is_unbatched = records.saturating_sub(batches) <= batches / 10;
     (is_unbatched && writes.records_per_second >= BATCHING_RECORDS_PER_SECOND_MIN).then(|| {
-        HintKind::NoBatching.with(format!("{records} records in {batches} batches to topic {topic}"))
+        HintKind::NoBatching.with(format!(
+            "{records} records in {batches} batches to topic {topic}"
+        ))
     })
 }
 
@@ -117,7 +128,8 @@ fn constant_rebalances(group: &str, rebalances: &[Rebalance], now_ms: i64) -> Op
     );
     (is_lasting && count >= REBALANCES_MIN).then(|| {
         HintKind::ConstantRebalances.with(format!(
-            "at least {count} rebalances of group {group} in {REBALANCE_WINDOW_MINUTES} minutes; last reason: {reason}"
+            "at least {count} rebalances of group {group} in {REBALANCE_WINDOW_MINUTES} minutes; \
+             last reason: {reason}"
         ))
     })
 }

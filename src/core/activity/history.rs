@@ -1,7 +1,8 @@
 //! Time series of the last hour and the last day, in at most 16 MiB.
 //!
-//! The number of topics and groups is limited so that their series fit even when they are complete. The busiest ones have
-//! their own series, and the counters of the others are summed. An idle subject gets no samples and costs no time.
+//! The number of topics and groups is limited so that their series fit even when they are complete.
+//! The busiest ones have their own series, and the counters of the others are summed. An idle
+//! subject gets no samples and costs no time.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,7 +14,8 @@ use crate::{DAY_MS, NAME_BYTES_MAX};
 pub const SAMPLE_INTERVAL_MS: i64 = 10_000;
 /// Half-life of the weight of a topic or group.
 const WEIGHT_HALF_LIFE_MS: f64 = 600_000.0;
-/// A subject replaces another only if it is this many times busier, so that similar subjects do not replace each other.
+/// A subject replaces another only if it is this many times busier, so that similar subjects do not
+/// replace each other.
 const REPLACEMENT_FACTOR: f64 = 2.0;
 
 /// The kind of thing that a series describes.
@@ -26,7 +28,8 @@ pub enum Subject {
     Group,
 }
 
-/// The quantity of a series. A counter is the amount during a step, a gauge is the last value of the step.
+/// The quantity of a series. A counter is the amount during a step, a gauge is the last value of
+/// the step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -71,7 +74,8 @@ pub enum Range {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SeriesName {
     pub metric: Metric,
-    /// The log directory, topic or group. `None` for the node, and for the sum of the subjects without their own series.
+    /// The log directory, topic or group. `None` for the node, and for the sum of the subjects
+    /// without their own series.
     pub subject: Option<String>,
 }
 
@@ -91,7 +95,8 @@ pub struct Series {
 pub struct Sample {
     /// `None` for the node.
     pub name: Option<String>,
-    /// How busy the subject is, compared with others of its kind. With 0, the sample only updates existing series.
+    /// How busy the subject is, compared with others of its kind. With 0, the sample only updates
+    /// existing series.
     pub weight: f64,
     pub values: Vec<(Metric, f64)>,
 }
@@ -108,8 +113,8 @@ pub struct History {
 struct Entries {
     named: BTreeMap<String, Entry>,
     unnamed: Entry,
-    /// Start of the latest interval in which a sample or an entry was dropped. Until then, a missing counter is unknown;
-    /// afterwards it is 0.
+    /// Start of the latest interval in which a sample or an entry was dropped. Until then, a
+    /// missing counter is unknown; afterwards it is 0.
     overflowed_ms: Option<i64>,
 }
 
@@ -204,8 +209,8 @@ impl History {
         }
     }
 
-    /// Starts the samples of the interval that has just ended. `now_ms` is rounded to a multiple of the interval, so a timer
-    /// that fires slightly early or late neither skips nor repeats a step.
+    /// Starts the samples of the interval that has just ended. `now_ms` is rounded to a multiple of
+    /// the interval, so a timer that fires slightly early or late neither skips nor repeats a step.
     pub fn advance(&mut self, now_ms: i64) {
         let ended = (now_ms + SAMPLE_INTERVAL_MS / 2) / SAMPLE_INTERVAL_MS;
         let previous_ms = std::mem::replace(&mut self.latest_ms, (ended - 1) * SAMPLE_INTERVAL_MS);
@@ -243,7 +248,8 @@ impl History {
             .collect()
     }
 
-    /// Returns a series up to the latest interval. It starts later than its range if the node has not run that long.
+    /// Returns a series up to the latest interval. It starts later than its range if the node has
+    /// not run that long.
     pub fn series(&self, name: &SeriesName, range: Range) -> Series {
         let entries = self.subjects.get(&name.metric.subject());
         let entry = entries.and_then(|entries| match &name.subject {
@@ -259,8 +265,8 @@ impl History {
         let last = self.latest_ms / step_ms;
         let first = (self.first_ms / step_ms).max(last + 1 - range.steps());
         let value = |step: i64| {
-            let is_zero =
-                name.metric.is_counter() && unknown_until_ms.is_none_or(|until| step * step_ms > until);
+            let is_zero = name.metric.is_counter()
+                && unknown_until_ms.is_none_or(|until| step * step_ms > until);
             points
                 .and_then(|points| points[range as usize].get(step))
                 .or(is_zero.then_some(0.0))
@@ -281,7 +287,10 @@ impl Entries {
         // Once a sample is too light to replace an entry, the following ones are too.
         let mut may_replace = true;
         for mut sample in samples {
-            let name = sample.name.take().filter(|name| name.len() <= NAME_BYTES_MAX);
+            let name = sample
+                .name
+                .take()
+                .filter(|name| name.len() <= NAME_BYTES_MAX);
             if name.is_some() && self.named.len() >= entries_max && may_replace {
                 may_replace = self.remove_lightest(sample.weight / REPLACEMENT_FACTOR, time_ms);
                 self.overflowed_ms = Some(time_ms);
@@ -298,7 +307,8 @@ impl Entries {
         }
     }
 
-    /// Removes the entry with the lowest weight if that is below `weight_max`. Returns whether it did.
+    /// Removes the entry with the lowest weight if that is below `weight_max`. Returns whether it
+    /// did.
     fn remove_lightest(&mut self, weight_max: f64, time_ms: i64) -> bool {
         let weights = self
             .named
@@ -333,11 +343,14 @@ impl Entry {
 
 impl Points {
     fn get(&self, step: i64) -> Option<f64> {
-        let value = self.values.get(usize::try_from(step - self.first_step).ok()?)?;
+        let value = self
+            .values
+            .get(usize::try_from(step - self.first_step).ok()?)?;
         value.is_finite().then_some(*value)
     }
 
-    /// Makes `step` the last step. Later steps exist only if the clock was set back, and are removed.
+    /// Makes `step` the last step. Later steps exist only if the clock was set back, and are
+    /// removed.
     fn set(&mut self, step: i64, value: f64, steps_max: i64) {
         let expired = (step + 1 - steps_max - self.first_step).max(0);
         if step < self.first_step || expired >= self.values.len() as i64 {
@@ -375,9 +388,16 @@ mod tests {
         }
     }
 
-    fn values(history: &History, metric: Metric, subject: Option<&str>, range: Range) -> Vec<Option<f64>> {
+    fn values(
+        history: &History,
+        metric: Metric,
+        subject: Option<&str>,
+        range: Range,
+    ) -> Vec<Option<f64>> {
         let subject = subject.map(str::to_owned);
-        history.series(&SeriesName { metric, subject }, range).values
+        history
+            .series(&SeriesName { metric, subject }, range)
+            .values
     }
 
     #[test]
@@ -405,7 +425,12 @@ mod tests {
     #[test]
     fn the_clock_may_jump() {
         let mut history = History::new(START_MS);
-        for (value, elapsed_ms) in [(1.0, 400 * DAY_MS), (2.0, 10_000), (3.0, 40_000), (4.0, 20_000)] {
+        for (value, elapsed_ms) in [
+            (1.0, 400 * DAY_MS),
+            (2.0, 10_000),
+            (3.0, 40_000),
+            (4.0, 20_000),
+        ] {
             history.advance(START_MS + elapsed_ms);
             history.record(Subject::Group, vec![sample("g", 1.0, &[(GroupLag, value)])]);
         }
@@ -443,7 +468,10 @@ mod tests {
         let mut history = History::new(START_MS);
         for step in 1..=9000 {
             history.advance(START_MS + step * SAMPLE_INTERVAL_MS);
-            history.record(Subject::Group, vec![sample("g", 1.0, &[(GroupLag, step as f64)])]);
+            history.record(
+                Subject::Group,
+                vec![sample("g", 1.0, &[(GroupLag, step as f64)])],
+            );
         }
         let hour = values(&history, GroupLag, Some("g"), Range::Hour);
         assert_eq!(
@@ -453,7 +481,10 @@ mod tests {
         let day = values(&history, GroupLag, Some("g"), Range::Day);
         assert_eq!((day.len(), day[0]), (720, Some(372.0)));
         let points = &history.subjects[&Subject::Group].named["g"].series[&GroupLag];
-        let series_bytes: usize = points.iter().map(|points| points.values.capacity() * 8).sum();
+        let series_bytes: usize = points
+            .iter()
+            .map(|points| points.values.capacity() * 8)
+            .sum();
         // The name, the entry and one node of its map.
         let overhead_bytes = 1500;
         let bytes = [
@@ -462,7 +493,9 @@ mod tests {
             (Subject::Topic, 3),
             (Subject::Group, 4),
         ]
-        .map(|(subject, metrics)| (subject.entries_max() + 1) * (metrics * series_bytes + overhead_bytes));
+        .map(|(subject, metrics)| {
+            (subject.entries_max() + 1) * (metrics * series_bytes + overhead_bytes)
+        });
         assert!(bytes.iter().sum::<usize>() <= 16 << 20, "{bytes:?}");
     }
 }

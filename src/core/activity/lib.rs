@@ -1,5 +1,5 @@
-//! Activity of a broker: which applications write and read, which requests are refused, and the history of the last day
-//! (decision 23). It has no I/O and no clock; the caller passes the time.
+//! Activity of a broker: which applications write and read, which requests are refused, and the
+//! history of the last day (decision 23). It has no I/O and no clock; the caller passes the time.
 //!
 //! ```text
 //! request -> ConnectionCounters -> Clients::collect -> table of applications --+
@@ -7,7 +7,8 @@
 //! refused request ---------------------------------> Refusals ----------------+
 //! ```
 //!
-//! Clients choose most of the names in these tables, so each table limits the number and the length of its entries.
+//! Clients choose most of the names in these tables, so each table limits the number and the length
+//! of its entries.
 
 mod applications;
 mod clients;
@@ -26,7 +27,9 @@ pub use applications::{Application, ClientInstance, Reads, Writes, application_i
 pub use clients::{Clients, Totals, Traffic};
 pub use counters::{ClientFlags, ConnectionCounters};
 pub use hints::{Hint, HintKind, hints};
-pub use history::{History, Metric, Range, SAMPLE_INTERVAL_MS, Sample, Series, SeriesName, Subject};
+pub use history::{
+    History, Metric, Range, SAMPLE_INTERVAL_MS, Sample, Series, SeriesName, Subject,
+};
 pub use progress::{Commit, GroupProgress, Hold, OffsetSums, Position, Progress, Stall};
 pub use rebalances::{Rebalance, Rebalances};
 pub use refetches::Refetch;

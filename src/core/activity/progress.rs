@@ -1,6 +1,8 @@
-//! Recent progress of the groups with members, from which clients derive rates and find stuck partitions.
+//! Recent progress of the groups with members, from which clients derive rates and find stuck
+//! partitions.
 //!
-//! The history cannot serve this purpose: it has fewer groups, and its sums hide one stuck partition among others that advance.
+//! The history cannot serve this purpose: it has fewer groups, and its sums hide one stuck
+//! partition among others that advance.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -18,7 +20,8 @@ const COMMITS_MAX: usize = 8;
 const HOLDS_MAX: usize = 2;
 /// Limit for the wait of a single offset, which may be a transaction marker in an idle partition.
 const MARKER_WAIT_MAX_MS: i64 = 300_000;
-/// Time without a sample after which a group is forgotten. New members thus do not inherit the stalls of an empty group.
+/// Time without a sample after which a group is forgotten. New members thus do not inherit the
+/// stalls of an empty group.
 const IDLE_MS: i64 = 45_000;
 
 /// Progress of one group. The lists start with the oldest sample.
@@ -112,15 +115,21 @@ impl Progress {
         self.stall_count += progress.stalls.len();
     }
 
-    /// Returns the topic, the partition and the committed offset of each partition with lag in a group's latest sample.
+    /// Returns the topic, the partition and the committed offset of each partition with lag in a
+    /// group's latest sample.
     pub fn lagging(&self, group: &str) -> BTreeSet<(&str, i32, i64)> {
-        let stalls = self.groups.get(group).into_iter().flat_map(|group| &group.stalls);
+        let stalls = self
+            .groups
+            .get(group)
+            .into_iter()
+            .flat_map(|group| &group.stalls);
         stalls
             .map(|stall| (stall.topic.as_str(), stall.partition, stall.offset))
             .collect()
     }
 
-    /// Returns the progress of all groups, or of `only` one. Omits the stalls that only one sample has seen.
+    /// Returns the progress of all groups, or of `only` one. Omits the stalls that only one sample
+    /// has seen.
     pub fn latest(&self, only: Option<&str>) -> Vec<GroupProgress> {
         let groups = self.groups.values();
         let groups = groups.filter(|group| only.is_none_or(|only| group.group == only));
@@ -152,14 +161,21 @@ impl GroupProgress {
             ..OffsetSums::default()
         };
         for position in positions {
-            sums.committed = sums.committed.saturating_add(position.offset.min(position.end));
+            sums.committed = sums
+                .committed
+                .saturating_add(position.offset.min(position.end));
             sums.end = sums.end.saturating_add(position.end);
         }
         push_limited(&mut self.sums, sums, SUMS_MAX);
-        push_limited(&mut self.lags, sums.end.saturating_sub(sums.committed), LAGS_MAX);
+        push_limited(
+            &mut self.lags,
+            sums.end.saturating_sub(sums.committed),
+            LAGS_MAX,
+        );
     }
 
-    /// Records a commit if the last two sums show one. The stalls must still be those of the previous sample.
+    /// Records a commit if the last two sums show one. The stalls must still be those of the
+    /// previous sample.
     fn add_commit(&mut self, positions: &[Position<'_>]) {
         let mut latest = self.sums.iter().rev();
         let (Some(&sums), Some(previous)) = (latest.next(), latest.next()) else {
@@ -172,10 +188,9 @@ impl GroupProgress {
             .iter()
             .map(|one| ((one.topic, one.partition), one.offset))
             .collect();
-        let ended = self
-            .stalls
-            .iter()
-            .filter(|stall| offsets.get(&(stall.topic.as_str(), stall.partition)) > Some(&stall.offset));
+        let ended = self.stalls.iter().filter(|stall| {
+            offsets.get(&(stall.topic.as_str(), stall.partition)) > Some(&stall.offset)
+        });
         let waited_ms = ended
             .map(|stall| stall.waited_ms(sums.time_ms))
             .max()
@@ -189,18 +204,21 @@ impl GroupProgress {
             .iter()
             .map(|stall| ((stall.topic.as_str(), stall.partition), stall))
             .collect();
-        let stall = |position: &Position<'_>| match earlier.get(&(position.topic, position.partition)) {
-            Some(&stall) if stall.continues_at(position) => stall.clone(),
-            _ => Stall {
-                topic: position.topic.to_owned(),
-                partition: position.partition,
-                offset: position.offset,
-                end: position.end,
-                since_ms: now_ms,
-                holds: VecDeque::new(),
-            },
-        };
-        let lagging = positions.iter().filter(|position| position.offset < position.end);
+        let stall =
+            |position: &Position<'_>| match earlier.get(&(position.topic, position.partition)) {
+                Some(&stall) if stall.continues_at(position) => stall.clone(),
+                _ => Stall {
+                    topic: position.topic.to_owned(),
+                    partition: position.partition,
+                    offset: position.offset,
+                    end: position.end,
+                    since_ms: now_ms,
+                    holds: VecDeque::new(),
+                },
+            };
+        let lagging = positions
+            .iter()
+            .filter(|position| position.offset < position.end);
         self.stalls = lagging
             .take(stalls_max)
             .map(|position| stall(position).with_hold(position, now_ms))
@@ -227,7 +245,11 @@ impl Stall {
             .holds
             .iter()
             .filter(|hold| hold.offset <= self.offset.saturating_add(1));
-        let waited_ms = now_ms - holds.map(|hold| hold.until_ms).max().unwrap_or(self.since_ms);
+        let waited_ms = now_ms
+            - holds
+                .map(|hold| hold.until_ms)
+                .max()
+                .unwrap_or(self.since_ms);
         if self.may_be_marker() {
             waited_ms.min(MARKER_WAIT_MAX_MS)
         } else {
@@ -235,7 +257,8 @@ impl Stall {
         }
     }
 
-    /// A lag of 1 may be a transaction marker, which consumers do not commit. Then the wait starts with the next record.
+    /// A lag of 1 may be a transaction marker, which consumers do not commit. Then the wait starts
+    /// with the next record.
     fn may_be_marker(&self) -> bool {
         self.end.saturating_sub(self.offset) == 1
     }
@@ -256,18 +279,24 @@ fn push_limited<T>(values: &mut VecDeque<T>, value: T, len_max: usize) {
 mod tests {
     use super::*;
 
-    /// Records the committed offset and the end of each partition. Returns the partition and the start of each stall.
+    /// Records the committed offset and the end of each partition. Returns the partition and the
+    /// start of each stall.
     fn record(progress: &mut Progress, time_s: i64, offsets: &[(i64, i64)]) -> Vec<(i32, i64)> {
-        let positions = (0..).zip(offsets).map(|(partition, &(offset, end))| Position {
-            topic: "t",
-            partition,
-            offset,
-            end,
-            stable: None,
-        });
+        let positions = (0..)
+            .zip(offsets)
+            .map(|(partition, &(offset, end))| Position {
+                topic: "t",
+                partition,
+                offset,
+                end,
+                stable: None,
+            });
         progress.expire(time_s * 1000);
         progress.record("g", &Vec::from_iter(positions), time_s * 1000);
-        let stalls = progress.latest(None).into_iter().flat_map(|group| group.stalls);
+        let stalls = progress
+            .latest(None)
+            .into_iter()
+            .flat_map(|group| group.stalls);
         stalls
             .map(|stall| (stall.partition, stall.since_ms / 1000))
             .collect()
@@ -278,7 +307,10 @@ mod tests {
         let progress = &mut Progress::default();
         assert_eq!(record(progress, 0, &[(5, 9), (5, 9), (5, 5)]), []);
         assert_eq!(record(progress, 10, &[(5, 20), (15, 20), (5, 5)]), [(0, 0)]);
-        assert_eq!(record(progress, 20, &[(6, 30), (15, 30), (5, 5)]), [(1, 10)]);
+        assert_eq!(
+            record(progress, 20, &[(6, 30), (15, 30), (5, 5)]),
+            [(1, 10)]
+        );
         // The group has had no members in between.
         assert_eq!(record(progress, 90, &[(6, 30), (15, 30), (5, 5)]), []);
     }
@@ -304,7 +336,10 @@ mod tests {
 
     #[test]
     fn the_number_of_stalls_is_limited() {
-        let (progress, offsets) = (&mut Progress::default(), vec![(0, i64::MAX); STALLS_MAX + 1]);
+        let (progress, offsets) = (
+            &mut Progress::default(),
+            vec![(0, i64::MAX); STALLS_MAX + 1],
+        );
         record(progress, 0, &offsets);
         assert_eq!(record(progress, 10, &offsets).len(), STALLS_MAX);
     }

@@ -44,7 +44,8 @@ impl Rebalances {
         std::mem::take(&mut self.0).into_iter().rev().collect()
     }
 
-    /// Returns the rebalances of the last day. Those of one group are ordered from the latest to the oldest.
+    /// Returns the rebalances of the last day. Those of one group are ordered from the latest to
+    /// the oldest.
     pub fn latest(&self, now_ms: i64) -> Vec<Rebalance> {
         let recent = self
             .0

@@ -1,6 +1,8 @@
-//! Detection of consumers that fetch the same records again and again, because they retry a record or crash on it.
+//! Detection of consumers that fetch the same records again and again, because they retry a record
+//! or crash on it.
 //!
-//! A connection remembers only the fetch that was farthest from the log end. Such a consumer soon has the largest lag.
+//! A connection remembers only the fetch that was farthest from the log end. Such a consumer soon
+//! has the largest lag.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +12,8 @@ const PARTITIONS_MAX: usize = 4;
 const FETCHES_MIN: u64 = 3;
 /// Fetches that are farther apart are unrelated.
 const GAP_MAX_MS: i64 = 60_000;
-/// Fetches of different connections within this time count as one, because several groups can share a client id.
+/// Fetches of different connections within this time count as one, because several groups can share
+/// a client id.
 const GAP_MIN_MS: i64 = 2_000;
 
 /// An offset from which an application has repeatedly received records.
@@ -43,7 +46,8 @@ impl Refetches {
         if fetch.fetches == 0 {
             return;
         }
-        self.0.retain(|(known, _)| now_ms - known.last_ms <= GAP_MAX_MS);
+        self.0
+            .retain(|(known, _)| now_ms - known.last_ms <= GAP_MAX_MS);
         let new = Refetch {
             partition: fetch.partition,
             offset: fetch.offset,
@@ -101,12 +105,19 @@ mod tests {
                 now_ms,
             );
         }
-        refetches.confirmed(now_ms).iter().map(|one| one.offset).collect()
+        refetches
+            .confirmed(now_ms)
+            .iter()
+            .map(|one| one.offset)
+            .collect()
     }
 
     #[test]
     fn three_separate_fetches_of_an_offset_are_reported() {
-        assert_eq!(confirmed(&[(0, 0), (10, 7), (20, 7), (25, 50), (30, 7)]), [7]);
+        assert_eq!(
+            confirmed(&[(0, 0), (10, 7), (20, 7), (25, 50), (30, 7)]),
+            [7]
+        );
         assert!(confirmed(&[(0, 7), (10, 8), (20, 9)]).is_empty());
         assert!(confirmed(&[(0, 7), (0, 7), (0, 7)]).is_empty());
         assert!(confirmed(&[(0, 7), (100, 7), (200, 7)]).is_empty());

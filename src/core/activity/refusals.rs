@@ -43,7 +43,8 @@ pub enum Cause {
     RecordTooLarge {
         topic: String,
     },
-    /// A request exceeds `socket.request.max.bytes`, or `sasl.server.max.receive.size` before authentication.
+    /// A request exceeds `socket.request.max.bytes`, or `sasl.server.max.receive.size` before
+    /// authentication.
     RequestTooLarge {
         bytes_max: usize,
     },
@@ -60,7 +61,8 @@ pub struct RefusedClient {
     pub listener: String,
     /// `None` before authentication.
     pub principal: Option<String>,
-    /// Without a trailing number or UUID, like that of an application. `None` if the refusal is not about one request.
+    /// Without a trailing number or UUID, like that of an application. `None` if the refusal is not
+    /// about one request.
     pub client_id: Option<String>,
 }
 
@@ -87,13 +89,18 @@ pub struct Refusals {
 impl Refusals {
     pub fn record(&mut self, mut client: RefusedClient, mut cause: Cause, now_ms: i64) {
         client.client_id = client.client_id.map(|id| application_id(&id).to_owned());
-        client.principal.iter_mut().chain(cause.text()).for_each(shorten);
+        client
+            .principal
+            .iter_mut()
+            .chain(cause.text())
+            .for_each(shorten);
         self.sequence += 1;
         let previous = self
             .sequences
             .insert((client.clone(), cause.clone()), self.sequence);
         let previous = previous.and_then(|sequence| self.by_age.remove(&sequence));
-        let (count, first_ms) = previous.map_or((0, now_ms), |refusal| (refusal.count, refusal.first_ms));
+        let (count, first_ms) =
+            previous.map_or((0, now_ms), |refusal| (refusal.count, refusal.first_ms));
         let refusal = Refusal {
             client,
             cause,
@@ -128,7 +135,9 @@ impl Cause {
     /// Returns the text that the client can influence.
     fn text(&mut self) -> Option<&mut String> {
         match self {
-            Self::Tls { reason } | Self::Sasl { reason } | Self::ConnectionLimit { reason } => Some(reason),
+            Self::Tls { reason } | Self::Sasl { reason } | Self::ConnectionLimit { reason } => {
+                Some(reason)
+            }
             Self::Acl { name, .. } | Self::RecordTooLarge { topic: name } => Some(name),
             Self::Quota { .. } | Self::RequestTooLarge { .. } | Self::Unknown => None,
         }
@@ -150,7 +159,9 @@ impl fmt::Display for Cause {
             Self::RecordTooLarge { topic } => {
                 write!(f, "record too large for topic {topic} (max.message.bytes)")
             }
-            Self::RequestTooLarge { bytes_max } => write!(f, "request larger than {bytes_max} bytes"),
+            Self::RequestTooLarge { bytes_max } => {
+                write!(f, "request larger than {bytes_max} bytes")
+            }
             Self::Unknown => f.write_str("unknown cause; the broker is newer than this program"),
         }
     }

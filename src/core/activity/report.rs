@@ -1,13 +1,16 @@
 //! Query and response of the private request for the activity of a broker.
 //!
-//! Nodes of different versions exchange these types as JSON. Unknown fields are ignored, and a new field needs a default.
+//! Nodes of different versions exchange these types as JSON. Unknown fields are ignored, and a new
+//! field needs a default.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Application, GroupProgress, Range, Rebalance, Refusal, Series, SeriesName, Subject, shorten};
+use crate::{
+    Application, GroupProgress, Range, Rebalance, Refusal, Series, SeriesName, Subject, shorten,
+};
 
 /// Selects the parts of a [`Report`]. By default, it has only the fields that describe the node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +30,8 @@ pub struct Query {
     pub group: Option<String>,
     /// Restricts the applications, the refusals and the traffic to this topic.
     pub topic: Option<String>,
-    /// At most [`Self::SERIES_MAX`] series. For a disk metric without a subject, the report has one for each log directory.
+    /// At most [`Self::SERIES_MAX`] series. For a disk metric without a subject, the report has one
+    /// for each log directory.
     pub series: Vec<SeriesName>,
     pub range: Range,
 }
@@ -51,25 +55,28 @@ pub struct Report {
     pub refusals: Vec<Refusal>,
     pub rebalances: Vec<Rebalance>,
     pub progress: Vec<GroupProgress>,
-    /// Number of records that the broker has written to the dead-letter queue of each share group since its start.
+    /// Number of records that the broker has written to the dead-letter queue of each share group
+    /// since its start.
     pub dead_letters: BTreeMap<String, u64>,
     pub series: Vec<Series>,
     /// The partitions that the broker leads, the busiest first. Idle ones are omitted.
     pub traffic: Vec<PartitionTraffic>,
-    /// Whether the broker has filled in `traffic`. Older versions do not, and their partitions are not known to be idle.
+    /// Whether the broker has filled in `traffic`. Older versions do not, and their partitions are
+    /// not known to be idle.
     pub has_traffic: bool,
     /// `None` unless the built-in balancer runs on this broker.
     pub balancer: Option<BalancerActivity>,
     /// Whether rows are missing because the report was too large.
     pub is_truncated: bool,
-    /// Whether the table of applications was full, so that a topic without rows may still be in use.
+    /// Whether the table of applications was full, so that a topic without rows may still be in
+    /// use.
     pub has_overflowed: bool,
 }
 
 /// Client traffic of a partition, averaged over about 15 minutes.
 ///
-/// A new leader knows the write rate from its time as a follower. During its first 10 seconds, it assumes that consumers read
-/// each record once.
+/// A new leader knows the write rate from its time as a follower. During its first 10 seconds, it
+/// assumes that consumers read each record once.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PartitionTraffic {
@@ -154,8 +161,9 @@ impl Report {
             });
     }
 
-    /// Removes the rows, refusals and traffic of other topics, and the applications that then have neither rows nor groups.
-    /// Groups are kept because a consumer may read the topic from another broker than its coordinator.
+    /// Removes the rows, refusals and traffic of other topics, and the applications that then have
+    /// neither rows nor groups. Groups are kept because a consumer may read the topic from another
+    /// broker than its coordinator.
     pub fn retain_topic(&mut self, topic: &str) {
         self.applications.retain_mut(|application| {
             application
@@ -164,7 +172,9 @@ impl Report {
             application
                 .reads
                 .retain(|row| row.topic.as_deref() == Some(topic));
-            !(application.writes.is_empty() && application.reads.is_empty() && application.groups.is_empty())
+            !(application.writes.is_empty()
+                && application.reads.is_empty()
+                && application.groups.is_empty())
         });
         self.refusals
             .retain(|refusal| refusal.cause.resource() == Some((ResourceKind::Topic, topic)));

@@ -1,7 +1,7 @@
 //! Metrics that clients push (KIP-714), decoded from OpenTelemetry's `MetricsData`.
 //!
-//! Only gauges and sums from a fixed list are kept. Labels are ignored, because clients choose them: the points of a sum are
-//! added, and a gauge takes its largest point.
+//! Only gauges and sums from a fixed list are kept. Labels are ignored, because clients choose
+//! them: the points of a sum are added, and a gauge takes its largest point.
 
 use std::collections::BTreeMap;
 
@@ -60,8 +60,8 @@ pub struct Telemetry {
     pub instance_id: String,
     pub client_id: String,
     pub pushed_ms: i64,
-    /// By name without `org.apache.kafka.`. Times are in milliseconds. A total starts when the instance first pushed to the
-    /// broker.
+    /// By name without `org.apache.kafka.`. Times are in milliseconds. A total starts when the
+    /// instance first pushed to the broker.
     pub metrics: BTreeMap<String, f64>,
 }
 
@@ -80,26 +80,37 @@ impl PushedMetrics {
     /// Decodes an uncompressed `MetricsData`. Ignores the rest of a message after an invalid field.
     pub fn decode(data: &[u8]) -> Self {
         let mut pushed = Self::default();
-        let scopes = nested(data, RESOURCE_METRICS).flat_map(|resource| nested(resource, SCOPE_METRICS));
+        let scopes =
+            nested(data, RESOURCE_METRICS).flat_map(|resource| nested(resource, SCOPE_METRICS));
         for metric in scopes.flat_map(|scope| nested(scope, METRICS)) {
             let name = nested(metric, NAME)
                 .next()
                 .and_then(|name| name.strip_prefix(PREFIX));
-            let Some(name) = NAMES.into_iter().find(|known| Some(known.as_bytes()) == name) else {
+            let Some(name) = NAMES
+                .into_iter()
+                .find(|known| Some(known.as_bytes()) == name)
+            else {
                 continue;
             };
             for gauge in nested(metric, GAUGE) {
                 pushed.add_points(name, gauge, false, f64::max);
             }
             for sum in nested(metric, SUM) {
-                let is_delta = Fields(sum).any(|field| field == (TEMPORALITY, Field::Varint(DELTA)));
+                let is_delta =
+                    Fields(sum).any(|field| field == (TEMPORALITY, Field::Varint(DELTA)));
                 pushed.add_points(name, sum, is_delta, |a, b| a + b);
             }
         }
         pushed
     }
 
-    fn add_points(&mut self, name: &'static str, data: &[u8], is_delta: bool, combine: fn(f64, f64) -> f64) {
+    fn add_points(
+        &mut self,
+        name: &'static str,
+        data: &[u8],
+        is_delta: bool,
+        combine: fn(f64, f64) -> f64,
+    ) {
         let numbers = nested(data, DATA_POINTS)
             .flat_map(Fields)
             .filter_map(|field| match field {
@@ -192,9 +203,9 @@ impl<'a> Iterator for Fields<'a> {
 mod tests {
     use super::*;
 
-    /// Encoded with the Python package opentelemetry-proto. In separate resources, it has the gauge `record.queue.time.max`
-    /// with 7.5, 2.5 and NaN, the delta sum `record.retry.total` with 3 and 4, the cumulative sum `record.error.total` with 5,
-    /// and an unknown gauge.
+    /// Encoded with the Python package opentelemetry-proto. In separate resources, it has the gauge
+    /// `record.queue.time.max` with 7.5, 2.5 and NaN, the delta sum `record.retry.total` with 3 and
+    /// 4, the cumulative sum `record.error.total` with 5, and an unknown gauge.
     const PUSH: &[u8] = include_bytes!("testdata/push.otlp");
 
     #[test]
@@ -208,7 +219,9 @@ mod tests {
         ];
         assert_eq!(
             metrics.values(),
-            expected.map(|(name, value)| (name.to_owned(), value)).into()
+            expected
+                .map(|(name, value)| (name.to_owned(), value))
+                .into()
         );
     }
 

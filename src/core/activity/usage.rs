@@ -1,6 +1,7 @@
 //! Totals by principal and client id, for Prometheus.
 //!
-//! The table of applications cannot provide them: its rows for single topics expire, so their sums can decrease.
+//! The table of applications cannot provide them: its rows for single topics expire, so their sums
+//! can decrease.
 
 use std::collections::BTreeMap;
 
@@ -64,7 +65,11 @@ impl UsageTable {
     }
 }
 
-fn entry<'a, T: Default>(map: &'a mut BTreeMap<String, T>, name: &str, has_room: bool) -> &'a mut T {
+fn entry<'a, T: Default>(
+    map: &'a mut BTreeMap<String, T>,
+    name: &str,
+    has_room: bool,
+) -> &'a mut T {
     let name = if has_room || map.contains_key(name) {
         name
     } else {
@@ -104,9 +109,15 @@ mod tests {
             table.add(&format!("User:{n}"), "x", &counts, 0);
         }
         let by_client_id = &table.principals["User:a"].by_client_id;
-        assert_eq!((by_client_id.len(), by_client_id[OTHER].requests), (101, 1900));
         assert_eq!(
-            (table.principals.len(), table.principals[OTHER].total.requests),
+            (by_client_id.len(), by_client_id[OTHER].requests),
+            (101, 1900)
+        );
+        assert_eq!(
+            (
+                table.principals.len(),
+                table.principals[OTHER].total.requests
+            ),
             (1001, 1001)
         );
         table.add("User:a", "0x", &counts, 1);

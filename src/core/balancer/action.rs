@@ -3,8 +3,8 @@
 use ottla_base::TopicPartition;
 use ottla_config::balancer::Directive;
 
-/// One step of a round. The driver executes the actions in order, and abandons the round when one fails. An error of a single
-/// partition is not a failure of the action.
+/// One step of a round. The driver executes the actions in order, and abandons the round when one
+/// fails. An error of a single partition is not a failure of the action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// IncrementalAlterConfigs for the cluster-wide broker defaults.
@@ -13,7 +13,8 @@ pub enum Action {
     AlterBroker(i32, Vec<ConfigChange>),
     /// IncrementalAlterConfigs for topics. A topic that no longer exists is not a failure.
     AlterTopics(Vec<(String, Vec<ConfigChange>)>),
-    /// AlterReplicaLogDirs. For a replica that does not exist yet, the broker returns REPLICA_NOT_AVAILABLE and remembers the path.
+    /// AlterReplicaLogDirs. For a replica that does not exist yet, the broker returns
+    /// REPLICA_NOT_AVAILABLE and remembers the path.
     MoveToDirs(Vec<DirChange>),
     /// AlterPartitionReassignments.
     Reassign(Vec<Reassignment>),
@@ -48,8 +49,8 @@ pub struct DirChange {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reassignment {
     pub partition: TopicPartition,
-    /// The replicas that the balancer has seen, in order. Ottla's controller rejects the change if they differ, and a new
-    /// target if a reassignment is running.
+    /// The replicas that the balancer has seen, in order. Ottla's controller rejects the change if
+    /// they differ, and a new target if a reassignment is running.
     pub expected: Vec<i32>,
     /// `None` cancels the running reassignment.
     pub target: Option<Vec<i32>>,

@@ -11,7 +11,8 @@ use crate::{Cause, Move, Reason};
 
 /// Number of copies that a broker sends at once, and that it receives.
 const COPIES_MAX: usize = 4;
-/// The same for copies that together are smaller than [`SMALL_BYTES`], and for elections in one round.
+/// The same for copies that together are smaller than [`SMALL_BYTES`], and for elections in one
+/// round.
 const SMALL_MOVES_MAX: usize = 50;
 const SMALL_BYTES: u64 = 256 << 20;
 /// Keeps the lists of throttled replicas below Kafka's limit of 32,767 characters for a value.
@@ -40,7 +41,9 @@ pub(crate) fn admit(
     ownership: &Ownership<'_>,
     history: &History,
 ) -> Vec<(usize, Move)> {
-    let Planner { model, obstacles, .. } = planner;
+    let Planner {
+        model, obstacles, ..
+    } = planner;
     // Repairs compete only with each other, because other moves may be numerous and slow.
     let (mut slots, mut repair_slots, mut repairs) = (Slots::default(), Slots::default(), 0);
     for part in running.own.iter().map(|part| &model.parts[*part]) {
@@ -57,7 +60,10 @@ pub(crate) fn admit(
         }
     }
     // Copies change leaders too, so elections come last.
-    let is_copying = !running.own.is_empty() || moves.iter().any(|(_, change)| change.cause < Cause::Leaders);
+    let is_copying = !running.own.is_empty()
+        || moves
+            .iter()
+            .any(|(_, change)| change.cause < Cause::Leaders);
     let mut started = Vec::new();
     for (index, change) in moves {
         let part = &model.parts[*index];
@@ -77,8 +83,13 @@ pub(crate) fn admit(
                 .is_none_or(|broker| broker.configs.is_none())
         };
         if history.is_rejected(part.id()) {
-            let message = "The move has been requested repeatedly without effect. The log of the balancer has the error.";
-            obstacles.add(change.cause, (Reason::Rejected, message.to_owned()), Some(part));
+            let message = "The move has been requested repeatedly without effect. The log of the \
+                           balancer has the error.";
+            obstacles.add(
+                change.cause,
+                (Reason::Rejected, message.to_owned()),
+                Some(part),
+            );
         } else if let Some(id) = roles.iter().map(|role| role.0).find(is_unresponsive) {
             let message = format!("Broker {id} does not respond.");
             obstacles.add(change.cause, (Reason::Waiting, message), Some(part));
@@ -102,7 +113,12 @@ fn roles(part: &Part<'_>, change: &Move) -> Vec<(i32, Role)> {
         } else {
             Role::NewLeader
         };
-        return change.to.iter().take(1).map(|leader| (*leader, role)).collect();
+        return change
+            .to
+            .iter()
+            .take(1)
+            .map(|leader| (*leader, role))
+            .collect();
     }
     copy_roles(part, change.added().chain(change.dir_moves()))
 }
@@ -132,7 +148,8 @@ impl Slots {
                 Role::NewCoordinator => count == 0,
                 Role::NewLeader => count < SMALL_MOVES_MAX,
                 Role::Source | Role::Destination => {
-                    count < COPIES_MAX || (count < SMALL_MOVES_MAX && bytes + size_bytes < SMALL_BYTES)
+                    count < COPIES_MAX
+                        || (count < SMALL_MOVES_MAX && bytes + size_bytes < SMALL_BYTES)
                 }
             }
         })

@@ -1,6 +1,7 @@
 //! Decides which work `ottla.balancer.auto` starts, and when the work that can wait has to pause.
 //!
-//! All delays count from the first observation of this process, so a new driver can only lengthen them.
+//! All delays count from the first observation of this process, so a new driver can only lengthen
+//! them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -45,7 +46,8 @@ pub(crate) struct Triggers {
 
 #[derive(Debug)]
 struct Shedding {
-    /// Size of the other files when shedding began. Later figures include removed logs that are not deleted yet.
+    /// Size of the other files when shedding began. Later figures include removed logs that are not
+    /// deleted yet.
     other_bytes: u64,
     active_ms: u64,
 }
@@ -102,7 +104,8 @@ impl Triggers {
         }
     }
 
-    /// Returns the requests that are due. They outlast their triggers, so balancing continues down to the tolerance.
+    /// Returns the requests that are due. They outlast their triggers, so balancing continues down
+    /// to the tolerance.
     pub fn requests(&self, model: &Model<'_>) -> Vec<Directive> {
         let settings = &model.cluster.settings;
         let is_due = |kind, condition, delay_ms| {
@@ -117,11 +120,20 @@ impl Triggers {
         {
             requests.extend(empty.map(Directive::Fill));
         }
-        // A peak of a few hours is not worth a copy. The delay also keeps the cooldown of an earlier driver.
-        if is_due(Automation::Load, Condition::UnevenReplicas, settings.cooldown_ms) {
+        // A peak of a few hours is not worth a copy. The delay also keeps the cooldown of an
+        // earlier driver.
+        if is_due(
+            Automation::Load,
+            Condition::UnevenReplicas,
+            settings.cooldown_ms,
+        ) {
             requests.push(Directive::Balance);
         }
-        if is_due(Automation::Leaders, Condition::UnevenLeaders, LEADERS_DELAY_MS) {
+        if is_due(
+            Automation::Leaders,
+            Condition::UnevenLeaders,
+            LEADERS_DELAY_MS,
+        ) {
             requests.push(Directive::BalanceLeaders);
         }
         requests.retain(|directive| !model.cluster.directives.contains(directive));
@@ -154,9 +166,12 @@ impl Triggers {
     }
 
     fn lost_brokers(&self, planner: &mut Planner<'_>) -> BTreeSet<i32> {
-        let Planner { model, obstacles, .. } = planner;
-        let is_unplanned =
-            |node: &&Node<'_>| !matches!(node.state, BrokerState::Draining | BrokerState::Maintenance);
+        let Planner {
+            model, obstacles, ..
+        } = planner;
+        let is_unplanned = |node: &&Node<'_>| {
+            !matches!(node.state, BrokerState::Draining | BrokerState::Maintenance)
+        };
         let failed = model
             .nodes
             .iter()
@@ -165,8 +180,8 @@ impl Triggers {
         let fenced = failed.clone().filter(|node| node.is_fenced()).count();
         if fenced > (model.nodes.len() / 5).max(1) {
             let message = format!(
-                "{fenced} brokers are offline, which looks like an outage of a zone or of the network. Start them, or replace \
-                 their replicas with `ottla broker decommission`."
+                "{fenced} brokers are offline, which looks like an outage of a zone or of the \
+                 network. Start them, or replace their replicas with `ottla broker decommission`."
             );
             obstacles.add(Cause::Repair, (Reason::TooManyFailures, message), None);
             return BTreeSet::new();
@@ -176,13 +191,18 @@ impl Triggers {
             let offline_ms = self
                 .duration_ms(Condition::FailedDir(id))
                 .unwrap_or(self.fenced_ms(id));
-            let left_ms = model.cluster.settings.repair_delay_ms.saturating_sub(offline_ms);
+            let left_ms = model
+                .cluster
+                .settings
+                .repair_delay_ms
+                .saturating_sub(offline_ms);
             if left_ms == 0 {
                 lost.insert(id);
             } else {
                 let minutes = left_ms.div_ceil(MINUTE_MS);
                 let message = format!(
-                    "The offline replicas of broker {id} are replaced in {minutes} min, unless they return."
+                    "The offline replicas of broker {id} are replaced in {minutes} min, unless \
+                     they return."
                 );
                 obstacles.add(Cause::Repair, (Reason::Waiting, message), None);
             }
@@ -190,7 +210,8 @@ impl Triggers {
         lost
     }
 
-    /// Returns the directories that are above the limit or whose growth would fill them, and those that are still shedding.
+    /// Returns the directories that are above the limit or whose growth would fill them, and those
+    /// that are still shedding.
     fn full_dirs(&mut self, model: &Model<'_>) -> Vec<(usize, usize, u64)> {
         let (limits, now_ms) = (DiskLimits::of(model.cluster), self.now_ms);
         self.shedding
@@ -221,7 +242,8 @@ impl Triggers {
     }
 }
 
-/// Returns whether a broker is further from its share than fluctuations and the largest partition explain.
+/// Returns whether a broker is further from its share than fluctuations and the largest partition
+/// explain.
 fn is_uneven(planner: &Planner<'_>, goals: Range<usize>) -> bool {
     let Planner { model, shares, .. } = planner;
     model.active().any(|node| {

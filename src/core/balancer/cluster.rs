@@ -7,14 +7,16 @@ use ottla_config::balancer::{BalancerSettings, Directive};
 
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
-    /// All registered brokers, including fenced ones. Partitions may also list brokers that are not registered.
+    /// All registered brokers, including fenced ones. Partitions may also list brokers that are not
+    /// registered.
     pub brokers: BTreeMap<i32, Broker>,
     /// All topics, including internal ones.
     pub topics: Vec<Topic>,
     /// The directives among the cluster-wide defaults, without maintenance that has expired.
     pub directives: BTreeSet<Directive>,
     pub settings: BalancerSettings,
-    /// The other cluster-wide dynamic defaults. The balancer does not override a throttle rate among them.
+    /// The other cluster-wide dynamic defaults. The balancer does not override a throttle rate
+    /// among them.
     pub defaults: BTreeMap<String, String>,
     /// Whether `metadata.version` supports `cordoned.log.dirs` (KIP-1066).
     pub supports_cordon: bool,
@@ -31,7 +33,8 @@ pub struct Broker {
     pub replicas_max: Option<usize>,
     /// Empty if the broker has not responded.
     pub dirs: Vec<LogDir>,
-    /// Dynamic configs of this broker, without defaults. Hidden values are empty. `None` if the broker has not responded.
+    /// Dynamic configs of this broker, without defaults. Hidden values are empty. `None` if the
+    /// broker has not responded.
     pub configs: Option<BTreeMap<String, String>>,
 }
 
@@ -44,7 +47,8 @@ pub struct LogDir {
     /// Size of the file system; 0 if it is unknown.
     pub total_bytes: u64,
     pub usable_bytes: u64,
-    /// The directory rejects writes. It may still have free bytes, but lack inodes or file descriptors.
+    /// The directory rejects writes. It may still have free bytes, but lack inodes or file
+    /// descriptors.
     pub is_full: bool,
     pub is_cordoned: bool,
     pub is_offline: bool,
@@ -69,7 +73,8 @@ pub struct Partition {
     /// In the order of the metadata, including those that a reassignment adds or removes.
     pub replicas: Vec<Replica>,
     pub leader: Option<i32>,
-    /// `None` if the leader does not report it. The balancer then estimates it from the growth of the log.
+    /// `None` if the leader does not report it. The balancer then estimates it from the growth of
+    /// the log.
     pub traffic: Option<Traffic>,
 }
 

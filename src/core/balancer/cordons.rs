@@ -1,4 +1,5 @@
-//! Cordons the brokers and log directories that are being drained (KIP-1066), and removes these cordons afterwards.
+//! Cordons the brokers and log directories that are being drained (KIP-1066), and removes these
+//! cordons afterwards.
 
 use std::collections::BTreeSet;
 
@@ -9,18 +10,32 @@ use crate::{Broker, Cluster, ConfigChange};
 const CORDONED: &str = "cordoned.log.dirs";
 const ALL: &str = "*";
 
-/// Returns the changes of one broker's configs. The cordons of an operator stay, even if the balancer's are lifted.
-pub(crate) fn changes(cluster: &Cluster, id: i32, broker: &Broker, is_lifted: bool) -> Vec<ConfigChange> {
+/// Returns the changes of one broker's configs. The cordons of an operator stay, even if the
+/// balancer's are lifted.
+pub(crate) fn changes(
+    cluster: &Cluster,
+    id: i32,
+    broker: &Broker,
+    is_lifted: bool,
+) -> Vec<ConfigChange> {
     let Some(configs) = &broker.configs else {
         return Vec::new();
     };
-    let owned = configs.keys().filter_map(|name| match Directive::parse(name)? {
-        Directive::OwnsCordon(path) => Some(path),
-        _ => None,
-    });
+    let owned = configs
+        .keys()
+        .filter_map(|name| match Directive::parse(name)? {
+            Directive::OwnsCordon(path) => Some(path),
+            _ => None,
+        });
     let owned: BTreeSet<String> = owned.collect();
-    let listed = configs.get(CORDONED).into_iter().flat_map(|list| list.split(','));
-    let listed: Vec<&str> = listed.map(str::trim).filter(|path| !path.is_empty()).collect();
+    let listed = configs
+        .get(CORDONED)
+        .into_iter()
+        .flat_map(|list| list.split(','));
+    let listed: Vec<&str> = listed
+        .map(str::trim)
+        .filter(|path| !path.is_empty())
+        .collect();
     let foreign: Vec<&str> = listed
         .iter()
         .copied()
@@ -56,7 +71,13 @@ pub(crate) fn changes(cluster: &Cluster, id: i32, broker: &Broker, is_lifted: bo
 }
 
 /// Returns the entries that the balancer adds to the `foreign` ones.
-fn wanted(cluster: &Cluster, id: i32, broker: &Broker, foreign: &[&str], is_unset: bool) -> BTreeSet<String> {
+fn wanted(
+    cluster: &Cluster,
+    id: i32,
+    broker: &Broker,
+    foreign: &[&str],
+    is_unset: bool,
+) -> BTreeSet<String> {
     let drains_broker = cluster.directives.contains(&Directive::Drain(id));
     if !cluster.supports_cordon || foreign.contains(&ALL) {
         return BTreeSet::new();

@@ -1,4 +1,5 @@
-//! Estimates the traffic of partitions from the growth of their logs, for leaders that do not report it.
+//! Estimates the traffic of partitions from the growth of their logs, for leaders that do not
+//! report it.
 
 use std::collections::HashMap;
 
@@ -39,7 +40,9 @@ impl Growth {
                     .replicas
                     .iter()
                     .find(|replica| Some(replica.broker) == partition.leader);
-                if let Some((leader, log)) = leader.and_then(|leader| Some((leader.broker, leader.log?))) {
+                if let Some((leader, log)) =
+                    leader.and_then(|leader| Some((leader.broker, leader.log?)))
+                {
                     samples.add(leader, log.size_bytes, now_ms);
                 }
                 self.0.insert(id, samples);
@@ -49,8 +52,13 @@ impl Growth {
 
     /// Assumes that each byte is consumed once.
     pub fn traffic(&self, partition: TopicIdPartition) -> Traffic {
-        let samples = self.0.get(&partition).filter(|samples| samples.elapsed_ms > 0.0);
-        let rate = samples.map_or(0.0, |samples| 1000.0 * samples.grown_bytes / samples.elapsed_ms);
+        let samples = self
+            .0
+            .get(&partition)
+            .filter(|samples| samples.elapsed_ms > 0.0);
+        let rate = samples.map_or(0.0, |samples| {
+            1000.0 * samples.grown_bytes / samples.elapsed_ms
+        });
         Traffic {
             produced_bytes_per_s: rate as u64,
             consumed_bytes_per_s: rate as u64,
@@ -61,7 +69,9 @@ impl Growth {
 impl Samples {
     fn add(&mut self, leader: i32, size_bytes: u64, now_ms: u64) {
         let last = self.last.replace((leader, size_bytes, now_ms));
-        if let Some((_, last_bytes, last_ms)) = last.filter(|last| last.0 == leader && last.1 <= size_bytes) {
+        if let Some((_, last_bytes, last_ms)) =
+            last.filter(|last| last.0 == leader && last.1 <= size_bytes)
+        {
             let elapsed_ms = now_ms.saturating_sub(last_ms) as f64;
             let decay = (-elapsed_ms / MEMORY_MS).exp();
             self.grown_bytes = self.grown_bytes * decay + (size_bytes - last_bytes) as f64;

@@ -1,4 +1,5 @@
-//! The balancer's recent moves: which partitions it must leave alone, and which moves the cluster does not execute.
+//! The balancer's recent moves: which partitions it must leave alone, and which moves the cluster
+//! does not execute.
 
 use std::collections::{HashMap, HashSet};
 
@@ -17,11 +18,13 @@ pub(crate) struct History {
     attempts: HashMap<TopicIdPartition, Attempt>,
     /// When partitions were copied to even out the load.
     copied_ms: HashMap<TopicIdPartition, u64>,
-    /// Partitions whose leader the open request has changed. Changing each one once ensures that the request ends.
+    /// Partitions whose leader the open request has changed. Changing each one once ensures that
+    /// the request ends.
     reordered: HashSet<TopicIdPartition>,
     /// When the open request to even out the load was first seen.
     requested_ms: Option<u64>,
-    /// The requests to copy replicas that the previous round has observed, and the requests that its automation has added.
+    /// The requests to copy replicas that the previous round has observed, and the requests that
+    /// its automation has added.
     known_requests: Vec<Directive>,
 }
 
@@ -34,7 +37,8 @@ struct Attempt {
     last_ms: u64,
 }
 
-/// Each broker with the directories of its log and its future log, and the leader if the move concerns it.
+/// Each broker with the directories of its log and its future log, and the leader if the move
+/// concerns it.
 type Placement = (Vec<(i32, [Option<usize>; 2])>, Option<i32>);
 
 impl History {
@@ -46,7 +50,8 @@ impl History {
         };
         for part in parts {
             let attempt = self.attempts.get(&part.id());
-            let Some(attempt) = attempt.filter(|attempt| attempt.before != placement(part, attempt.cause))
+            let Some(attempt) =
+                attempt.filter(|attempt| attempt.before != placement(part, attempt.cause))
             else {
                 continue;
             };
@@ -70,10 +75,18 @@ impl History {
             .retain(|_, at_ms| now_ms < *at_ms + cooldown_ms || *at_ms >= kept_from_ms);
     }
 
-    /// Ends the cooldown if an operator has added a request. The cooldown only keeps the automation from copying back and forth.
+    /// Ends the cooldown if an operator has added a request. The cooldown only keeps the automation
+    /// from copying back and forth.
     fn observe_requests(&mut self, model: &Model<'_>) {
-        let copies = |directive: &&Directive| matches!(directive, Directive::Balance | Directive::Fill(_));
-        let requests: Vec<_> = model.cluster.directives.iter().filter(copies).cloned().collect();
+        let copies =
+            |directive: &&Directive| matches!(directive, Directive::Balance | Directive::Fill(_));
+        let requests: Vec<_> = model
+            .cluster
+            .directives
+            .iter()
+            .filter(copies)
+            .cloned()
+            .collect();
         let is_new = |request: &Directive| !self.known_requests.contains(request);
         if requests.iter().any(is_new) {
             self.copied_ms.clear();
@@ -99,7 +112,9 @@ impl History {
     }
 
     pub fn reset_attempts(&mut self) {
-        self.attempts.values_mut().for_each(|attempt| attempt.count = 0);
+        self.attempts
+            .values_mut()
+            .for_each(|attempt| attempt.count = 0);
     }
 
     pub fn is_rejected(&self, partition: TopicIdPartition) -> bool {
@@ -113,8 +128,12 @@ impl History {
     }
 
     pub fn copied_by_request(&self) -> HashSet<TopicIdPartition> {
-        let is_of_request = |at_ms: u64| self.requested_ms.is_some_and(|since_ms| at_ms >= since_ms);
-        let copied = self.copied_ms.iter().filter(|(_, at_ms)| is_of_request(**at_ms));
+        let is_of_request =
+            |at_ms: u64| self.requested_ms.is_some_and(|since_ms| at_ms >= since_ms);
+        let copied = self
+            .copied_ms
+            .iter()
+            .filter(|(_, at_ms)| is_of_request(**at_ms));
         copied.map(|(partition, _)| *partition).collect()
     }
 

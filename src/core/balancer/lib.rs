@@ -9,11 +9,13 @@
 //!                          |  ownership, throttles, cordons: the configs around them
 //! ```
 //!
-//! The balancer stores no plan. Requests and the changes that it owns are directives in the cluster's configs
-//! ([`ottla_config::balancer::Directive`]), so any process can continue the work of another one.
+//! The balancer stores no plan. Requests and the changes that it owns are directives in the
+//! cluster's configs ([`ottla_config::balancer::Directive`]), so any process can continue the work
+//! of another one.
 //!
-//! Reading order: `cluster`, `action` and `status` (input and output), `round`, `automation`, `planner`, `admission`, `running`,
-//! `ownership`, `throttles`, `cordons`, `history` and `growth`. `sim_tests` lists the invariants.
+//! Reading order: `cluster`, `action` and `status` (input and output), `round`, `automation`,
+//! `planner`, `admission`, `running`, `ownership`, `throttles`, `cordons`, `history` and `growth`.
+//! `sim_tests` lists the invariants.
 
 mod action;
 mod admission;
@@ -36,5 +38,7 @@ mod throttles;
 pub use action::{Action, ConfigChange, ConfigOperation, DirChange, Reassignment};
 pub use cluster::{Broker, Cluster, Log, LogDir, Partition, Replica, Topic, Traffic};
 pub use round::{Balancer, Round, cancel_moves_off, plan};
-pub use status::{Blocked, BrokerBalance, BrokerState, Cause, Load, Move, Plan, Reason, RunningMove, Status};
+pub use status::{
+    Blocked, BrokerBalance, BrokerState, Cause, Load, Move, Plan, Reason, RunningMove, Status,
+};
 pub use throttles::rate_warnings;

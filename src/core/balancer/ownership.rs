@@ -29,9 +29,11 @@ impl<'a> Ownership<'a> {
                     .entry(directive.partition)
                     .or_default()
                     .push(directive),
-                Directive::DirMove(partition, broker) => {
-                    ownership.dir_moves.entry(*partition).or_default().push(*broker)
-                }
+                Directive::DirMove(partition, broker) => ownership
+                    .dir_moves
+                    .entry(*partition)
+                    .or_default()
+                    .push(*broker),
                 _ => {}
             }
         }
@@ -47,16 +49,22 @@ impl<'a> Ownership<'a> {
         self.reassignments.contains_key(&partition) || self.dir_moves.contains_key(&partition)
     }
 
-    /// Returns whether the directives of an earlier move have to be deleted first. An observation without them includes the
-    /// outcome of that move. A move on an offline broker must not delay a repair.
+    /// Returns whether the directives of an earlier move have to be deleted first. An observation
+    /// without them includes the outcome of that move. A move on an offline broker must not delay a
+    /// repair.
     pub fn awaits_cleanup(&self, part: &Part<'_>) -> bool {
         let mut brokers = self.dir_moves.get(&part.id()).into_iter().flatten();
         self.reassignments.contains_key(&part.id())
-            || brokers.any(|broker| part.replica(*broker).is_none_or(|replica| !replica.is_offline))
+            || brokers.any(|broker| {
+                part.replica(*broker)
+                    .is_none_or(|replica| !replica.is_offline)
+            })
     }
 
     pub fn directives(&self, partition: TopicIdPartition) -> &[&'a MoveDirective] {
-        self.reassignments.get(&partition).map_or(&[], Vec::as_slice)
+        self.reassignments
+            .get(&partition)
+            .map_or(&[], Vec::as_slice)
     }
 
     /// A reassignment whose target another tool has replaced is no longer the balancer's.
@@ -83,7 +91,8 @@ impl<'a> Ownership<'a> {
 
     /// Returns the directives whose moves have ended or never started.
     ///
-    /// The directive of a replaced reassignment stays until that one ends, because its tool may rely on the same throttled replicas.
+    /// The directive of a replaced reassignment stays until that one ends, because its tool may
+    /// rely on the same throttled replicas.
     pub fn ended(&self, model: &Model<'_>) -> BTreeSet<&'a Directive> {
         let (mut reassigning, mut dir_moves) = (BTreeSet::new(), BTreeSet::new());
         let parts = model
@@ -95,9 +104,12 @@ impl<'a> Ownership<'a> {
             for replica in &part.current.replicas {
                 // The move resumes when its broker returns.
                 let is_unknown = replica.log.is_none()
-                    && model.node(replica.broker).is_none_or(|node| node.dirs.is_empty());
+                    && model
+                        .node(replica.broker)
+                        .is_none_or(|node| node.dirs.is_empty());
                 dir_moves.extend(
-                    (replica.future_log.is_some() || is_unknown).then_some((part.id(), replica.broker)),
+                    (replica.future_log.is_some() || is_unknown)
+                        .then_some((part.id(), replica.broker)),
                 );
             }
         }

@@ -1,7 +1,7 @@
 //! One round of the balancer: from an observation of the cluster to the next actions.
 //!
-//! The order of the actions makes a round safe to interrupt: a directive is written before the changes that it records, and
-//! deleted after they have been undone.
+//! The order of the actions makes a round safe to interrupt: a directive is written before the
+//! changes that it records, and deleted after they have been undone.
 
 use std::collections::BTreeSet;
 
@@ -17,11 +17,12 @@ use crate::planner::{Planner, Scope, obstacles};
 use crate::running::{Cancellations, Running};
 use crate::throttles::{self, Rates};
 use crate::{
-    Action, BrokerState, Cause, Cluster, ConfigChange, DirChange, Move, Plan, Reason, Reassignment, Status,
-    Traffic, cordons,
+    Action, BrokerState, Cause, Cluster, ConfigChange, DirChange, Move, Plan, Reason, Reassignment,
+    Status, Traffic, cordons,
 };
 
-/// The state machine. It remembers only delays, recent moves and estimates, so a new one can take over at any time.
+/// The state machine. It remembers only delays, recent moves and estimates, so a new one can take
+/// over at any time.
 #[derive(Debug, Default)]
 pub struct Balancer {
     growth: Growth,
@@ -55,8 +56,8 @@ struct Decisions {
     finished_requests: Vec<String>,
 }
 
-/// Plans the requests in [`Cluster::directives`], regardless of pauses and of `auto`. For a preview, the caller adds the directives
-/// that it is about to write, and any hypothetical brokers.
+/// Plans the requests in [`Cluster::directives`], regardless of pauses and of `auto`. For a
+/// preview, the caller adds the directives that it is about to write, and any hypothetical brokers.
 pub fn plan(cluster: &Cluster) -> Plan {
     let ownership = Ownership::of(cluster);
     let mut planner = Planner::new(Model::new(cluster, |_| Traffic::default()), &ownership);
@@ -65,7 +66,8 @@ pub fn plan(cluster: &Cluster) -> Plan {
     planner.into_plan(moves)
 }
 
-/// Returns the action that cancels the balancer's reassignments off these brokers, except those whose cancellation is unsafe.
+/// Returns the action that cancels the balancer's reassignments off these brokers, except those
+/// whose cancellation is unsafe.
 pub fn cancel_moves_off(cluster: &Cluster, brokers: &[i32]) -> Action {
     let ownership = Ownership::of(cluster);
     let mut planner = Planner::new(Model::new(cluster, |_| Traffic::default()), &ownership);
@@ -82,12 +84,14 @@ pub fn cancel_moves_off(cluster: &Cluster, brokers: &[i32]) -> Action {
 }
 
 impl Balancer {
-    /// Returns the next actions. `cluster` must reflect the actions of the previous round. `now_ms` is a monotonic time.
+    /// Returns the next actions. `cluster` must reflect the actions of the previous round. `now_ms`
+    /// is a monotonic time.
     pub fn round(&mut self, cluster: &Cluster, now_ms: u64) -> Round {
         self.run(cluster, now_ms, Mode::Drive)
     }
 
-    /// Reports that an action of the last round has failed. Its moves then do not count as rejected, which would delay them.
+    /// Reports that an action of the last round has failed. Its moves then do not count as
+    /// rejected, which would delay them.
     pub fn round_failed(&mut self) {
         self.history.reset_attempts();
     }
@@ -97,8 +101,8 @@ impl Balancer {
         self.run(cluster, now_ms, Mode::Watch).status
     }
 
-    /// Like [`Self::round`], but deletes all requests and `auto`, and cancels the balancer's moves. The caller repeats it until
-    /// the status is idle.
+    /// Like [`Self::round`], but deletes all requests and `auto`, and cancels the balancer's moves.
+    /// The caller repeats it until the status is idle.
     pub fn stop(&mut self, cluster: &Cluster, now_ms: u64) -> Round {
         self.run(cluster, now_ms, Mode::Stop)
     }
@@ -115,7 +119,12 @@ impl Balancer {
         );
         let running = Running::of(&planner.model, &ownership);
         let mut decisions = Decisions {
-            cancellations: running.cancel(&mut planner, &ownership, &self.triggers, mode == Mode::Stop),
+            cancellations: running.cancel(
+                &mut planner,
+                &ownership,
+                &self.triggers,
+                mode == Mode::Stop,
+            ),
             ..Decisions::default()
         };
         let mut moves = Vec::new();
@@ -124,7 +133,8 @@ impl Balancer {
         } else {
             (moves, decisions.new_requests) = self.plan_round(&mut planner, &ownership, &running);
             if !cluster.directives.contains(&Directive::Paused) {
-                decisions.started = admit(&mut planner, &moves, &running, &ownership, &self.history);
+                decisions.started =
+                    admit(&mut planner, &moves, &running, &ownership, &self.history);
             } else if let Some((_, first)) = moves.first() {
                 let message = "The balancer is paused. `ottla balance resume` continues.";
                 planner
@@ -181,7 +191,9 @@ impl Balancer {
         let mut scope = Scope::requested(cluster);
         let has_request = scope.has_optional_work();
         report_maintenance_of_drained(planner);
-        let foreign = running.has_foreign_reassignments.then(obstacles::foreign_move);
+        let foreign = running
+            .has_foreign_reassignments
+            .then(obstacles::foreign_move);
         let mut requests = Vec::new();
         if let Some(obstacle) = self.triggers.reason_to_wait(&planner.model).or(foreign) {
             scope = Scope::default();
@@ -190,7 +202,9 @@ impl Balancer {
             }
         } else {
             requests = self.triggers.requests(&planner.model);
-            requests.iter().for_each(|request| scope.add(cluster, request));
+            requests
+                .iter()
+                .for_each(|request| scope.add(cluster, request));
             scope.repairs_racks |= cluster.settings.auto.contains(&Automation::Racks);
             (scope.copied, scope.reordered) = (self.history.copied(), self.history.reordered());
         }
@@ -206,7 +220,8 @@ impl Balancer {
             && running.own.is_empty()
             && self.waits_for_cooldown(cluster, ownership, scope)
         {
-            let message = "The partitions that would have to move were copied less than ottla.balancer.cooldown.ms ago.";
+            let message = "The partitions that would have to move were copied less than \
+                           ottla.balancer.cooldown.ms ago.";
             planner
                 .obstacles
                 .add(Cause::Load, (Reason::Waiting, message.to_owned()), None);
@@ -214,8 +229,14 @@ impl Balancer {
         (moves, requests)
     }
 
-    /// Returns whether the request could continue with the partitions that earlier requests have copied.
-    fn waits_for_cooldown(&self, cluster: &Cluster, ownership: &Ownership<'_>, mut scope: Scope) -> bool {
+    /// Returns whether the request could continue with the partitions that earlier requests have
+    /// copied.
+    fn waits_for_cooldown(
+        &self,
+        cluster: &Cluster,
+        ownership: &Ownership<'_>,
+        mut scope: Scope,
+    ) -> bool {
         let cooling = std::mem::replace(&mut scope.copied, self.history.copied_by_request());
         cooling.len() > scope.copied.len() && {
             let mut planner = self.planner(cluster, ownership);
@@ -271,10 +292,19 @@ fn actions(
             .finished_requests
             .contains(&Directive::Drain(*id).to_string())
             || cluster.directives.contains(&Directive::Maintenance(*id));
-        !is_kept && cluster.brokers.get(id).is_some_and(|broker| broker.is_fenced)
+        !is_kept
+            && cluster
+                .brokers
+                .get(id)
+                .is_some_and(|broker| broker.is_fenced)
     };
-    // The directive is not deleted here: the broker may have returned by then. Ottla's controller deletes it when it unregisters the broker.
-    actions.extend(drained_brokers(model).filter(has_stopped).map(Action::Unregister));
+    // The directive is not deleted here: the broker may have returned by then. Ottla's controller
+    // deletes it when it unregisters the broker.
+    actions.extend(
+        drained_brokers(model)
+            .filter(has_stopped)
+            .map(Action::Unregister),
+    );
     for (id, broker) in &cluster.brokers {
         let changes = cordons::changes(cluster, *id, broker, planner.uncordoned.contains(id));
         actions.push(Action::AlterBroker(*id, changes));
@@ -322,32 +352,41 @@ fn start(model: &Model<'_>, started: &[(usize, Move)]) -> (Vec<Directive>, [Acti
     (directives, actions)
 }
 
-/// Returns the names of the directives whose work is done. `is_quiet` is true if no move is planned or running.
+/// Returns the names of the directives whose work is done. `is_quiet` is true if no move is planned
+/// or running.
 fn finished_requests(planner: &Planner<'_>, is_quiet: bool) -> Vec<String> {
     let model = &planner.model;
     let directives = &model.cluster.directives;
-    let is_finished =
-        |directive: &&Directive| match directive {
-            Directive::Balance | Directive::BalanceLeaders | Directive::Fill(_) => {
-                is_quiet && !planner.obstacles.blocks_this_or_lower(Cause::Racks)
-            }
-            Directive::Limit(_) => is_quiet && planner.obstacles.is_empty(),
-            Directive::Unconfirmed => !model.cluster.defaults.keys().any(|name| needs_confirmation(name)),
-            Directive::Drain(id) => model.node(*id).is_none(),
-            // The operator has removed the directory from log.dirs, or the whole broker.
-            Directive::DrainDir(id, path) => model.cluster.brokers.get(id).is_none_or(|broker| {
-                !broker.dirs.is_empty() && broker.dirs.iter().all(|dir| dir.path != *path)
-            }),
-            Directive::RelaxRacks(id) => !directives
+    let is_finished = |directive: &&Directive| match directive {
+        Directive::Balance | Directive::BalanceLeaders | Directive::Fill(_) => {
+            is_quiet && !planner.obstacles.blocks_this_or_lower(Cause::Racks)
+        }
+        Directive::Limit(_) => is_quiet && planner.obstacles.is_empty(),
+        Directive::Unconfirmed => !model
+            .cluster
+            .defaults
+            .keys()
+            .any(|name| needs_confirmation(name)),
+        Directive::Drain(id) => model.node(*id).is_none(),
+        // The operator has removed the directory from log.dirs, or the whole broker.
+        Directive::DrainDir(id, path) => model.cluster.brokers.get(id).is_none_or(|broker| {
+            !broker.dirs.is_empty() && broker.dirs.iter().all(|dir| dir.path != *path)
+        }),
+        Directive::RelaxRacks(id) => !directives.iter().any(
+            |other| matches!(other, Directive::Drain(of) | Directive::DrainDir(of, _) if of == id),
+        ),
+        Directive::Replicas(topic, factor) => {
+            let topics = model
+                .cluster
+                .topics
                 .iter()
-                .any(|other| matches!(other, Directive::Drain(of) | Directive::DrainDir(of, _) if of == id)),
-            Directive::Replicas(topic, factor) => {
-                let topics = model.cluster.topics.iter().filter(|found| found.id == *topic);
-                let mut partitions = topics.flat_map(|topic| &topic.partitions);
-                partitions.all(|partition| partition.replicas.len() == *factor && !partition.is_reassigning())
-            }
-            _ => false,
-        };
+                .filter(|found| found.id == *topic);
+            let mut partitions = topics.flat_map(|topic| &topic.partitions);
+            partitions
+                .all(|partition| partition.replicas.len() == *factor && !partition.is_reassigning())
+        }
+        _ => false,
+    };
     directives
         .iter()
         .filter(is_finished)
@@ -355,7 +394,8 @@ fn finished_requests(planner: &Planner<'_>, is_quiet: bool) -> Vec<String> {
         .collect()
 }
 
-/// Returns the names of all configs that make the balancer start moves, or that modify these requests.
+/// Returns the names of all configs that make the balancer start moves, or that modify these
+/// requests.
 fn all_requests(cluster: &Cluster) -> Vec<String> {
     let is_request = |directive: &&Directive| {
         match directive {
@@ -363,7 +403,8 @@ fn all_requests(cluster: &Cluster) -> Vec<String> {
             | Directive::DirMove(..)
             | Directive::Maintenance(_)
             | Directive::Decommissioned(_) => false,
-            // Deleting this directive before the other keys would let the built-in driver execute them.
+            // Deleting this directive before the other keys would let the built-in driver execute
+            // them.
             Directive::Unconfirmed => !cluster.defaults.keys().any(|name| needs_confirmation(name)),
             _ => true,
         }
@@ -378,11 +419,17 @@ fn all_requests(cluster: &Cluster) -> Vec<String> {
     directives.chain(is_enabled.then_some(auto)).collect()
 }
 
-/// Reports the drained brokers that have stopped, but stay registered because they may be restarting.
+/// Reports the drained brokers that have stopped, but stay registered because they may be
+/// restarting.
 fn report_maintenance_of_drained(planner: &mut Planner<'_>) {
-    let Planner { model, obstacles, .. } = planner;
+    let Planner {
+        model, obstacles, ..
+    } = planner;
     let is_kept = |id: &i32| {
-        model.cluster.directives.contains(&Directive::Maintenance(*id))
+        model
+            .cluster
+            .directives
+            .contains(&Directive::Maintenance(*id))
             && model
                 .cluster
                 .brokers
@@ -391,7 +438,8 @@ fn report_maintenance_of_drained(planner: &mut Planner<'_>) {
     };
     for id in drained_brokers(model).filter(is_kept) {
         let message = format!(
-            "Broker {id} is drained, and will be unregistered after `ottla broker maintenance end {id}`."
+            "Broker {id} is drained, and will be unregistered after `ottla broker maintenance end \
+             {id}`."
         );
         obstacles.add(Cause::Drain, (Reason::Waiting, message), None);
     }

@@ -1,4 +1,5 @@
-//! The moves that are in progress: their progress, and the cancellation of those that cannot complete.
+//! The moves that are in progress: their progress, and the cancellation of those that cannot
+//! complete.
 
 use crate::automation::Triggers;
 use crate::ownership::Ownership;
@@ -6,7 +7,8 @@ use crate::planner::model::{Model, Part};
 use crate::planner::{DiskLimits, Planner, obstacles};
 use crate::{BrokerState, Cause, DirChange, Log, Reason, Reassignment, Replica, RunningMove};
 
-/// A move waits this long for a destination that is fenced or whose disk hangs, unless that is in maintenance.
+/// A move waits this long for a destination that is fenced or whose disk hangs, unless that is in
+/// maintenance.
 const DESTINATION_TIMEOUT_MS: u64 = 60_000;
 
 pub(crate) struct Running {
@@ -38,13 +40,15 @@ impl Running {
             let owns_reassignment = ownership.owns_reassignment(part);
             let is_own = owns_reassignment || ownership.owns_all_moves(part);
             running.own.extend(is_own.then_some(index));
-            running.has_foreign_reassignments |= part.current.is_reassigning() && !owns_reassignment;
+            running.has_foreign_reassignments |=
+                part.current.is_reassigning() && !owns_reassignment;
             running.moves.push(describe(part, is_own));
         }
         running
     }
 
-    /// Cancels all of the balancer's moves, or those whose destination has failed. Reports those that are stuck.
+    /// Cancels all of the balancer's moves, or those whose destination has failed. Reports those
+    /// that are stuck.
     pub fn cancel(
         &self,
         planner: &mut Planner<'_>,
@@ -73,8 +77,13 @@ impl Running {
             let in_sync = replicas
                 .iter()
                 .filter(|replica| replica.is_in_sync && !replica.is_adding);
-            // A reassignment to fewer replicas would wait for an offline one, and keep it from being replaced.
-            let is_shorter = adding().count() < replicas.iter().filter(|replica| replica.is_removing).count();
+            // A reassignment to fewer replicas would wait for an offline one, and keep it from
+            // being replaced.
+            let is_shorter = adding().count()
+                < replicas
+                    .iter()
+                    .filter(|replica| replica.is_removing)
+                    .count();
             let is_stuck = is_shorter
                 && replicas
                     .iter()
@@ -93,8 +102,8 @@ impl Running {
                     format!("Broker {}, the destination, is offline.", offline.broker),
                 )
             } else if !part.tolerates_isr(in_sync.count()) {
-                let message =
-                    "The move cannot be cancelled, because too few of the original replicas are in sync.";
+                let message = "The move cannot be cancelled, because too few of the original \
+                               replicas are in sync.";
                 (Reason::Waiting, message.to_owned())
             } else {
                 cancellations.reassignments.push(Reassignment {
@@ -154,7 +163,11 @@ fn is_full(model: &Model<'_>, broker: i32, log: Option<Log>) -> bool {
 
 /// Derives the cause of a running reassignment, which its directive does not record.
 pub(crate) fn likely_cause(model: &Model<'_>, part: &Part<'_>) -> Cause {
-    let removing = part.current.replicas.iter().filter(|replica| replica.is_removing);
+    let removing = part
+        .current
+        .replicas
+        .iter()
+        .filter(|replica| replica.is_removing);
     let causes = removing.map(|replica| match model.node(replica.broker) {
         _ if replica.is_offline => Cause::Repair,
         Some(node) if node.state == BrokerState::Draining => Cause::Drain,
@@ -169,7 +182,12 @@ fn describe(part: &Part<'_>, is_own: bool) -> RunningMove {
         .iter()
         .filter(|replica| replica.is_adding)
         .map(|replica| replica.log);
-    let copies = adding.chain(replicas.iter().filter_map(|replica| replica.future_log).map(Some));
+    let copies = adding.chain(
+        replicas
+            .iter()
+            .filter_map(|replica| replica.future_log)
+            .map(Some),
+    );
     let original = replicas.iter().filter(|replica| !replica.is_adding);
     RunningMove {
         topic: part.topic.name.clone(),

@@ -11,11 +11,13 @@ pub struct Status {
     pub plan: Plan,
     /// All reassignments and moves between log directories that are in progress.
     pub running: Vec<RunningMove>,
-    /// Brokers with a `drain` directive that have no replicas. The balancer unregisters them once they are fenced.
+    /// Brokers with a `drain` directive that have no replicas. The balancer unregisters them once
+    /// they are fenced.
     pub drained_brokers: Vec<i32>,
     /// Log directories with a `drain` directive that have no replicas, with their brokers.
     pub drained_dirs: Vec<(i32, String)>,
-    /// Whether nothing is planned, blocked, moving or left to clean up. Drained brokers may still wait to be stopped.
+    /// Whether nothing is planned, blocked, moving or left to clean up. Drained brokers may still
+    /// wait to be stopped.
     pub is_idle: bool,
 }
 
@@ -41,7 +43,8 @@ pub struct Move {
     pub topic: String,
     pub partition: i32,
     pub cause: Cause,
-    /// Replicas, with the preferred leader first. They are equal if only the leader or a log directory changes.
+    /// Replicas, with the preferred leader first. They are equal if only the leader or a log
+    /// directory changes.
     pub from: Vec<i32>,
     pub to: Vec<i32>,
     /// Brokers that receive a copy in a chosen log directory, with its path.
@@ -112,7 +115,8 @@ pub enum Reason {
     TooManyFailures,
     /// The controller or a broker has repeatedly not executed the move.
     Rejected,
-    /// A broker is in maintenance, offline or catching up, a disk hangs, a replica is damaged, or a delay has not passed.
+    /// A broker is in maintenance, offline or catching up, a disk hangs, a replica is damaged, or a
+    /// delay has not passed.
     Waiting,
     Paused,
 }
@@ -155,14 +159,16 @@ pub struct Load {
     pub written_bytes_per_s: u64,
     /// Produced and consumed, of the partitions that it leads.
     pub client_bytes_per_s: u64,
-    /// Largest deviation of these figures from the broker's share, with its sign. Negligible differences count as 0.
+    /// Largest deviation of these figures from the broker's share, with its sign. Negligible
+    /// differences count as 0.
     pub deviation_percent: f64,
     /// The figure that has this deviation, such as `leaders`.
     pub deviation_of: Option<&'static str>,
 }
 
 impl Plan {
-    /// Returns the obstacles that waiting does not remove. A command refuses a request that adds one.
+    /// Returns the obstacles that waiting does not remove. A command refuses a request that adds
+    /// one.
     pub fn refusals(&self) -> impl Iterator<Item = &Blocked> {
         self.blocked
             .iter()

@@ -1,4 +1,5 @@
-//! Clusters for the tests: small ones by hand, and random ones with a realistic distribution of sizes.
+//! Clusters for the tests: small ones by hand, and random ones with a realistic distribution of
+//! sizes.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +28,12 @@ pub fn broker(rack: Option<&str>, dir_bytes: &[u64]) -> Broker {
     }
 }
 
-pub fn partition(index: usize, brokers: &[i32], size_bytes: u64, written_bytes_per_s: u64) -> Partition {
+pub fn partition(
+    index: usize,
+    brokers: &[i32],
+    size_bytes: u64,
+    written_bytes_per_s: u64,
+) -> Partition {
     let replicas = brokers.iter().map(|broker| Replica {
         broker: *broker,
         is_in_sync: true,
@@ -46,7 +52,8 @@ pub fn partition(index: usize, brokers: &[i32], size_bytes: u64, written_bytes_p
 }
 
 impl Cluster {
-    /// Returns brokers 1, 2, … with one log directory each. Each letter is the rack of one; `-` stands for none.
+    /// Returns brokers 1, 2, … with one log directory each. Each letter is the rack of one; `-`
+    /// stands for none.
     pub(crate) fn with_racks(racks: &str, dir_bytes: u64) -> Self {
         let mut cluster = Self {
             supports_cordon: true,
@@ -61,14 +68,19 @@ impl Cluster {
             let id = self.brokers.keys().last().map_or(1, |last| last + 1);
             self.brokers.insert(
                 id,
-                broker(Some(rack.as_str()).filter(|rack| *rack != "-"), &[dir_bytes]),
+                broker(
+                    Some(rack.as_str()).filter(|rack| *rack != "-"),
+                    &[dir_bytes],
+                ),
             );
         }
     }
 
     pub(crate) fn add_topic(&mut self, partitions: Vec<Partition>) -> &mut Topic {
         let number = self.topics.last().map_or(100, |last| last.id.as_u128() + 1);
-        let factor = partitions.first().map_or(1, |partition| partition.replicas.len());
+        let factor = partitions
+            .first()
+            .map_or(1, |partition| partition.replicas.len());
         self.topics.push(Topic {
             id: Uuid::from_u128(number),
             name: format!("t{}", number - 100),
@@ -91,8 +103,9 @@ impl Cluster {
         self.topics.last_mut().unwrap()
     }
 
-    /// Adds topics of 1 to 48 partitions with one replica in each rack, log-normal write rates and 1 to 30 days of retention.
-    /// Resizes the log directories, so that they are 40 % full on average.
+    /// Adds topics of 1 to 48 partitions with one replica in each rack, log-normal write rates and
+    /// 1 to 30 days of retention. Resizes the log directories, so that they are 40 % full on
+    /// average.
     pub(crate) fn add_workload(&mut self, random: &mut Rng, partitions: usize, sigma: f64) {
         let mut racks: BTreeMap<_, Vec<i32>> = BTreeMap::new();
         for (id, broker) in &self.brokers {
@@ -103,11 +116,12 @@ impl Cluster {
         while left > 0 {
             let count = random.usize(1..=48).min(left);
             left -= count;
-            let normal =
-                (-2.0 * (1.0 - random.f64()).ln()).sqrt() * (std::f64::consts::TAU * random.f64()).cos();
+            let normal = (-2.0 * (1.0 - random.f64()).ln()).sqrt()
+                * (std::f64::consts::TAU * random.f64()).cos();
             let rate = 50_000.0 * (sigma * normal).exp();
             let (retention_s, readers) = (86_400 * random.u64(1..=30), random.u64(0..=3));
-            // Like Apache Kafka's placement: each topic starts at a random rack, and at a random broker in each rack.
+            // Like Apache Kafka's placement: each topic starts at a random rack, and at a random
+            // broker in each rack.
             let (first_rack, starts) = (
                 random.usize(..racks.len()),
                 racks.iter().map(|rack| random.usize(..rack.len())),
@@ -142,12 +156,18 @@ impl Cluster {
     }
 
     pub(crate) fn partitions_mut(&mut self) -> impl Iterator<Item = &mut Partition> {
-        self.topics.iter_mut().flat_map(|topic| &mut topic.partitions)
+        self.topics
+            .iter_mut()
+            .flat_map(|topic| &mut topic.partitions)
     }
 
     /// Sets the usable bytes of all log directories from the sizes of their logs.
     pub(crate) fn update_space(&mut self) {
-        for dir in self.brokers.values_mut().flat_map(|broker| &mut broker.dirs) {
+        for dir in self
+            .brokers
+            .values_mut()
+            .flat_map(|broker| &mut broker.dirs)
+        {
             dir.usable_bytes = dir.total_bytes;
         }
         let partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
@@ -171,18 +191,26 @@ impl Cluster {
 
     /// Completes all moves of a plan at once.
     pub(crate) fn apply(&mut self, plan: &Plan) {
-        let topics = self.topics.iter_mut().map(|topic| (topic.name.clone(), topic));
+        let topics = self
+            .topics
+            .iter_mut()
+            .map(|topic| (topic.name.clone(), topic));
         let mut topics: BTreeMap<String, &mut Topic> = topics.collect();
         for change in &plan.moves {
-            let moved = &mut topics.get_mut(&change.topic).unwrap().partitions[change.partition as usize];
+            let moved =
+                &mut topics.get_mut(&change.topic).unwrap().partitions[change.partition as usize];
             assert_eq!(moved.brokers(), change.from);
             let mut replicas = partition(0, &change.to, moved.size_bytes(), 0).replicas;
             for replica in &mut replicas {
-                let old = moved.replicas.iter().find(|old| old.broker == replica.broker);
+                let old = moved
+                    .replicas
+                    .iter()
+                    .find(|old| old.broker == replica.broker);
                 *replica = old.unwrap_or(replica).clone();
                 if let Some((_, path)) = change.dirs.iter().find(|dir| dir.0 == replica.broker) {
                     let mut dirs = self.brokers[&replica.broker].dirs.iter();
-                    replica.log.as_mut().unwrap().dir = dirs.position(|dir| dir.path == *path).unwrap();
+                    replica.log.as_mut().unwrap().dir =
+                        dirs.position(|dir| dir.path == *path).unwrap();
                 }
             }
             (moved.replicas, moved.leader) = (replicas, change.to.first().copied());
@@ -191,8 +219,8 @@ impl Cluster {
     }
 }
 
-/// Runs a test for each seed, and fails with all seeds that have failed. `SEEDS=5000` runs more than the default, and
-/// `SEEDS=97..98` a single one.
+/// Runs a test for each seed, and fails with all seeds that have failed. `SEEDS=5000` runs more
+/// than the default, and `SEEDS=97..98` a single one.
 pub fn for_each_seed<T>(default: u64, test: fn(u64) -> T) -> Vec<T> {
     let set = std::env::var("SEEDS").unwrap_or_default();
     let (from, to) = set.split_once("..").unwrap_or(("0", &set));

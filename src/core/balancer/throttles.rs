@@ -1,7 +1,8 @@
 //! Kafka's replication throttles (KIP-73, KIP-113) for the balancer's moves.
 //!
-//! The balancer adds and removes only its own entries in the lists of throttled replicas, and only sets rates that are unset.
-//! Writes to the listed partitions count towards a rate, so it adds them; otherwise a move might never catch up.
+//! The balancer adds and removes only its own entries in the lists of throttled replicas, and only
+//! sets rates that are unset. Writes to the listed partitions count towards a rate, so it adds
+//! them; otherwise a move might never catch up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,10 +26,13 @@ const TOPICS_NAMED_MAX: usize = 10;
 
 /// Returns the rate at which a broker copies at most.
 pub(crate) fn ceiling_bytes_per_s(cluster: &Cluster) -> u64 {
-    let limit = cluster.directives.iter().find_map(|directive| match directive {
-        Directive::Limit(rate) => Some(*rate),
-        _ => None,
-    });
+    let limit = cluster
+        .directives
+        .iter()
+        .find_map(|directive| match directive {
+            Directive::Limit(rate) => Some(*rate),
+            _ => None,
+        });
     limit.unwrap_or(cluster.settings.rate)
 }
 
@@ -58,7 +62,10 @@ pub(crate) fn directive(part: &Part<'_>, change: &Move) -> MoveDirective {
 }
 
 /// Adds the entries of these directives that the lists of their topics lack.
-pub(crate) fn add_entries<'a>(cluster: &Cluster, directives: impl Iterator<Item = &'a Directive>) -> Action {
+pub(crate) fn add_entries<'a>(
+    cluster: &Cluster,
+    directives: impl Iterator<Item = &'a Directive>,
+) -> Action {
     alter_lists(cluster, directives, |list, own| {
         let listed: BTreeSet<&str> = entries(list).collect();
         let missing: Vec<&str> = own
@@ -66,7 +73,8 @@ pub(crate) fn add_entries<'a>(cluster: &Cluster, directives: impl Iterator<Item 
             .map(String::as_str)
             .filter(|entry| !listed.contains(entry))
             .collect();
-        (!missing.is_empty() && !listed.contains("*")).then(|| ConfigOperation::Append(missing.join(",")))
+        (!missing.is_empty() && !listed.contains("*"))
+            .then(|| ConfigOperation::Append(missing.join(",")))
     })
 }
 
@@ -75,7 +83,8 @@ pub(crate) fn remove_entries<'a>(
     directives: impl Iterator<Item = &'a Directive>,
 ) -> Action {
     alter_lists(cluster, directives, |list, own| {
-        let (own, others): (Vec<&str>, Vec<&str>) = entries(list).partition(|entry| own.contains(*entry));
+        let (own, others): (Vec<&str>, Vec<&str>) =
+            entries(list).partition(|entry| own.contains(*entry));
         match (own.is_empty(), others.is_empty()) {
             (true, _) => None,
             (false, true) => Some(ConfigOperation::Delete),
@@ -105,11 +114,16 @@ fn alter_lists<'a>(
     Action::AlterTopics(topics.collect())
 }
 
-fn own_entries<'a>(directives: impl Iterator<Item = &'a Directive>) -> BTreeMap<Uuid, [BTreeSet<String>; 2]> {
+fn own_entries<'a>(
+    directives: impl Iterator<Item = &'a Directive>,
+) -> BTreeMap<Uuid, [BTreeSet<String>; 2]> {
     let mut own: BTreeMap<Uuid, [BTreeSet<String>; 2]> = BTreeMap::new();
     for directive in directives {
         if let Directive::Move(directive) = directive {
-            let TopicIdPartition { topic_id, partition } = directive.partition;
+            let TopicIdPartition {
+                topic_id,
+                partition,
+            } = directive.partition;
             let brokers = [&directive.throttled_leaders, &directive.throttled_followers];
             for (list, brokers) in own.entry(topic_id).or_default().iter_mut().zip(brokers) {
                 list.extend(brokers.iter().map(|broker| entry(partition, *broker)));
@@ -119,11 +133,15 @@ fn own_entries<'a>(directives: impl Iterator<Item = &'a Directive>) -> BTreeMap<
     own
 }
 
-/// Names the topics with throttled replicas that are not the balancer's, because its rates apply to them too.
+/// Names the topics with throttled replicas that are not the balancer's, because its rates apply to
+/// them too.
 pub(crate) fn warning(cluster: &Cluster) -> Option<String> {
     let own = own_entries(cluster.directives.iter());
     let is_foreign = |topic: &&Topic| {
-        let is_own = |list: usize, entry| own.get(&topic.id).is_some_and(|own| own[list].contains(entry));
+        let is_own = |list: usize, entry| {
+            own.get(&topic.id)
+                .is_some_and(|own| own[list].contains(entry))
+        };
         let mut lists = lists(topic).into_iter().enumerate();
         lists.any(|(index, list)| entries(list).any(|entry| !is_own(index, entry)))
     };
@@ -140,12 +158,15 @@ pub(crate) fn warning(cluster: &Cluster) -> Option<String> {
         ""
     };
     (!names.is_empty()).then(|| {
-        format!("Another tool has listed throttled replicas of {named}{more}. The rates of these moves also apply to them.")
+        format!(
+            "Another tool has listed throttled replicas of {named}{more}. The rates of these \
+             moves also apply to them."
+        )
     })
 }
 
-/// Describes the effects of a new [`Directive::Limit`] that the operator may not expect. Each of `moves` has the replicas before
-/// and after it.
+/// Describes the effects of a new [`Directive::Limit`] that the operator may not expect. Each of
+/// `moves` has the replicas before and after it.
 pub fn rate_warnings<'a>(
     cluster: &Cluster,
     moves: impl Iterator<Item = (&'a [i32], &'a [i32])>,
@@ -158,16 +179,21 @@ pub fn rate_warnings<'a>(
             needed.extend(from.iter().map(|id| (*id, LEADER_RATE)));
         }
     }
-    let replaced = cluster.directives.iter().filter_map(|directive| match directive {
-        Directive::Limit(old) if *old != rate_bytes_per_s => Some(format!(
-            "The rate of {rate_bytes_per_s} bytes per second replaces that of {old} for all moves of the balancer, including running ones."
-        )),
-        _ => None,
-    });
+    let replaced = cluster
+        .directives
+        .iter()
+        .filter_map(|directive| match directive {
+            Directive::Limit(old) if *old != rate_bytes_per_s => Some(format!(
+                "The rate of {rate_bytes_per_s} bytes per second replaces that of {old} for all \
+                 moves of the balancer, including running ones."
+            )),
+            _ => None,
+        });
     let foreign = needed.into_iter().filter_map(|(broker, key)| {
         let rate = foreign_rate(cluster, broker, key)?;
         Some(format!(
-            "Broker {broker} keeps {key}={rate}, which an operator has set. It applies instead of {rate_bytes_per_s}."
+            "Broker {broker} keeps {key}={rate}, which an operator has set. It applies instead of \
+             {rate_bytes_per_s}."
         ))
     });
     replaced.chain(foreign).collect()
@@ -178,14 +204,17 @@ fn lists(topic: &Topic) -> [&str; 2] {
 }
 
 fn entries(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').map(str::trim).filter(|entry| !entry.is_empty())
+    list.split(',')
+        .map(str::trim)
+        .filter(|entry| !entry.is_empty())
 }
 
 fn entry(partition: i32, broker: i32) -> String {
     format!("{partition}:{broker}")
 }
 
-/// The rates that the moves need: for each broker and config, the writes that count towards it, in bytes per second.
+/// The rates that the moves need: for each broker and config, the writes that count towards it, in
+/// bytes per second.
 pub(crate) struct Rates(BTreeMap<(i32, &'static str), u64>);
 
 impl Rates {
@@ -199,7 +228,9 @@ impl Rates {
         for part in running.own.iter().map(|part| &model.parts[*part]) {
             let replicas = part.current.replicas.iter();
             let is_own = ownership.owns_reassignment(part);
-            let added = replicas.clone().filter(|replica| replica.is_adding && is_own);
+            let added = replicas
+                .clone()
+                .filter(|replica| replica.is_adding && is_own);
             let moved = replicas.filter(|replica| ownership.owns_dir_move(part, replica.broker));
             rates.add(
                 part,
@@ -216,10 +247,19 @@ impl Rates {
         rates
     }
 
-    fn add(&mut self, part: &Part<'_>, added: impl Iterator<Item = i32>, moved: impl Iterator<Item = i32>) {
+    fn add(
+        &mut self,
+        part: &Part<'_>,
+        added: impl Iterator<Item = i32>,
+        moved: impl Iterator<Item = i32>,
+    ) {
         let written = part.traffic.produced_bytes_per_s;
         let added: Vec<i32> = added.collect();
-        let originals = part.current.replicas.iter().filter(|replica| !replica.is_adding);
+        let originals = part
+            .current
+            .replicas
+            .iter()
+            .filter(|replica| !replica.is_adding);
         let followers = (originals.clone().count() + added.len()).saturating_sub(1) as u64;
         for replica in originals.filter(|_| !added.is_empty()) {
             let leads = part.current.leader == Some(replica.broker);
@@ -251,9 +291,10 @@ impl Rates {
                 } else {
                     (followers, FOLLOWER_RATE, 1)
                 };
-                let is_listed =
-                    list.contains("*") || list.contains(entry(part.current.index, replica.broker).as_str());
-                if let Some(written) = self.0.get_mut(&(replica.broker, key)).filter(|_| is_listed) {
+                let is_listed = list.contains("*")
+                    || list.contains(entry(part.current.index, replica.broker).as_str());
+                if let Some(written) = self.0.get_mut(&(replica.broker, key)).filter(|_| is_listed)
+                {
                     *written += copies * part.traffic.produced_bytes_per_s;
                 }
             }
@@ -276,8 +317,10 @@ impl Rates {
         else {
             return Vec::new();
         };
-        // The next move may need a rate again, and Apache Kafka logs its whole configuration after each change.
-        let keeps_unused = !self.0.is_empty() && !cluster.directives.contains(&Directive::Drain(broker));
+        // The next move may need a rate again, and Apache Kafka logs its whole configuration after
+        // each change.
+        let keeps_unused =
+            !self.0.is_empty() && !cluster.directives.contains(&Directive::Drain(broker));
         let mut changes = Vec::new();
         for key in [LEADER_RATE, FOLLOWER_RATE, DIR_RATE] {
             let own = own_rate(configs, key);
@@ -287,8 +330,8 @@ impl Rates {
                 Some(written) => {
                     let ceiling = ceiling_bytes_per_s(cluster);
                     let with = |added: u64| ceiling.saturating_add(added).min(i64::MAX as u64 - 1);
-                    let tolerated =
-                        with(written.saturating_sub(ceiling / 10))..=with(2 * written + ceiling / 10);
+                    let tolerated = with(written.saturating_sub(ceiling / 10))
+                        ..=with(2 * written + ceiling / 10);
                     Some(
                         own.filter(|rate| tolerated.contains(rate))
                             .unwrap_or(with(written + written / 4)),
@@ -301,9 +344,10 @@ impl Rates {
             changes.extend(directives.filter(is_stale).map(ConfigChange::delete));
             match wanted {
                 _ if wanted == own => {}
-                Some(rate) => {
-                    changes.extend([ConfigChange::set(key, rate), ConfigChange::mark(&directive(rate))])
-                }
+                Some(rate) => changes.extend([
+                    ConfigChange::set(key, rate),
+                    ConfigChange::mark(&directive(rate)),
+                ]),
                 None => changes.push(ConfigChange::delete(key)),
             }
         }
@@ -312,15 +356,24 @@ impl Rates {
 
     /// Reports the moves that cannot catch up, because an operator's rate is below the writes.
     pub fn report_starved(&self, planner: &mut Planner<'_>, running: &Running) {
-        let Planner { model, obstacles, .. } = planner;
+        let Planner {
+            model, obstacles, ..
+        } = planner;
         for part in running.own.iter().map(|part| &model.parts[*part]) {
-            let adding = part.current.replicas.iter().filter(|replica| replica.is_adding);
+            let adding = part
+                .current
+                .replicas
+                .iter()
+                .filter(|replica| replica.is_adding);
             let keys = adding.map(|replica| (replica.broker, FOLLOWER_RATE));
             let mut keys = keys.chain(part.current.leader.map(|leader| (leader, LEADER_RATE)));
             let starved = keys.find_map(|(broker, key)| {
                 let rate = foreign_rate(model.cluster, broker, key)?;
                 (*self.0.get(&(broker, key))? >= rate).then(|| {
-                    format!("The writes exceed {key}={rate}, which an operator has set for broker {broker}. Raise or delete it.")
+                    format!(
+                        "The writes exceed {key}={rate}, which an operator has set for broker \
+                         {broker}. Raise or delete it."
+                    )
                 })
             });
             if let Some(message) = starved {
@@ -344,7 +397,9 @@ fn own_rate(configs: &BTreeMap<String, String>, key: &str) -> Option<u64> {
 /// Returns the rate that an operator has set for this broker or for all.
 fn foreign_rate(cluster: &Cluster, broker: i32, key: &str) -> Option<u64> {
     let configs = cluster.brokers.get(&broker)?.configs.as_ref()?;
-    let value = configs.get(key).filter(|_| own_rate(configs, key).is_none());
+    let value = configs
+        .get(key)
+        .filter(|_| own_rate(configs, key).is_none());
     Some(
         value
             .or(cluster.defaults.get(key))?

@@ -1,4 +1,5 @@
-//! Client addresses in Java's notation, which Kafka uses in group records and ACL hosts, and address ranges.
+//! Client addresses in Java's notation, which Kafka uses in group records and ACL hosts, and
+//! address ranges.
 
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -45,25 +46,32 @@ impl AddressRange {
     /// An IPv4 address is never in an IPv6 range, and vice versa.
     pub fn contains(&self, address: IpAddr) -> bool {
         let common_bits = match (self.address, address) {
-            (IpAddr::V4(own), IpAddr::V4(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
-            (IpAddr::V6(own), IpAddr::V6(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
+            (IpAddr::V4(own), IpAddr::V4(other)) => {
+                (own.to_bits() ^ other.to_bits()).leading_zeros()
+            }
+            (IpAddr::V6(own), IpAddr::V6(other)) => {
+                (own.to_bits() ^ other.to_bits()).leading_zeros()
+            }
             _ => return false,
         };
         common_bits >= u32::from(self.prefix_bits)
     }
 }
 
-/// Accepts the same notations as Kafka, including leading zeros, brackets and zones. An Apache Kafka controller may have
-/// stored any of them in an ACL that denies access.
+/// Accepts the same notations as Kafka, including leading zeros, brackets and zones. An Apache
+/// Kafka controller may have stored any of them in an ACL that denies access.
 impl FromStr for AddressRange {
     type Err = RangeError;
 
     fn from_str(text: &str) -> Result<Self, RangeError> {
         let (address, prefix) = text.split_once('/').ok_or(RangeError::Syntax)?;
         let address = if address.contains(':') {
-            let bare = address.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+            let bare = address
+                .strip_prefix('[')
+                .and_then(|rest| rest.strip_suffix(']'));
             let bare = bare.unwrap_or(address);
-            bare.split_once('%').map_or(bare, |(address, _zone)| address)
+            bare.split_once('%')
+                .map_or(bare, |(address, _zone)| address)
         } else if is_number(prefix, 2) && address.split('.').all(|octet| is_number(octet, 3)) {
             address
         } else {
@@ -85,7 +93,10 @@ impl FromStr for AddressRange {
         let prefix_bits = bits
             .filter(|bits| *bits <= bits_max)
             .ok_or(RangeError::PrefixLength(bits_max))?;
-        Ok(Self { address, prefix_bits })
+        Ok(Self {
+            address,
+            prefix_bits,
+        })
     }
 }
 

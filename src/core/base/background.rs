@@ -1,15 +1,19 @@
-//! Lower priority for long computations: they yield their core to other threads after each short turn (decision 50).
+//! Lower priority for long computations: they yield their core to other threads after each short
+//! turn (decision 50).
 //!
-//! [`run`] marks the work, and its loops call [`yield_if_due`] where they hold no lock that a request needs. Between these points, the
-//! thread has the normal priority, so it releases a lock as quickly as any other thread.
+//! [`run`] marks the work, and its loops call [`yield_if_due`] where they hold no lock that a
+//! request needs. Between these points, the thread has the normal priority, so it releases a lock
+//! as quickly as any other thread.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-/// Length of a turn while the other threads need little CPU time. A request that wakes up on the same core waits at most this long.
+/// Length of a turn while the other threads need little CPU time. A request that wakes up on the
+/// same core waits at most this long.
 const TURN_MIN: Duration = Duration::from_micros(50);
 const TURN_MAX: Duration = Duration::from_micros(500);
-/// A turn lasts the previous wait divided by this number, so that the work gets up to a fifth of a saturated core.
+/// A turn lasts the previous wait divided by this number, so that the work gets up to a fifth of a
+/// saturated core.
 const WAIT_PER_TURN: u32 = 4;
 
 thread_local! {
@@ -37,7 +41,8 @@ pub fn enter() {
     TURN_END.set(Some(Instant::now() + TURN_MIN));
 }
 
-/// Yields the core if this thread runs background work whose turn has ended. Call it about every 20 microseconds.
+/// Yields the core if this thread runs background work whose turn has ended. Call it about every 20
+/// microseconds.
 #[inline]
 pub fn yield_if_due() {
     if let Some(turn_end) = TURN_END.get() {

@@ -1,16 +1,17 @@
-//! Clock abstraction. Modules receive a clock or a timestamp as a parameter and never read the system time themselves.
+//! Clock abstraction. Modules receive a clock or a timestamp as a parameter and never read the
+//! system time themselves.
 
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 pub trait Clock: Send + Sync {
-    /// Wall-clock time in milliseconds since 1970, the unit of every timestamp in Kafka's formats. It jumps when an operator or NTP
-    /// sets the clock.
+    /// Wall-clock time in milliseconds since 1970, the unit of every timestamp in Kafka's formats.
+    /// It jumps when an operator or NTP sets the clock.
     fn now_ms(&self) -> i64;
 
-    /// Milliseconds on a clock that never jumps, for timeouts, locks and other durations. Only differences have a meaning, and only
-    /// within one process.
+    /// Milliseconds on a clock that never jumps, for timeouts, locks and other durations. Only
+    /// differences have a meaning, and only within one process.
     fn monotonic_ms(&self) -> i64;
 }
 
@@ -26,9 +27,10 @@ impl Clock for SystemClock {
     }
 
     fn monotonic_ms(&self) -> i64 {
-        // Starts at the wall-clock time of the first call instead of 0, so that a timestamp of 0 is always far in the
-        // past, as with `now_ms`.
-        static START: LazyLock<(Instant, i64)> = LazyLock::new(|| (Instant::now(), SystemClock.now_ms()));
+        // Starts at the wall-clock time of the first call instead of 0, so that a timestamp of 0 is
+        // always far in the past, as with `now_ms`.
+        static START: LazyLock<(Instant, i64)> =
+            LazyLock::new(|| (Instant::now(), SystemClock.now_ms()));
         let (start, start_ms) = *START;
         start_ms.saturating_add(i64::try_from(start.elapsed().as_millis()).unwrap_or(i64::MAX))
     }
@@ -54,7 +56,8 @@ impl ManualClock {
         self.monotonic_ms.fetch_add(by_ms, Ordering::SeqCst);
     }
 
-    /// Moves the wall clock forward, or back if `by_ms` is negative. The monotonic clock does not change.
+    /// Moves the wall clock forward, or back if `by_ms` is negative. The monotonic clock does not
+    /// change.
     pub fn set_by(&self, by_ms: i64) {
         self.set_by_ms.fetch_add(by_ms, Ordering::SeqCst);
     }

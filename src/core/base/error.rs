@@ -1,7 +1,8 @@
 //! Error codes of the Kafka protocol.
 //!
-//! All crates use this enum. Modules have their own error types, and each of those is mapped to an error code in one
-//! place, its `code()` method. Source: the error table in the protocol guide of Apache Kafka 4.4.
+//! All crates use this enum. Modules have their own error types, and each of those is mapped to an
+//! error code in one place, its `code()` method. Source: the error table in the protocol guide of
+//! Apache Kafka 4.4.
 
 macro_rules! error_codes {
     ($($name:ident = $code:literal, $kafka:literal;)*) => {
@@ -173,11 +174,16 @@ error_codes! {
 impl ErrorCode {
     /// Converts code 0 to `Ok` and other codes to `Err`, so that handlers can use `?`.
     pub fn into_result(self) -> Result<(), Self> {
-        if self == Self::None { Ok(()) } else { Err(self) }
+        if self == Self::None {
+            Ok(())
+        } else {
+            Err(self)
+        }
     }
 
-    /// Returns Apache Kafka's default message for the error, for responses without a more specific one. Scripts and
-    /// users search for these texts. Errors that are never returned without details return their name.
+    /// Returns Apache Kafka's default message for the error, for responses without a more specific
+    /// one. Scripts and users search for these texts. Errors that are never returned without
+    /// details return their name.
     pub const fn message(self) -> &'static str {
         match self {
             Self::UnknownServerError => {
@@ -188,10 +194,13 @@ impl ErrorCode {
             }
             Self::UnknownTopicOrPartition => "This server does not host this topic-partition.",
             Self::LeaderNotAvailable => {
-                "There is no leader for this topic-partition as we are in the middle of a leadership election."
+                "There is no leader for this topic-partition as we are in the middle of a \
+                 leadership election."
             }
             Self::RequestTimedOut => "The request timed out.",
-            Self::CoordinatorLoadInProgress => "The coordinator is loading and hence can't process requests.",
+            Self::CoordinatorLoadInProgress => {
+                "The coordinator is loading and hence can't process requests."
+            }
             Self::CoordinatorNotAvailable => "The coordinator is not available.",
             Self::NotCoordinator => "This is not the correct coordinator.",
             Self::InvalidGroupId => "The group id is invalid.",
@@ -199,8 +208,9 @@ impl ErrorCode {
             Self::GroupAuthorizationFailed => "Group authorization failed.",
             Self::ClusterAuthorizationFailed => "Cluster authorization failed.",
             Self::InvalidRequest => {
-                "This most likely occurs because of a request being malformed by the client library or the message was sent to an \
-                 incompatible broker. See the broker logs for more details."
+                "This most likely occurs because of a request being malformed by the client \
+                 library or the message was sent to an incompatible broker. See the broker logs \
+                 for more details."
             }
             Self::UnsupportedVersion => "The version of API is not supported.",
             Self::NotController => "This is not the correct controller for this cluster.",
@@ -210,7 +220,8 @@ impl ErrorCode {
             Self::GroupIdNotFound => "The group id does not exist.",
             Self::TransactionalIdNotFound => "The transactional id does not exist.",
             Self::GroupSubscribedToTopic => {
-                "Deleting offsets of a topic is forbidden while the consumer group is actively subscribed to it."
+                "Deleting offsets of a topic is forbidden while the consumer group is actively \
+                 subscribed to it."
             }
             Self::FencedStateEpoch => {
                 "The coordinator rejected the request because the state epoch did not match."
@@ -247,7 +258,10 @@ mod tests {
                 assert!(!error.name().is_empty());
             }
         }
-        assert_eq!(ErrorCode::from_code(3), Some(ErrorCode::UnknownTopicOrPartition));
+        assert_eq!(
+            ErrorCode::from_code(3),
+            Some(ErrorCode::UnknownTopicOrPartition)
+        );
         assert_eq!(ErrorCode::from_code(1000), None);
     }
 }

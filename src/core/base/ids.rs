@@ -1,6 +1,7 @@
 //! Topic names, partitions, and 128-bit ids, which Kafka prints as 22 characters.
 //!
-//! The constants are the reserved directory ids of KIP-858 and the fixed id of the metadata topic (KIP-595).
+//! The constants are the reserved directory ids of KIP-858 and the fixed id of the metadata topic
+//! (KIP-595).
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,7 +17,8 @@ pub type Uuid = uuid::Uuid;
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
 /// Id of [`METADATA_TOPIC`]. As a directory id, the same value means "unassigned".
 pub const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
-/// Directory id of a replica whose directory is unknown because the cluster is being migrated (KIP-858).
+/// Directory id of a replica whose directory is unknown because the cluster is being migrated
+/// (KIP-858).
 pub const DIRECTORY_MIGRATING: Uuid = Uuid::from_u128(0);
 /// Directory id of a replica to which the broker has not yet assigned a log directory (KIP-858).
 pub const DIRECTORY_UNASSIGNED: Uuid = Uuid::from_u128(1);
@@ -29,7 +31,8 @@ pub const SHARE_GROUP_STATE_TOPIC: &str = "__share_group_state";
 /// The topic with the metadata of remote segments (KIP-405). Kafka does not report it as internal.
 pub const REMOTE_LOG_METADATA_TOPIC: &str = "__remote_log_metadata";
 
-/// Returns whether the topic is internal. Clients can read internal topics, but only coordinators write to them.
+/// Returns whether the topic is internal. Clients can read internal topics, but only coordinators
+/// write to them.
 pub fn is_internal_topic(name: &str) -> bool {
     matches!(
         name,
@@ -65,20 +68,22 @@ impl fmt::Debug for TopicPartition {
     }
 }
 
-/// A partition, identified by topic id. Unlike names, ids are never reused after a topic is deleted.
+/// A partition, identified by topic id. Unlike names, ids are never reused after a topic is
+/// deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TopicIdPartition {
     pub topic_id: Uuid,
     pub partition: i32,
 }
 
-/// Returns a new random id. As a version 4 UUID, it is never one of the hundred values that Kafka reserves.
+/// Returns a new random id. As a version 4 UUID, it is never one of the hundred values that Kafka
+/// reserves.
 pub fn random_id() -> Uuid {
     id_without_dash(Uuid::new_v4)
 }
 
-/// Returns the first generated id whose text contains no dash. Tools would parse a leading dash as an option, and a
-/// double click does not select across one.
+/// Returns the first generated id whose text contains no dash. Tools would parse a leading dash as
+/// an option, and a double click does not select across one.
 pub fn id_without_dash(mut generate: impl FnMut() -> Uuid) -> Uuid {
     loop {
         let id = generate();
@@ -88,7 +93,8 @@ pub fn id_without_dash(mut generate: impl FnMut() -> Uuid) -> Uuid {
     }
 }
 
-/// Returns a random incarnation id for a controller. It is a version 8 UUID, whereas Apache Kafka's controllers use version 4.
+/// Returns a random incarnation id for a controller. It is a version 8 UUID, whereas Apache Kafka's
+/// controllers use version 4.
 pub fn ottla_incarnation() -> Uuid {
     uuid::Builder::from_custom_bytes(Uuid::new_v4().into_bytes()).into_uuid()
 }
@@ -103,13 +109,16 @@ pub fn uuid_to_string(id: Uuid) -> String {
     BASE64.encode(id.as_bytes())
 }
 
-/// Parses Kafka's text form of an id. Returns `None` if the text is not 22 characters of URL-safe base64.
+/// Parses Kafka's text form of an id. Returns `None` if the text is not 22 characters of URL-safe
+/// base64.
 pub fn uuid_from_string(text: &str) -> Option<Uuid> {
     Uuid::from_slice(&BASE64.decode(text).ok()?).ok()
 }
 
-/// URL-safe Base64. Like Java's decoder, it ignores the four unused bits in the last character of an id.
-const BASE64: GeneralPurpose = GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
+/// URL-safe Base64. Like Java's decoder, it ignores the four unused bits in the last character of
+/// an id.
+const BASE64: GeneralPurpose =
+    GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
 #[cfg(test)]
 mod tests {

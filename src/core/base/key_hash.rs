@@ -1,6 +1,7 @@
 //! Hashes of keys that must equal those of Apache Kafka and its clients.
 
-/// Returns the partition for a key. All clients must agree on it, so that records with the same key stay in order.
+/// Returns the partition for a key. All clients must agree on it, so that records with the same key
+/// stay in order.
 pub fn partition_of_key(key: &[u8], partitions: usize) -> i32 {
     let hash = murmur2(key) & 0x7fff_ffff;
     (hash as usize % partitions.max(1)) as i32
@@ -18,8 +19,8 @@ pub fn extend_java_hash_code(prefix: i32, text: &str) -> i32 {
     })
 }
 
-/// Returns the sort key for the order in which Kafka's coordinators list groups and members. Their hash tables use
-/// Fibonacci hashing. Ids that share a slot there may have another order.
+/// Returns the sort key for the order in which Kafka's coordinators list groups and members. Their
+/// hash tables use Fibonacci hashing. Ids that share a slot there may have another order.
 pub fn listing_order(id: &str) -> u64 {
     const GOLDEN_RATIO: u64 = 0x9e37_79b9_7f4a_7c15;
     i64::from(java_hash_code(id))
@@ -66,7 +67,10 @@ mod tests {
             ("foobar", -790332482),
             ("a-little-bit-long-string", -985981536),
             ("a-little-bit-longer-string", -1486304829),
-            ("lkjh234lh9fiuh90y23oiuhsafujhadof229phr9h19h89h8", -58897971),
+            (
+                "lkjh234lh9fiuh90y23oiuhsafujhadof229phr9h19h89h8",
+                -58897971,
+            ),
             ("abc", 479470107),
         ] {
             assert_eq!(murmur2(key.as_bytes()) as i32, hash, "{key}");

@@ -17,7 +17,8 @@ struct Window {
 }
 
 impl LogLimit {
-    /// Returns `None` if the line must not be written, else the number of lines that were suppressed in the previous minute.
+    /// Returns `None` if the line must not be written, else the number of lines that were
+    /// suppressed in the previous minute.
     pub fn admit(&self, now: Instant) -> Option<u32> {
         let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match &mut *window {
@@ -27,7 +28,10 @@ impl LogLimit {
             }
             before => {
                 let suppressed = before.map_or(0, |window| window.lines.saturating_sub(LINES_MAX));
-                *before = Some(Window { start: now, lines: 1 });
+                *before = Some(Window {
+                    start: now,
+                    lines: 1,
+                });
                 Some(suppressed)
             }
         }

@@ -1,18 +1,20 @@
-//! Parallel file I/O for many partitions. Each waits for the disk to sync a few small files, and the journal of the file
-//! system commits concurrent syncs together.
+//! Parallel file I/O for many partitions. Each waits for the disk to sync a few small files, and
+//! the journal of the file system commits concurrent syncs together.
 
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Runs `work` for all items on up to `threads` threads, and returns the first error. A thread stops at its first error. A
-/// panic continues in the caller when all threads have ended.
+/// Runs `work` for all items on up to `threads` threads, and returns the first error. A thread
+/// stops at its first error. A panic continues in the caller when all threads have ended.
 pub fn try_for_each<T: Sync, E: Send>(
     items: &[T],
     threads: usize,
     work: impl Fn(&T) -> Result<(), E> + Sync,
 ) -> Result<(), E> {
     let next = AtomicUsize::new(0);
-    let run = || std::iter::from_fn(|| items.get(next.fetch_add(1, Ordering::Relaxed))).try_for_each(&work);
+    let run = || {
+        std::iter::from_fn(|| items.get(next.fetch_add(1, Ordering::Relaxed))).try_for_each(&work)
+    };
     run_on(threads.min(items.len()), &run)
 }
 

@@ -1,6 +1,8 @@
-//! State that every request uses, with one copy for each core, so that requests on different cores write no common cache line.
+//! State that every request uses, with one copy for each core, so that requests on different cores
+//! write no common cache line.
 //!
-//! A thread can move to another core at any time. Each copy therefore still needs a lock or atomics, which are rarely contended.
+//! A thread can move to another core at any time. Each copy therefore still needs a lock or
+//! atomics, which are rarely contended.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -10,7 +12,8 @@ use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::platform::current_core;
 
-/// Returns the number of cores that this process may use, which includes the CPU limit of a container. Reads files in `/sys`.
+/// Returns the number of cores that this process may use, which includes the CPU limit of a
+/// container. Reads files in `/sys`.
 pub fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
 }
@@ -21,7 +24,11 @@ pub struct PerCore<T>(Box<[CachePadded<T>]>);
 impl<T> PerCore<T> {
     /// Creates at least one copy.
     pub fn new(cores: usize, mut create: impl FnMut() -> T) -> Self {
-        Self((0..cores.max(1)).map(|_| CachePadded::new(create())).collect())
+        Self(
+            (0..cores.max(1))
+                .map(|_| CachePadded::new(create()))
+                .collect(),
+        )
     }
 
     /// Returns the copy of the core on which this thread runs.
@@ -41,7 +48,8 @@ impl<T: Default> Default for PerCore<T> {
     }
 }
 
-/// A reader-writer lock for a value that is rarely changed. A reader takes the lock of its core, and a writer those of all cores.
+/// A reader-writer lock for a value that is rarely changed. A reader takes the lock of its core,
+/// and a writer those of all cores.
 pub struct ReadMostly<T>(PerCore<RwLock<Option<Arc<T>>>>);
 
 /// Exclusive access to the value of a [`ReadMostly`].
@@ -93,7 +101,8 @@ impl<T> Deref for WriteGuard<'_, T> {
 
 impl<T> DerefMut for WriteGuard<'_, T> {
     fn deref_mut(&mut self) -> &mut T {
-        Arc::get_mut(&mut self.value).unwrap_or_else(|| unreachable!("the guard has the only reference"))
+        Arc::get_mut(&mut self.value)
+            .unwrap_or_else(|| unreachable!("the guard has the only reference"))
     }
 }
 

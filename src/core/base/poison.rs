@@ -1,9 +1,11 @@
-//! Lock guards that react to a panic, which may leave the protected state partly updated (decision 22).
+//! Lock guards that react to a panic, which may leave the protected state partly updated (decision
+//! 22).
 
 use std::ops::{Deref, DerefMut};
 use std::thread::panicking;
 
-/// Wraps a lock guard. If the thread panics while it holds the lock, `poison` runs before the lock is released.
+/// Wraps a lock guard. If the thread panics while it holds the lock, `poison` runs before the lock
+/// is released.
 pub fn on_panic<T, G: DerefMut<Target = T>>(
     guard: G,
     poison: impl FnMut(&mut T),

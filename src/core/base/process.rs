@@ -15,7 +15,8 @@ pub fn describe(pid: u32) -> String {
     }
 }
 
-/// Returns the process that listens on a TCP port. `None` if there is none, or if it belongs to another user or container.
+/// Returns the process that listens on a TCP port. `None` if there is none, or if it belongs to
+/// another user or container.
 pub fn listening_on(port: u16) -> Option<u32> {
     let sockets: HashSet<String> = ["/proc/net/tcp", "/proc/net/tcp6"]
         .iter()
@@ -39,7 +40,8 @@ fn listening_sockets(table: &str, port: u16) -> Vec<String> {
         let [_, local, _, state, _, _, _, _, _, inode, ..] = columns.as_slice() else {
             return None;
         };
-        let is_listening = *state == LISTEN && local.rsplit_once(':').is_some_and(|(_, at)| at == port);
+        let is_listening =
+            *state == LISTEN && local.rsplit_once(':').is_some_and(|(_, at)| at == port);
         is_listening.then(|| format!("socket:[{inode}]"))
     };
     table.lines().filter_map(socket).collect()
@@ -51,7 +53,11 @@ fn has_file(descriptors: &Path, sockets: &HashSet<String>) -> bool {
     };
     descriptors.flatten().any(|descriptor| {
         let target = fs::read_link(descriptor.path());
-        target.is_ok_and(|target| target.to_str().is_some_and(|target| sockets.contains(target)))
+        target.is_ok_and(|target| {
+            target
+                .to_str()
+                .is_some_and(|target| sockets.contains(target))
+        })
     })
 }
 
@@ -70,9 +76,10 @@ mod tests {
 
     #[test]
     fn connected_sockets_are_ignored() {
-        let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n\
-                     0: 0100007F:2384 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 4242 1\n\
-                     1: 0100007F:2384 0100007F:C350 01 00000000:00000000 00:00000000 00000000     0        0 4243 1\n";
+        let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  \
+             timeout inode\n0: 0100007F:2384 00000000:0000 0A 00000000:00000000 00:00000000 \
+             00000000     0        0 4242 1\n1: 0100007F:2384 0100007F:C350 01 00000000:00000000 \
+             00:00000000 00000000     0        0 4243 1\n";
         assert_eq!(listening_sockets(table, 9092), ["socket:[4242]"]);
         assert!(listening_sockets(table, 9093).is_empty());
     }

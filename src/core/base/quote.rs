@@ -8,7 +8,8 @@ const PREFIX_BYTES: usize = 32;
 
 /// Returns a name for an error message, or its beginning if it is very long.
 ///
-/// A name can have 32 KiB. A request contains it once, but the response repeats the message for each partition.
+/// A name can have 32 KiB. A request contains it once, but the response repeats the message for
+/// each partition.
 pub fn name(name: &str) -> Cow<'_, str> {
     if name.len() <= NAME_BYTES_MAX {
         Cow::Borrowed(name)
@@ -22,7 +23,10 @@ pub fn at_most(text: &str, bytes_max: usize) -> Cow<'_, str> {
     if text.len() <= bytes_max {
         Cow::Borrowed(text)
     } else {
-        Cow::Owned(format!("{}...", &text[..text.floor_char_boundary(bytes_max)]))
+        Cow::Owned(format!(
+            "{}...",
+            &text[..text.floor_char_boundary(bytes_max)]
+        ))
     }
 }
 

@@ -9,14 +9,17 @@ use nix::errno::Errno;
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 /// Limits the time until a node resumes its work after the resource is available again.
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
-/// A process near its limit has some free descriptors at times, but cannot rely on them. The write test of an unwritable replica must open
-/// at least as many files, or the replica would leave and join its ISR every second.
+/// A process near its limit has some free descriptors at times, but cannot rely on them. The write
+/// test of an unwritable replica must open at least as many files, or the replica would leave and
+/// join its ISR every second.
 const SPARE_DESCRIPTORS: usize = 8;
 
-/// Returns whether the error is a lack of disk space, file descriptors or memory, which can end without a restart.
+/// Returns whether the error is a lack of disk space, file descriptors or memory, which can end
+/// without a restart.
 pub fn is_transient(error: &io::Error) -> bool {
     use io::ErrorKind::{OutOfMemory, QuotaExceeded, StorageFull};
-    matches!(error.kind(), StorageFull | QuotaExceeded | OutOfMemory) || is_out_of_descriptors(error)
+    matches!(error.kind(), StorageFull | QuotaExceeded | OutOfMemory)
+        || is_out_of_descriptors(error)
 }
 
 /// Returns whether the process or the system has reached its limit of file descriptors.

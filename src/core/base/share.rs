@@ -1,5 +1,5 @@
-//! Delivery state of the offsets in a share partition (KIP-932). The partition leader, the share coordinator and the
-//! coordinator's log use the same format.
+//! Delivery state of the offsets in a share partition (KIP-932). The partition leader, the share
+//! coordinator and the coordinator's log use the same format.
 
 use crate::record_schema;
 

@@ -16,13 +16,15 @@ pub fn problem(name: &str) -> Option<String> {
     }
     if name.len() > TOPIC_NAME_LENGTH_MAX {
         return Some(format!(
-            "Topic name is invalid: the length of '{}' is longer than the max allowed length {TOPIC_NAME_LENGTH_MAX}",
+            "Topic name is invalid: the length of '{}' is longer than the max allowed length \
+             {TOPIC_NAME_LENGTH_MAX}",
             quote::name(name)
         ));
     }
     if !name.chars().all(is_legal) {
         return Some(format!(
-            "Topic name is invalid: '{name}' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'"
+            "Topic name is invalid: '{name}' contains one or more characters other than ASCII \
+             alphanumerics, '.', '_' and '-'"
         ));
     }
     None

@@ -1,5 +1,5 @@
-//! Authorizer settings: `authorizer.class.name` and the two keys of Kafka's StandardAuthorizer, which Kafka's broker
-//! configuration does not define.
+//! Authorizer settings: `authorizer.class.name` and the two keys of Kafka's StandardAuthorizer,
+//! which Kafka's broker configuration does not define.
 
 use std::collections::BTreeSet;
 
@@ -38,5 +38,8 @@ impl AuthorizerSettings {
 
 pub(super) fn super_users(config: &BrokerConfig) -> impl Iterator<Item = &str> {
     let users = config.raw_value(SUPER_USERS).unwrap_or_default();
-    users.split(';').map(java_trim).filter(|user| !user.is_empty())
+    users
+        .split(';')
+        .map(java_trim)
+        .filter(|user| !user.is_empty())
 }

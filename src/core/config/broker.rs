@@ -1,6 +1,6 @@
-//! Startup configuration of a node. It is read from `server.properties` or from Ottla's defaults, with command line
-//! overrides. References are resolved, all values are validated, and the settings that are needed at startup are
-//! parsed.
+//! Startup configuration of a node. It is read from `server.properties` or from Ottla's defaults,
+//! with command line overrides. References are resolved, all values are validated, and the settings
+//! that are needed at startup are parsed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -30,8 +30,8 @@ use super::value::{self, Value, parse_value};
 
 /// Sources of the startup configuration.
 pub struct Source<'a> {
-    /// Path of a `server.properties`. If there is none, or if it does not define the role, id or quorum of the node,
-    /// Ottla's own defaults apply; see [`NO_FILE`].
+    /// Path of a `server.properties`. If there is none, or if it does not define the role, id or
+    /// quorum of the node, Ottla's own defaults apply; see [`NO_FILE`].
     pub file: Option<&'a Path>,
     /// `--override key=value`. If a key is repeated, the last value applies.
     pub overrides: &'a [(String, String)],
@@ -43,17 +43,19 @@ pub struct Source<'a> {
 pub struct ContainerSettings {
     /// Defaults that replace Kafka's, for keys that are not set elsewhere.
     pub defaults: Vec<(String, String)>,
-    /// Changes to [`NO_FILE`], which applies unless the file or the variables define the role, id or quorum.
+    /// Changes to [`NO_FILE`], which applies unless the file or the variables define the role, id
+    /// or quorum.
     pub single_node_defaults: Vec<(String, String)>,
     /// Environment variable, key and value. These take precedence over the file.
     pub variables: Vec<(String, String, String)>,
 }
 
-/// Defaults of a node without a configuration file: broker and controller in one process, for clients on the same
-/// machine.
+/// Defaults of a node without a configuration file: broker and controller in one process, for
+/// clients on the same machine.
 ///
-/// The replication factors are 1 because there is only one node. The initial rebalance delay of groups is 0, as in
-/// Apache Kafka's sample file, because on a developer's machine no other members are expected to join.
+/// The replication factors are 1 because there is only one node. The initial rebalance delay of
+/// groups is 0, as in Apache Kafka's sample file, because on a developer's machine no other members
+/// are expected to join.
 pub const NO_FILE: &[(&str, &str)] = &[
     ("process.roles", "broker,controller"),
     ("node.id", "1"),
@@ -152,7 +154,10 @@ impl BrokerConfig {
     }
 
     /// Like [`Self::load`], with the settings of a container image.
-    pub fn load_with(source: &Source<'_>, container: &ContainerSettings) -> Result<Self, StartError> {
+    pub fn load_with(
+        source: &Source<'_>,
+        container: &ContainerSettings,
+    ) -> Result<Self, StartError> {
         let mut config = Self::read(source, container)?;
         let start = config.check_start();
         let problems = config.problems(check::rules(&config).into_iter().chain(start.problems));
@@ -160,13 +165,17 @@ impl BrokerConfig {
             return Err(StartError { problems });
         }
         config.notices.add_security(start.notices);
-        config.notices.warnings.extend(jmx::warnings(source.environment));
+        config
+            .notices
+            .warnings
+            .extend(jmx::warnings(source.environment));
         Ok(config)
     }
 
-    /// Reads the configuration for a tool that does not start the node, with the checks that `kafka-storage.sh` makes.
-    /// Also returns the problems that prevent a start but do not affect the tool: invalid logins or key stores, and
-    /// settings that Ottla rejects. They may depend on the environment of the service, such as `KAFKA_OPTS`.
+    /// Reads the configuration for a tool that does not start the node, with the checks that
+    /// `kafka-storage.sh` makes. Also returns the problems that prevent a start but do not affect
+    /// the tool: invalid logins or key stores, and settings that Ottla rejects. They may depend on
+    /// the environment of the service, such as `KAFKA_OPTS`.
     pub fn load_for_tool(source: &Source<'_>) -> Result<(Self, StartError), StartError> {
         let mut config = Self::read(source, &ContainerSettings::default())?;
         let problems = config.problems(check::rules(&config));
@@ -187,7 +196,8 @@ impl BrokerConfig {
         copy_node_id(&mut originals);
         jmx::add_defaults(&mut originals, source.environment);
         let tiering = keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE.name();
-        if originals.contains_key(keys::OTTLA_TIERED_URL.name()) && !originals.contains_key(tiering) {
+        if originals.contains_key(keys::OTTLA_TIERED_URL.name()) && !originals.contains_key(tiering)
+        {
             insert(&mut originals, tiering, "true", ValueLocation::BuiltIn);
         }
         let problems = check_values(&originals, source.file);
@@ -211,16 +221,22 @@ impl BrokerConfig {
                 .chain(peer_connections::problems(self))
                 .chain(console.problems)
                 .collect(),
-            notices: notices.map(|notice| self.locate(notice).to_string()).collect(),
+            notices: notices
+                .map(|notice| self.locate(notice).to_string())
+                .collect(),
         }
     }
 
-    /// Returns one sentence for each problem, without duplicates. A problem can be found twice, because a listener and
-    /// the connections to other nodes share many keys.
+    /// Returns one sentence for each problem, without duplicates. A problem can be found twice,
+    /// because a listener and the connections to other nodes share many keys.
     fn problems(&self, errors: impl IntoIterator<Item = SettingError>) -> Vec<String> {
         let mut seen = BTreeSet::new();
-        let sentences = errors.into_iter().map(|error| self.locate(error).to_string());
-        sentences.filter(|problem| seen.insert(problem.clone())).collect()
+        let sentences = errors
+            .into_iter()
+            .map(|error| self.locate(error).to_string());
+        sentences
+            .filter(|problem| seen.insert(problem.clone()))
+            .collect()
     }
 
     /// Startup warnings for settings that have no effect, one line each.
@@ -242,7 +258,9 @@ impl BrokerConfig {
     pub fn vendor_refusals(&self) -> impl Iterator<Item = SettingError> {
         self.raw_values()
             .filter(|(key, _)| !startup_warnings::is_undefined_but_read(key, &self.originals))
-            .filter_map(|(key, value)| Some(SettingError::new(key, super::vendors::refusal(key, value)?)))
+            .filter_map(|(key, value)| {
+                Some(SettingError::new(key, super::vendors::refusal(key, value)?))
+            })
     }
 
     /// Returns a line that lists the settings of components that only Apache Kafka has.
@@ -257,11 +275,13 @@ impl BrokerConfig {
 
     /// Returns the unparsed value if the key is set.
     pub fn raw_value(&self, key: &str) -> Option<&str> {
-        self.originals.get(key).map(|original| original.value.as_str())
+        self.originals
+            .get(key)
+            .map(|original| original.value.as_str())
     }
 
-    /// Returns whether the key is set in the file, on the command line or by a variable, and not only by Ottla's own
-    /// defaults.
+    /// Returns whether the key is set in the file, on the command line or by a variable, and not
+    /// only by Ottla's own defaults.
     pub fn is_set(&self, key: &str) -> bool {
         self.originals
             .get(key)
@@ -275,8 +295,8 @@ impl BrokerConfig {
             .map(|(key, original)| (key.as_str(), original.value.as_str()))
     }
 
-    /// Returns a copy with the given values replaced. Settings that were already parsed when the file was loaded, such
-    /// as the listeners, do not change.
+    /// Returns a copy with the given values replaced. Settings that were already parsed when the
+    /// file was loaded, such as the listeners, do not change.
     pub(super) fn with(&self, values: &[(&str, &str)]) -> Self {
         let mut config = self.clone();
         for (key, value) in values {
@@ -305,7 +325,8 @@ impl BrokerConfig {
         let log_dirs: Vec<PathBuf> = log_dirs.into_iter().map(PathBuf::from).collect();
         let metadata_log_dir = values.get(keys::METADATA_LOG_DIR).map(PathBuf::from);
         let bootstrap = values.get(keys::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS);
-        let split = |entry: &String| split_host_port(entry).map(|(host, port)| (host.to_owned(), port));
+        let split =
+            |entry: &String| split_host_port(entry).map(|(host, port)| (host.to_owned(), port));
         Ok(Self {
             node_id: values.get(keys::NODE_ID),
             is_broker,
@@ -336,10 +357,12 @@ impl BrokerConfig {
 
     /// Returns the configuration file, if any setting comes from one.
     pub fn file(&self) -> Option<&Path> {
-        self.originals.values().find_map(|value| match &value.location {
-            ValueLocation::File { path, .. } => Some(&**path),
-            _ => None,
-        })
+        self.originals
+            .values()
+            .find_map(|value| match &value.location {
+                ValueLocation::File { path, .. } => Some(&**path),
+                _ => None,
+            })
     }
 }
 
@@ -353,7 +376,10 @@ struct Values<'a>(&'a BTreeMap<String, OriginalValue>);
 
 impl Settings for Values<'_> {
     fn value(&self, def: &ConfigDef) -> Option<Value> {
-        value_or_default(def, self.0.get(def.name).map(|original| original.value.as_str()))
+        value_or_default(
+            def,
+            self.0.get(def.name).map(|original| original.value.as_str()),
+        )
     }
 }
 
@@ -364,11 +390,17 @@ fn read_sources(
     let mut originals = BTreeMap::new();
     let file = source.file.map(read_file).transpose()?.unwrap_or_default();
     let variable_keys = container.variables.iter().map(|(_, key, _)| key);
-    let is_configured = file.keys().chain(variable_keys).any(|key| names_a_node(key));
+    let is_configured = file
+        .keys()
+        .chain(variable_keys)
+        .any(|key| names_a_node(key));
     for (key, value) in NO_FILE.iter().filter(|_| !is_configured) {
         insert(&mut originals, key, value, ValueLocation::BuiltIn);
     }
-    let single_node = container.single_node_defaults.iter().filter(|_| !is_configured);
+    let single_node = container
+        .single_node_defaults
+        .iter()
+        .filter(|_| !is_configured);
     for (key, value) in single_node.chain(&container.defaults) {
         insert(&mut originals, key, value, ValueLocation::BuiltIn);
     }
@@ -395,8 +427,8 @@ fn read_sources(
     Ok(originals)
 }
 
-/// Returns whether the key defines the node's role, id or quorum. Without such a key, a file or the variables of a
-/// container only override individual values of [`NO_FILE`].
+/// Returns whether the key defines the node's role, id or quorum. Without such a key, a file or the
+/// variables of a container only override individual values of [`NO_FILE`].
 fn names_a_node(key: &str) -> bool {
     const KEYS: &[&str] = &["process.roles", "node.id", "broker.id", "zookeeper.connect"];
     KEYS.contains(&key) || key.starts_with("controller.quorum.")
@@ -412,8 +444,8 @@ pub(super) fn insert(
     originals.insert(key.to_owned(), OriginalValue { value, location });
 }
 
-/// Resolves backslash escapes in the value of an environment variable. Apache Kafka's images write these variables into
-/// a `server.properties`, whose parser does the same.
+/// Resolves backslash escapes in the value of an environment variable. Apache Kafka's images write
+/// these variables into a `server.properties`, whose parser does the same.
 fn unescaped(key: &str, value: &str) -> String {
     let mut entries = properties::parse(&format!("{key}={value}")).unwrap_or_default();
     match (entries.pop(), entries.is_empty()) {
@@ -443,9 +475,9 @@ pub(super) fn read_file(path: &Path) -> Result<BTreeMap<String, OriginalValue>, 
     Ok(originals.collect())
 }
 
-/// Adds a controller listener on a free port if the user overrides `listeners` without one. Without a file, `--override
-/// listeners=PLAINTEXT://:9092` is a common way to start a node, and the controller in the same process still needs a
-/// listener.
+/// Adds a controller listener on a free port if the user overrides `listeners` without one. Without
+/// a file, `--override listeners=PLAINTEXT://:9092` is a common way to start a node, and the
+/// controller in the same process still needs a listener.
 fn add_controller_listener(originals: &mut BTreeMap<String, OriginalValue>) {
     let names_one = |text: &str| {
         text.split(',')
@@ -496,7 +528,10 @@ fn copy_node_id(originals: &mut BTreeMap<String, OriginalValue>) {
     }
 }
 
-pub(super) fn check_values(originals: &BTreeMap<String, OriginalValue>, file: Option<&Path>) -> Vec<String> {
+pub(super) fn check_values(
+    originals: &BTreeMap<String, OriginalValue>,
+    file: Option<&Path>,
+) -> Vec<String> {
     if originals.contains_key("zookeeper.connect") && !originals.contains_key("process.roles") {
         let why = "this is the configuration of a broker that uses ZooKeeper, which neither Apache Kafka 4 nor Ottla supports. Migrate \
                    the cluster to KRaft with `ottla zookeeper`, and use the file that its check creates";
@@ -507,7 +542,8 @@ pub(super) fn check_values(originals: &BTreeMap<String, OriginalValue>, file: Op
         let Some(def) = definition(key) else { continue };
         if let Err(error) = parse_value(def, &entry.value) {
             let allowed = [def.kind.name().to_owned(), def.valid.to_string()].join(" ");
-            let unit = value::unit(def).map_or(String::new(), |unit| format!(", a plain number of {unit}"));
+            let unit = value::unit(def)
+                .map_or(String::new(), |unit| format!(", a plain number of {unit}"));
             let why = format!("{error} (allowed: {}{unit})", allowed.trim());
             problems.push(locate(originals, SettingError::new(key, why)).to_string());
         }
@@ -521,7 +557,8 @@ pub(super) fn check_values(originals: &BTreeMap<String, OriginalValue>, file: Op
         let (location, advice) = match file {
             Some(file) => (
                 file.display().to_string(),
-                "To run a single node with Ottla's defaults, leave out process.roles, node.id and controller.quorum.* altogether",
+                "To run a single node with Ottla's defaults, leave out process.roles, node.id and \
+                 controller.quorum.* altogether",
             ),
             None => (
                 "the variables of the container".to_owned(),
@@ -536,12 +573,13 @@ pub(super) fn check_values(originals: &BTreeMap<String, OriginalValue>, file: Op
     problems
 }
 
-/// Returns the definition of a key. The key can have a listener prefix, optionally followed by a SASL mechanism.
+/// Returns the definition of a key. The key can have a listener prefix, optionally followed by a
+/// SASL mechanism.
 pub(super) fn definition(key: &str) -> Option<&'static ConfigDef> {
     let fixed = |name: &str| defs::find(Scope::Broker, name).filter(|def| !is_dynamic_only(def));
     let of_mechanism = |base: &str| fixed(mechanism_key(base)?);
-    // For OAUTHBEARER, every key can have the mechanism prefix, because Kafka's token validator reads all of its keys
-    // with that prefix.
+    // For OAUTHBEARER, every key can have the mechanism prefix, because Kafka's token validator
+    // reads all of its keys with that prefix.
     let of_tokens = |base: &str| fixed(base.strip_prefix("oauthbearer.")?);
     let of_listener = || {
         let base = listener_base(key)?;
@@ -554,7 +592,9 @@ pub(super) fn definition(key: &str) -> Option<&'static ConfigDef> {
 }
 
 fn is_dynamic_only(def: &ConfigDef) -> bool {
-    defs::DYNAMIC_ONLY.iter().any(|dynamic| dynamic.name == def.name)
+    defs::DYNAMIC_ONLY
+        .iter()
+        .any(|dynamic| dynamic.name == def.name)
 }
 
 fn listener_settings(
@@ -579,7 +619,10 @@ fn listener_settings(
     }
 }
 
-pub(super) fn locate(originals: &BTreeMap<String, OriginalValue>, error: SettingError) -> SettingError {
+pub(super) fn locate(
+    originals: &BTreeMap<String, OriginalValue>,
+    error: SettingError,
+) -> SettingError {
     let location = originals
         .get(&error.key)
         .map(|original| original.location.clone());
@@ -591,7 +634,8 @@ pub(super) fn locate(originals: &BTreeMap<String, OriginalValue>, error: Setting
 
 #[cfg(test)]
 mod tests {
-    //! Tests of the startup configuration: precedence, synonyms, sources in error messages, rejected values and warnings.
+    //! Tests of the startup configuration: precedence, synonyms, sources in error messages,
+    //! rejected values and warnings.
 
     use super::super::AuthorizerSettings;
     use super::super::settings::{Settings, log_retention_ms, log_roll_ms};
@@ -605,7 +649,8 @@ mod tests {
     fn load(file: Option<&str>, overrides: &[(&str, &str)]) -> Result<BrokerConfig, StartError> {
         static NEXT: std::sync::atomic::AtomicUsize = std::sync::atomic::AtomicUsize::new(0);
         let number = NEXT.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        let dir = std::env::temp_dir().join(format!("ottla-config-{}-{number}", std::process::id()));
+        let dir =
+            std::env::temp_dir().join(format!("ottla-config-{}-{number}", std::process::id()));
         std::fs::create_dir_all(&dir).expect("a directory");
         let path = dir.join("server.properties");
         if let Some(text) = file {
@@ -666,7 +711,10 @@ mod tests {
             .controller()
             .next()
             .expect("a controller listener");
-        assert_eq!((controller.host.as_str(), controller.port), ("localhost", 0));
+        assert_eq!(
+            (controller.host.as_str(), controller.port),
+            ("localhost", 0)
+        );
     }
 
     #[test]
@@ -696,7 +744,10 @@ mod tests {
             300_000
         );
         let file = format!("{file}log.retention.ms=-7\n");
-        assert_eq!(log_retention_ms(&load(Some(&file), &[]).expect("starts")), -1);
+        assert_eq!(
+            log_retention_ms(&load(Some(&file), &[]).expect("starts")),
+            -1
+        );
     }
 
     #[test]
@@ -738,12 +789,19 @@ mod tests {
             (config.node_id, config.is_broker, config.is_controller),
             (1, true, true)
         );
-        assert_eq!(config.get(keys::OTTLA_CONSOLE_LISTENERS), ["localhost:9644"]);
+        assert_eq!(
+            config.get(keys::OTTLA_CONSOLE_LISTENERS),
+            ["localhost:9644"]
+        );
         for node in ["node.id=2\n", "controller.quorum.voters=1@a:9093\n"] {
             let message = load(Some(node), &[]).expect_err("a refusal").to_string();
-            assert!(message.contains("required settings are missing"), "{message}");
+            assert!(
+                message.contains("required settings are missing"),
+                "{message}"
+            );
         }
-        let zookeeper = load(Some("broker.id=0\nzookeeper.connect=a:2181\n"), &[]).expect_err("a refusal");
+        let zookeeper =
+            load(Some("broker.id=0\nzookeeper.connect=a:2181\n"), &[]).expect_err("a refusal");
         assert!(zookeeper.to_string().contains("KRaft"), "{zookeeper}");
         assert_eq!(zookeeper.problems.len(), 1, "{zookeeper}");
     }
@@ -759,14 +817,17 @@ mod tests {
     fn errors_contain_the_expected_format() {
         let config = load(Some("log.retention.hour=48\n"), &[]).expect("starts");
         let notices = config.notices().join("\n");
-        assert!(notices.contains("did you mean log.retention.hours?"), "{notices}");
+        assert!(
+            notices.contains("did you mean log.retention.hours?"),
+            "{notices}"
+        );
         let message = load(Some("log.retention.hours=2d\n"), &[]).expect_err("a refusal");
         let message = message.to_string();
         assert!(message.contains("a plain number of hours"), "{message}");
     }
 
-    /// `kafka-storage.sh format` runs without the environment variables of the service, so missing logins must not prevent
-    /// it.
+    /// `kafka-storage.sh format` runs without the environment variables of the service, so missing
+    /// logins must not prevent it.
     #[test]
     fn tools_leave_logins_to_the_start() {
         let overrides = [
@@ -813,7 +874,8 @@ mod tests {
 
     #[test]
     fn kafkas_authorizer_is_obeyed() {
-        const CLASS: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+        const CLASS: &str =
+            "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
         let load = |extra: &str| load(Some(&format!("{COMBINED}{extra}")), &[]).expect("starts");
         assert_eq!(AuthorizerSettings::of(&load("super.users=User:a")), None);
         let config = load(&format!(
@@ -835,7 +897,10 @@ mod tests {
                 "log.cleaner.dedupe.buffer.size=1048576",
                 "log.cleaner.dedupe.buffer.size",
             ),
-            ("replica.fetch.wait.max.ms=40000", "replica.socket.timeout.ms"),
+            (
+                "replica.fetch.wait.max.ms=40000",
+                "replica.socket.timeout.ms",
+            ),
             ("cordoned.log.dirs=/nowhere", "cordoned.log.dirs"),
             ("max.connections.per.ip=0", "max.connections.per.ip"),
             ("queued.max.request.bytes=5", "queued.max.request.bytes"),
@@ -858,7 +923,10 @@ mod tests {
         );
         let config = load(Some(&file), &[("zookeeper.connect", "z:2181")]).expect("starts");
         let notices = config.notices().join("\n");
-        assert!(notices.contains("sasl.login.retry.backoff.ms=7"), "{notices}");
+        assert!(
+            notices.contains("sasl.login.retry.backoff.ms=7"),
+            "{notices}"
+        );
         assert!(!notices.contains("num.io.threads"), "{notices}");
         let remark = config
             .ignored_settings_note()
@@ -900,25 +968,39 @@ mod tests {
             BrokerConfig::load_with(&source, &container)
         };
         let lone = load(&[], None).expect("starts");
-        assert_eq!((lone.log_dirs, lone.node_id), (vec![PathBuf::from("/data")], 1));
-        let message =
-            load(&[("KAFKA_NUM_PARTITIONS", "num.partitions", "none")], None).expect_err("a refusal");
+        assert_eq!(
+            (lone.log_dirs, lone.node_id),
+            (vec![PathBuf::from("/data")], 1)
+        );
+        let message = load(&[("KAFKA_NUM_PARTITIONS", "num.partitions", "none")], None)
+            .expect_err("a refusal");
         let message = message.to_string();
         assert!(
             message.contains("KAFKA_NUM_PARTITIONS: num.partitions: Invalid value none"),
             "{message}"
         );
-        let changed = load(&[("KAFKA_NUM_PARTITIONS", "num.partitions", "3")], None).expect("starts");
+        let changed =
+            load(&[("KAFKA_NUM_PARTITIONS", "num.partitions", "3")], None).expect("starts");
         assert_eq!((changed.get(keys::NUM_PARTITIONS), changed.node_id), (3, 1));
         assert_eq!(changed.rack.as_deref(), Some("single"));
         let message = load(&[("KAFKA_NODE_ID", "node.id", "2")], None).expect_err("a refusal");
         assert!(
-            message.to_string().contains("required settings are missing: "),
+            message
+                .to_string()
+                .contains("required settings are missing: "),
             "as with a file: {message}"
         );
-        let file = std::env::temp_dir().join(format!("ottla-container-{}.properties", std::process::id()));
-        std::fs::write(&file, format!("{COMBINED}num.partitions=2\nlog.dirs=/there\n")).expect("a file");
-        let config = load(&[("KAFKA_NUM_PARTITIONS", "num.partitions", "3")], Some(&file));
+        let file =
+            std::env::temp_dir().join(format!("ottla-container-{}.properties", std::process::id()));
+        std::fs::write(
+            &file,
+            format!("{COMBINED}num.partitions=2\nlog.dirs=/there\n"),
+        )
+        .expect("a file");
+        let config = load(
+            &[("KAFKA_NUM_PARTITIONS", "num.partitions", "3")],
+            Some(&file),
+        );
         std::fs::remove_file(&file).expect("removed");
         let config = config.expect("starts");
         assert_eq!((config.get(keys::NUM_PARTITIONS), config.node_id), (3, 7));
@@ -957,11 +1039,13 @@ mod tests {
 
     #[test]
     fn a_file_of_the_days_of_zookeeper_is_recognized() {
-        let message = load(Some("broker.id=1\nzookeeper.connect=z:2181\n"), &[]).expect_err("a refusal");
+        let message =
+            load(Some("broker.id=1\nzookeeper.connect=z:2181\n"), &[]).expect_err("a refusal");
         let message = message.to_string();
         assert!(
         message.contains(
-            "server.properties:2: zookeeper.connect: this is the configuration of a broker that uses ZooKeeper"
+            "server.properties:2: zookeeper.connect: this is the configuration of a broker that \
+             uses ZooKeeper"
         ),
         "{message}"
     );
@@ -1006,14 +1090,22 @@ mod tests {
          listener.name.sasl_plaintext.plain.connections.max.reauth.ms=2000\nsasl.server.max.receive.size=77\n"
         );
         let config = load(Some(&file), &[]).expect("starts");
-        let sasl = config.sasl(config.listeners.by_name("SASL_PLAINTEXT").expect("a listener"));
+        let sasl = config.sasl(
+            config
+                .listeners
+                .by_name("SASL_PLAINTEXT")
+                .expect("a listener"),
+        );
         let offers: Vec<_> = sasl
             .mechanisms
             .iter()
             .map(|offer| (offer.mechanism.name(), offer.session_ms_max))
             .collect();
         assert_eq!(offers, [("SCRAM-SHA-512", 1000), ("PLAIN", 2000)]);
-        assert_eq!(sasl.plain_users, [("alice".to_owned(), "secret".to_owned())]);
+        assert_eq!(
+            sasl.plain_users,
+            [("alice".to_owned(), "secret".to_owned())]
+        );
         assert_eq!(sasl.message_bytes_max, 77);
         let notices = config.notices().join("\n");
         assert!(
@@ -1041,7 +1133,10 @@ mod tests {
                 format!("{own}=SCRAM-SHA-256"),
                 ["sasl.mechanism.inter.broker.protocol: ", "must be included"],
             ),
-            (format!("{own}=PLAIN"), [jaas, "java.security.auth.login.config"]),
+            (
+                format!("{own}=PLAIN"),
+                [jaas, "java.security.auth.login.config"],
+            ),
             (
                 format!("{own}=PLAIN\n{jaas}=x required;"),
                 ["properties:11: ", "unsupported login module x;"],
@@ -1067,19 +1162,23 @@ mod tests {
         for (extra, why) in [
             (
                 "group.share.heartbeat.interval.ms=50000\ngroup.share.max.heartbeat.interval.ms=50000",
-                "group.share.heartbeat.interval.ms must be less than group.share.session.timeout.ms",
+                "group.share.heartbeat.interval.ms must be less than \
+                 group.share.session.timeout.ms",
             ),
             (
                 "group.consumer.session.timeout.ms=10000",
-                "group.consumer.session.timeout.ms must be greater than or equal to group.consumer.min.session.timeout.ms",
+                "group.consumer.session.timeout.ms must be greater than or equal to \
+                 group.consumer.min.session.timeout.ms",
             ),
             (
                 "group.streams.assignment.interval.ms=20000",
-                "group.streams.max.assignment.interval.ms must be greater than or equal to group.streams.assignment.interval.ms",
+                "group.streams.max.assignment.interval.ms must be greater than or equal to \
+                 group.streams.assignment.interval.ms",
             ),
             (
                 "group.streams.num.standby.replicas=3",
-                "group.streams.max.standby.replicas must be greater than or equal to group.streams.num.standby.replicas",
+                "group.streams.max.standby.replicas must be greater than or equal to \
+                 group.streams.num.standby.replicas",
             ),
             (
                 "group.streams.num.warmup.replicas=21",

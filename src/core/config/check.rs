@@ -1,7 +1,7 @@
 //! Rules that involve several keys, and rejection of values that Ottla does not support.
 //!
-//! A value that merely has no effect causes a startup warning. A value that would endanger data if it were ignored,
-//! such as an unsupported authorizer or storage plugin, prevents the start.
+//! A value that merely has no effect causes a startup warning. A value that would endanger data if
+//! it were ignored, such as an unsupported authorizer or storage plugin, prevents the start.
 
 use super::authorizer;
 use super::broker::{BrokerConfig, definition};
@@ -45,7 +45,8 @@ fn node_ids(config: &BrokerConfig, problems: &mut Vec<SettingError>) {
     require(
         same,
         "broker.id",
-        "`node.id` and `broker.id` must be set to the same value. `broker.id` is deprecated, please use `node.id` instead.",
+        "`node.id` and `broker.id` must be set to the same value. `broker.id` is deprecated, \
+         please use `node.id` instead.",
         problems,
     );
 }
@@ -86,12 +87,14 @@ fn numbers(config: &impl Settings, problems: &mut Vec<SettingError>) {
         (
             fetch_wait_ms <= config.get(keys::REPLICA_LAG_TIME_MAX_MS),
             "replica.fetch.wait.max.ms",
-            "replica.fetch.wait.max.ms should always be less than or equal to replica.lag.time.max.ms",
+            "replica.fetch.wait.max.ms should always be less than or equal to \
+             replica.lag.time.max.ms",
         ),
         (
             lag_fits,
             "log.cleaner.min.compaction.lag.ms",
-            "log.cleaner.min.compaction.lag.ms must not be more than log.cleaner.max.compaction.lag.ms",
+            "log.cleaner.min.compaction.lag.ms must not be more than \
+             log.cleaner.max.compaction.lag.ms",
         ),
         (
             protocols.iter().any(|protocol| protocol == "classic"),
@@ -107,8 +110,9 @@ fn numbers(config: &impl Settings, problems: &mut Vec<SettingError>) {
 fn quorum(config: &BrokerConfig, problems: &mut Vec<SettingError>) {
     const VOTERS: &str = "controller.quorum.voters";
     if config.voters.is_empty() && config.bootstrap_controllers.is_empty() {
-        let why = "either controller.quorum.bootstrap.servers must contain the set of bootstrap controllers or \
-                   controller.quorum.voters must contain a parseable set of controllers";
+        let why = "either controller.quorum.bootstrap.servers must contain the set of bootstrap \
+                   controllers or controller.quorum.voters must contain a parseable set of \
+                   controllers";
         problems.push(SettingError::new(VOTERS, why));
     }
     let is_voter = config.voters.iter().any(|voter| voter.id == config.node_id);
@@ -131,7 +135,8 @@ fn quorum(config: &BrokerConfig, problems: &mut Vec<SettingError>) {
     require(!joins, "controller.quorum.auto.join.enable", why, problems);
 }
 
-/// Validates `cordoned.log.dirs`, which can be changed dynamically, against the node's log directories, which cannot.
+/// Validates `cordoned.log.dirs`, which can be changed dynamically, against the node's log
+/// directories, which cannot.
 pub(super) fn cordoned(node: &BrokerConfig, config: &impl Settings) -> Option<SettingError> {
     const KEY: Key<Vec<String>> = keys::CORDONED_LOG_DIRS;
     let cordoned = config.get(KEY);
@@ -147,7 +152,9 @@ pub(super) fn cordoned(node: &BrokerConfig, config: &impl Settings) -> Option<Se
     let dir = cordoned.iter().find(|dir| !is_listed(dir))?;
     Some(SettingError::new(
         KEY,
-        format!("All entries in {KEY} must be present in log.dirs or log.dir. Missing entry: {dir}"),
+        format!(
+            "All entries in {KEY} must be present in log.dirs or log.dir. Missing entry: {dir}"
+        ),
     ))
 }
 
@@ -166,8 +173,8 @@ fn connections(config: &impl Settings, problems: &mut Vec<SettingError>) {
         ));
     }
     let none_allowed = config.get(keys::MAX_CONNECTIONS_PER_IP) == 0 && overrides.is_empty();
-    let why =
-        "max.connections.per.ip can be set to zero only if max.connections.per.ip.overrides property is set.";
+    let why = "max.connections.per.ip can be set to zero only if max.connections.per.ip.overrides \
+               property is set.";
     require(!none_allowed, "max.connections.per.ip", why, problems);
     let queued_bytes = config.get(keys::QUEUED_MAX_REQUEST_BYTES);
     let queue_fits =
@@ -175,8 +182,8 @@ fn connections(config: &impl Settings, problems: &mut Vec<SettingError>) {
     let why = "queued.max.request.bytes must be larger or equal to socket.request.max.bytes";
     require(queue_fits, "queued.max.request.bytes", why, problems);
     let idle_ms = config.get(keys::CONNECTIONS_MAX_IDLE_MS);
-    let delay_fits =
-        idle_ms < 0 || i64::from(config.get(keys::CONNECTION_FAILED_AUTHENTICATION_DELAY_MS)) < idle_ms;
+    let delay_fits = idle_ms < 0
+        || i64::from(config.get(keys::CONNECTION_FAILED_AUTHENTICATION_DELAY_MS)) < idle_ms;
     let why = "should always be less than connections.max.idle.ms";
     require(
         delay_fits,
@@ -186,8 +193,8 @@ fn connections(config: &impl Settings, problems: &mut Vec<SettingError>) {
     );
 }
 
-/// Validates the authorizer settings. Only Kafka's StandardAuthorizer is supported; other classes are rejected. As in
-/// Kafka, a super user without a principal type is an error.
+/// Validates the authorizer settings. Only Kafka's StandardAuthorizer is supported; other classes
+/// are rejected. As in Kafka, a super user without a principal type is an error.
 fn authorizer(config: &BrokerConfig) -> Option<SettingError> {
     const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     let class = config.get(keys::AUTHORIZER_CLASS_NAME);
@@ -208,12 +215,14 @@ fn authorizer(config: &BrokerConfig) -> Option<SettingError> {
 
 fn migration(config: &BrokerConfig) -> Option<SettingError> {
     const KEY: &str = "zookeeper.metadata.migration.enable";
-    let why = "Ottla cannot copy changes to ZooKeeper. Keep the controllers on Apache Kafka until the migration is finalized";
+    let why = "Ottla cannot copy changes to ZooKeeper. Keep the controllers on Apache Kafka until \
+               the migration is finalized";
     (config.is_controller && config.raw_value(KEY)?.trim().eq_ignore_ascii_case("true"))
         .then(|| SettingError::new(KEY, why))
 }
 
-/// Validates the values of listeners with a dot in their name, whose keys cannot be recognized without that name.
+/// Validates the values of listeners with a dot in their name, whose keys cannot be recognized
+/// without that name.
 fn values_of_dotted_listeners(config: &BrokerConfig) -> Vec<SettingError> {
     let mut problems = Vec::new();
     for listener in config

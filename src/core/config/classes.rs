@@ -1,6 +1,7 @@
 //! Errors for settings that name a Java class which Ottla does not implement.
 //!
-//! The errors never suggest removing the setting. The default that would apply instead accepts what the class rejects.
+//! The errors never suggest removing the setting. The default that would apply instead accepts what
+//! the class rejects.
 
 use std::collections::BTreeSet;
 
@@ -23,8 +24,8 @@ pub(super) fn unsupported(key: impl Into<String>, class: &str, replacement: &str
     }
 
     let why = format!(
-        "Ottla does not support the class {class}, and its rules would not apply without this setting. Keep this node on \
-         Apache Kafka until the cluster uses {replacement} instead"
+        "Ottla does not support the class {class}, and its rules would not apply without this \
+         setting. Keep this node on Apache Kafka until the cluster uses {replacement} instead"
     );
     SettingError::new(key, why)
 }
@@ -68,7 +69,10 @@ mod tests {
     use crate::test_config;
 
     const LISTENERS: &[(&str, &str)] = &[
-        ("listeners", "PLAINTEXT://:9092,SAFE://:9094,CONTROLLER://:9093"),
+        (
+            "listeners",
+            "PLAINTEXT://:9092,SAFE://:9094,CONTROLLER://:9093",
+        ),
         (
             "listener.security.protocol.map",
             "PLAINTEXT:PLAINTEXT,SAFE:SASL_SSL,CONTROLLER:PLAINTEXT",
@@ -87,7 +91,8 @@ mod tests {
     ];
     const OAUTH_MODULE: &str = "listener.name.safe.oauthbearer.sasl.jaas.config";
     const PLAIN_HANDLER: &str = "listener.name.safe.plain.sasl.server.callback.handler.class";
-    const SCRAM_HANDLER: &str = "listener.name.safe.scram-sha-512.sasl.server.callback.handler.class";
+    const SCRAM_HANDLER: &str =
+        "listener.name.safe.scram-sha-512.sasl.server.callback.handler.class";
 
     #[test]
     fn custom_classes_are_refused_without_the_advice_to_remove_them() {
@@ -102,7 +107,10 @@ mod tests {
             SCRAM_HANDLER,
         ] {
             let refusal = test_config::load(LISTENERS, &[(key, "my.Class")], None).expect_err(key);
-            assert!(refusal.contains(key) && refusal.contains("my.Class"), "{refusal}");
+            assert!(
+                refusal.contains(key) && refusal.contains("my.Class"),
+                "{refusal}"
+            );
             assert!(!refusal.contains("remove"), "{refusal}");
         }
     }
@@ -111,12 +119,24 @@ mod tests {
     fn default_classes_may_be_named() {
         let class = |name: &str| format!("org.apache.kafka.common.security.{name}");
         for (key, value) in [
-            ("ssl.engine.factory.class", class("ssl.DefaultSslEngineFactory")),
-            (PLAIN_HANDLER, class("plain.internals.PlainServerCallbackHandler")),
-            (SCRAM_HANDLER, class("scram.internals.ScramServerCallbackHandler")),
+            (
+                "ssl.engine.factory.class",
+                class("ssl.DefaultSslEngineFactory"),
+            ),
+            (
+                PLAIN_HANDLER,
+                class("plain.internals.PlainServerCallbackHandler"),
+            ),
+            (
+                SCRAM_HANDLER,
+                class("scram.internals.ScramServerCallbackHandler"),
+            ),
             ("config.providers", "without-class".to_owned()),
         ] {
-            assert_eq!(test_config::load(LISTENERS, &[(key, &value)], None).err(), None);
+            assert_eq!(
+                test_config::load(LISTENERS, &[(key, &value)], None).err(),
+                None
+            );
         }
     }
 
@@ -124,9 +144,15 @@ mod tests {
     fn options_of_another_token_validator_do_not_lead_to_unsigned_tokens() {
         let module = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required \
                       oauth.jwks.endpoint.uri=\"https://login.example.org/keys\";";
-        let refusal = test_config::load(LISTENERS, &[(OAUTH_MODULE, module)], None).expect_err("a refusal");
+        let refusal =
+            test_config::load(LISTENERS, &[(OAUTH_MODULE, module)], None).expect_err("a refusal");
         assert!(refusal.contains("oauth.jwks.endpoint.uri"), "{refusal}");
         let unsigned = test_config::load(LISTENERS, &[], None).expect("a configuration");
-        assert!(unsigned.security_warnings().concat().contains("accepts unsigned"));
+        assert!(
+            unsigned
+                .security_warnings()
+                .concat()
+                .contains("accepts unsigned")
+        );
     }
 }

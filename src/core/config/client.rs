@@ -1,7 +1,8 @@
 //! Configuration of a client, in the format of Kafka's `client.properties`.
 //!
-//! Encryption and authentication are configured with the same keys as connections between nodes, and are read by the same
-//! code: the client acts as a node that connects to a listener named [`LISTENER`].
+//! Encryption and authentication are configured with the same keys as connections between nodes,
+//! and are read by the same code: the client acts as a node that connects to a listener named
+//! [`LISTENER`].
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -29,7 +30,8 @@ const CA_LOCATION: &str = "ssl.ca.location";
 const TRUSTSTORE: &str = "ssl.truststore.";
 const NODE_MECHANISM: Key<String> = keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL;
 
-/// Values of a `client.properties` file and of the command line. References to config providers are resolved.
+/// Values of a `client.properties` file and of the command line. References to config providers are
+/// resolved.
 #[derive(Clone, Debug, Default)]
 pub struct ClientConfig {
     originals: BTreeMap<String, OriginalValue>,
@@ -78,7 +80,12 @@ impl ClientConfig {
         let Some(text) = self.get(key) else {
             return Ok(default);
         };
-        let invalid = |_| self.locate(SettingError::new(key, format!("{text} is not a valid number")));
+        let invalid = |_| {
+            self.locate(SettingError::new(
+                key,
+                format!("{text} is not a valid number"),
+            ))
+        };
         text.trim().parse().map_err(invalid)
     }
 
@@ -130,7 +137,9 @@ impl ClientConfig {
         }
         let problems = broker::check_values(&given, None);
         if !problems.is_empty() {
-            let problems = problems.into_iter().map(|problem| problem.replace(PREFIX, ""));
+            let problems = problems
+                .into_iter()
+                .map(|problem| problem.replace(PREFIX, ""));
             return Err(StartError {
                 problems: problems.collect(),
             });
@@ -158,22 +167,30 @@ impl ClientConfig {
         })
     }
 
-    /// Returns the TLS settings for a service that is not a broker, or `None` if there are none. Their keys are those
-    /// of clients after `prefix`.
+    /// Returns the TLS settings for a service that is not a broker, or `None` if there are none.
+    /// Their keys are those of clients after `prefix`.
     pub fn tls_with_prefix(&self, prefix: &str) -> Result<Option<TlsClientSettings>, StartError> {
         let mut config = Self {
             java: self.java.clone(),
             ..Self::default()
         };
         for (key, entry) in &self.originals {
-            if let Some(key) = key.strip_prefix(prefix).filter(|key| key.starts_with("ssl.")) {
+            if let Some(key) = key
+                .strip_prefix(prefix)
+                .filter(|key| key.starts_with("ssl."))
+            {
                 config.originals.insert(key.to_owned(), entry.clone());
             }
         }
         if config.originals.is_empty() {
             return Ok(None);
         }
-        broker::insert(&mut config.originals, PROTOCOL, "SSL", ValueLocation::BuiltIn);
+        broker::insert(
+            &mut config.originals,
+            PROTOCOL,
+            "SSL",
+            ValueLocation::BuiltIn,
+        );
         let connection = config.connection().map_err(|error| StartError {
             problems: error
                 .problems
@@ -197,15 +214,22 @@ impl ClientConfig {
 
     /// Returns the SASL mechanism in lower case.
     fn mechanism(&self) -> String {
-        self.get(MECHANISM).unwrap_or("GSSAPI").trim().to_lowercase()
+        self.get(MECHANISM)
+            .unwrap_or("GSSAPI")
+            .trim()
+            .to_lowercase()
     }
 
     /// Converts `sasl.username` and `sasl.password` to a value of `sasl.jaas.config`.
     fn login_module(&self) -> Result<Option<String>, SettingError> {
         let (user, password) = match (self.get(USERNAME), self.get(PASSWORD)) {
             (Some(user), Some(password)) => (user, password),
-            (Some(_), None) => return Err(SettingError::new(USERNAME, format!("requires {PASSWORD}"))),
-            (None, Some(_)) => return Err(SettingError::new(PASSWORD, format!("requires {USERNAME}"))),
+            (Some(_), None) => {
+                return Err(SettingError::new(USERNAME, format!("requires {PASSWORD}")));
+            }
+            (None, Some(_)) => {
+                return Err(SettingError::new(PASSWORD, format!("requires {USERNAME}")));
+            }
             (None, None) => return Ok(None),
         };
         let module = match self.mechanism().as_str() {
@@ -221,11 +245,13 @@ impl ClientConfig {
             text.replace('\n', "\\n").replace('\r', "\\r")
         });
         Ok(Some(format!(
-            "org.apache.kafka.common.security.{module} required username=\"{user}\" password=\"{password}\";"
+            "org.apache.kafka.common.security.{module} required username=\"{user}\" \
+             password=\"{password}\";"
         )))
     }
 
-    /// Returns the settings for encryption and authentication with the keys that a node has for them.
+    /// Returns the settings for encryption and authentication with the keys that a node has for
+    /// them.
     fn node_settings(&self) -> BTreeMap<String, OriginalValue> {
         let mut given = BTreeMap::new();
         for (key, value) in broker::NO_FILE {
@@ -240,7 +266,9 @@ impl ClientConfig {
                 JAAS | "sasl.login.callback.handler.class" => {
                     format!("{PREFIX}{mechanism}.{key}")
                 }
-                key if key.starts_with("ssl.") || key.starts_with("sasl.") => format!("{PREFIX}{key}"),
+                key if key.starts_with("ssl.") || key.starts_with("sasl.") => {
+                    format!("{PREFIX}{key}")
+                }
                 _ => continue,
             };
             given.insert(key, entry.clone());
@@ -295,8 +323,8 @@ mod tests {
 
     #[test]
     fn credentials_and_trust_are_read_from_the_keys_of_clients() {
-        let module =
-            "org.apache.kafka.common.security.scram.ScramLoginModule required username=a password=\"b c\";";
+        let module = "org.apache.kafka.common.security.scram.ScramLoginModule required username=a \
+                      password=\"b c\";";
         let settings = load(&[
             ("security.protocol", "SASL_SSL"),
             ("sasl.mechanism", "SCRAM-SHA-512"),
@@ -304,7 +332,8 @@ mod tests {
             ("ssl.truststore.location", "/trust.jks"),
         ]);
         let settings = settings.connection().expect("settings");
-        let Some(Credentials::Password { user, password }) = settings.login.map(|login| login.credentials)
+        let Some(Credentials::Password { user, password }) =
+            settings.login.map(|login| login.credentials)
         else {
             panic!("no password");
         };
@@ -328,7 +357,9 @@ mod tests {
         let config = load(&[(PROTOCOL, "ssl"), (CA_LOCATION, "/ca.pem")]);
         assert!(config.unknown_settings().is_empty());
         let tls = config.connection().expect("settings").tls.expect("TLS");
-        assert!(matches!(tls.truststore, Some(StoreLocation::Pem(path)) if path == Path::new("/ca.pem")));
+        assert!(
+            matches!(tls.truststore, Some(StoreLocation::Pem(path)) if path == Path::new("/ca.pem"))
+        );
     }
 
     #[test]
@@ -376,7 +407,10 @@ mod tests {
             ),
         ];
         for (given, part) in cases {
-            let error = load(given).connection().err().map(|error| error.to_string());
+            let error = load(given)
+                .connection()
+                .err()
+                .map(|error| error.to_string());
             assert!(
                 error
                     .as_ref()
@@ -397,7 +431,11 @@ mod tests {
                 (PASSWORD, secret),
             ]);
             assert!(config.unknown_settings().is_empty());
-            let login = config.connection().expect("settings").login.expect("a login");
+            let login = config
+                .connection()
+                .expect("settings")
+                .login
+                .expect("a login");
             assert_eq!(login.mechanism.name(), mechanism);
             assert!(
                 matches!(login.credentials, Credentials::Password { user, password } if user == "alice" && password == secret)

@@ -2,7 +2,8 @@
 
 use super::suggestions::nearest_key;
 
-/// All settings of the producer, the consumer, the share consumer and the admin client of Apache Kafka 4.3.
+/// All settings of the producer, the consumer, the share consumer and the admin client of Apache
+/// Kafka 4.3.
 const KEYS: &[&str] = &[
     "acks",
     "allow.auto.create.topics",
@@ -154,7 +155,8 @@ const KEYS: &[&str] = &[
 /// Settings of librdkafka and kcat that Ottla reads.
 const KCAT_KEYS: &[&str] = &["sasl.password", "sasl.username", "ssl.ca.location"];
 
-/// Settings that end with a name of the user, and those of Confluent's clients for a schema registry.
+/// Settings that end with a name of the user, and those of Confluent's clients for a schema
+/// registry.
 const PREFIXES: &[&str] = &[
     "basic.auth.",
     "bearer.auth.",
@@ -163,8 +165,8 @@ const PREFIXES: &[&str] = &[
     "schema.registry.",
 ];
 
-/// Returns why a setting has no effect, or `None` if it is one of Kafka's clients. They have settings that Ottla does
-/// not need, and a file can be shared with them.
+/// Returns why a setting has no effect, or `None` if it is one of Kafka's clients. They have
+/// settings that Ottla does not need, and a file can be shared with them.
 pub(super) fn problem(key: &str) -> Option<String> {
     if KEYS.contains(&key)
         || KCAT_KEYS.contains(&key)
@@ -173,13 +175,17 @@ pub(super) fn problem(key: &str) -> Option<String> {
         return None;
     }
     if key == "partitioner" {
-        return Some("unknown setting, which is ignored; use ottla produce --partitioner".to_owned());
+        return Some(
+            "unknown setting, which is ignored; use ottla produce --partitioner".to_owned(),
+        );
     }
 
-    Some(match nearest_key(key, KEYS.iter().chain(KCAT_KEYS).copied()) {
-        Some(similar) => format!("unknown setting, which is ignored; did you mean {similar}?"),
-        None => "unknown setting, which is ignored".to_owned(),
-    })
+    Some(
+        match nearest_key(key, KEYS.iter().chain(KCAT_KEYS).copied()) {
+            Some(similar) => format!("unknown setting, which is ignored; did you mean {similar}?"),
+            None => "unknown setting, which is ignored".to_owned(),
+        },
+    )
 }
 
 #[cfg(test)]
@@ -200,7 +206,11 @@ mod tests {
             );
         }
         assert!(problem("my.own.setting").is_some());
-        for key in ["key.serializer", "fetch.min.bytes", "config.providers.file.class"] {
+        for key in [
+            "key.serializer",
+            "fetch.min.bytes",
+            "config.providers.file.class",
+        ] {
             assert_eq!(problem(key), None, "{key}");
         }
     }

@@ -14,7 +14,8 @@ pub fn split_host_port(text: &str) -> Option<(&str, u16)> {
     Some((host, port.parse().ok()?))
 }
 
-/// Returns whether all characters are allowed by Kafka in a host name or address, including an IPv6 zone index.
+/// Returns whether all characters are allowed by Kafka in a host name or address, including an IPv6
+/// zone index.
 pub(super) fn is_host(text: &str) -> bool {
     text.chars()
         .all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '%' | '.' | '_' | ':'))
@@ -96,12 +97,16 @@ impl ShareOffsetReset {
     }
 }
 
-/// Parses `PnDTnHnMn.nS` to milliseconds, with the grammar of Java's `Duration.parse`. Unlike in ISO 8601, each number
-/// can have a sign, only seconds can have a fraction, and there are no weeks, months or years.
+/// Parses `PnDTnHnMn.nS` to milliseconds, with the grammar of Java's `Duration.parse`. Unlike in
+/// ISO 8601, each number can have a sign, only seconds can have a fraction, and there are no weeks,
+/// months or years.
 pub fn java_duration_ms(text: &str) -> Option<i64> {
     let text = text.to_ascii_uppercase();
     let sign = if text.starts_with('-') { -1 } else { 1 };
-    let text = text.strip_prefix(['-', '+']).unwrap_or(&text).strip_prefix('P')?;
+    let text = text
+        .strip_prefix(['-', '+'])
+        .unwrap_or(&text)
+        .strip_prefix('P')?;
     if text.is_empty() || text.ends_with('T') {
         return None;
     }
@@ -120,7 +125,8 @@ pub fn java_duration_ms(text: &str) -> Option<i64> {
         .filter(|_| days.is_empty())
 }
 
-/// Removes a number and its unit from the start of the text. Returns 0 if the text does not have the unit.
+/// Removes a number and its unit from the start of the text. Returns 0 if the text does not have
+/// the unit.
 fn take_count(text: &mut &str, unit: char) -> Option<i128> {
     let (count, rest) = text.split_once(unit).unwrap_or(("0", *text));
     *text = rest;
@@ -172,7 +178,8 @@ mod tests {
         ] {
             assert_eq!(java_duration_ms(text), Some(expected), "{text}");
         }
-        let invalid = "1h P PT P1DT P1H P1W P1M P1Y PT1.5H PT1M1H PT.5S PT1.-5S PT0.1234567890S PTinfS P106751991167DT24H";
+        let invalid = "1h P PT P1DT P1H P1W P1M P1Y PT1.5H PT1M1H PT.5S PT1.-5S PT0.1234567890S \
+                       PTinfS P106751991167DT24H";
         for text in invalid.split(' ') {
             assert_eq!(java_duration_ms(text), None, "{text}");
         }

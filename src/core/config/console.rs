@@ -41,7 +41,8 @@ pub struct ConsoleSettings {
     pub trusted_proxies: Vec<AddressRange>,
     /// Principal of requests without a login. If `None`, a login is required.
     pub principal: Option<String>,
-    /// Whether `principal` is set in the configuration. Otherwise, it is the anonymous principal of an open cluster.
+    /// Whether `principal` is set in the configuration. Otherwise, it is the anonymous principal of
+    /// an open cluster.
     pub is_principal_configured: bool,
     /// Names of the listeners whose passwords are accepted.
     pub login_listeners: Vec<String>,
@@ -56,7 +57,8 @@ pub struct ConsoleSettings {
     pub schema_registry: Option<WebService>,
     /// Path of a Protobuf descriptor set.
     pub descriptor_set: Option<String>,
-    /// Topics and the full names of their messages in the descriptor set. A topic that ends with `*` is a prefix.
+    /// Topics and the full names of their messages in the descriptor set. A topic that ends with
+    /// `*` is a prefix.
     pub protobuf_key_types: Vec<(String, String)>,
     pub protobuf_value_types: Vec<(String, String)>,
     /// Kafka Connect clusters by name.
@@ -101,8 +103,11 @@ pub struct MetricsAllowlist(Vec<JavaPattern>);
 impl MetricsAllowlist {
     pub fn allows(&self, name: &str) -> bool {
         let stem = name.trim_end_matches("_total").trim_end_matches("_info");
-        let matches =
-            |pattern: &JavaPattern| [name, stem].iter().any(|name| pattern.is_match(name) == Ok(true));
+        let matches = |pattern: &JavaPattern| {
+            [name, stem]
+                .iter()
+                .any(|name| pattern.is_match(name) == Ok(true))
+        };
         self.0.is_empty() || !name.starts_with("kafka_") || self.0.iter().any(matches)
     }
 }
@@ -110,7 +115,10 @@ impl MetricsAllowlist {
 impl BrokerConfig {
     pub fn probe_listeners(&self) -> Vec<Address> {
         let entries = self.get(keys::OTTLA_PROBE_LISTENERS);
-        entries.iter().filter_map(|entry| entry.parse().ok()).collect()
+        entries
+            .iter()
+            .filter_map(|entry| entry.parse().ok())
+            .collect()
     }
 }
 
@@ -127,7 +135,8 @@ pub(super) fn check(config: &BrokerConfig) -> Findings {
     reader.findings
 }
 
-/// Gives a built-in console on all addresses the host of the first listener, so that it is no more exposed than the node.
+/// Gives a built-in console on all addresses the host of the first listener, so that it is no more
+/// exposed than the node.
 pub(super) fn restrict_default_listener(originals: &mut BTreeMap<String, OriginalValue>) {
     const KEY: &str = "ottla.console.listeners";
     let built_in = originals
@@ -146,8 +155,8 @@ pub(super) fn restrict_default_listener(originals: &mut BTreeMap<String, Origina
     }
 }
 
-/// Returns the name under which a key with a variable part is defined: a key of a Kafka Connect cluster, or a TLS key of a
-/// service.
+/// Returns the name under which a key with a variable part is defined: a key of a Kafka Connect
+/// cluster, or a TLS key of a service.
 pub(super) fn defined_name(key: &str) -> Option<String> {
     let of_connect = connect_key(key).map(|(_, rest)| rest);
     let rest = of_connect
@@ -173,7 +182,10 @@ struct ConnectValues<'a> {
 
 impl Settings for ConnectValues<'_> {
     fn value(&self, def: &ConfigDef) -> Option<Value> {
-        value_or_default(def, self.config.raw_value(&def.name.replace(NAME, self.name)))
+        value_or_default(
+            def,
+            self.config.raw_value(&def.name.replace(NAME, self.name)),
+        )
     }
 }
 
@@ -204,7 +216,10 @@ impl<'a> Reader<'a> {
         let config = self.config;
         let addresses = |key: Key<Vec<String>>| -> Vec<Address> {
             let entries = config.get(key);
-            entries.iter().filter_map(|entry| entry.parse().ok()).collect()
+            entries
+                .iter()
+                .filter_map(|entry| entry.parse().ok())
+                .collect()
         };
         let principal = self.principal();
         let url = self.url(
@@ -227,7 +242,8 @@ impl<'a> Reader<'a> {
             login_listeners: self.password_listeners(login_listeners),
             is_read_only: config.get(keys::OTTLA_CONSOLE_READ_ONLY),
             allows_anonymous_changes: config.get(keys::OTTLA_CONSOLE_ANONYMOUS_CHANGES_ENABLE),
-            memory_bytes: usize::try_from(config.get(keys::OTTLA_CONSOLE_MEMORY_BYTES)).unwrap_or(usize::MAX),
+            memory_bytes: usize::try_from(config.get(keys::OTTLA_CONSOLE_MEMORY_BYTES))
+                .unwrap_or(usize::MAX),
             shows_records,
             allows_export: shows_records && config.get(keys::OTTLA_CONSOLE_EXPORT_ENABLE),
             schema_registry: self.service(
@@ -259,7 +275,9 @@ impl<'a> Reader<'a> {
     fn tls_listener(&mut self) -> Option<Listener> {
         let name = not_empty(self.config.get(keys::OTTLA_CONSOLE_TLS_LISTENER))?;
         let listener = self.config.listeners.by_name(&name.to_uppercase());
-        let listener = listener.filter(|listener| listener.protocol.has_tls()).cloned();
+        let listener = listener
+            .filter(|listener| listener.protocol.has_tls())
+            .cloned();
         if listener.is_none() {
             let why = format!("this node has no SSL or SASL_SSL listener with the name {name}");
             self.reject(keys::OTTLA_CONSOLE_TLS_LISTENER, why);
@@ -293,7 +311,12 @@ impl<'a> Reader<'a> {
         let config = self.config;
         if config.get(keys::OTTLA_CONSOLE_LOGIN_LISTENERS).is_empty() {
             let needs_certificate = |listener| tls::requires_certificates(config, listener);
-            names.retain(|name| !config.listeners.by_name(name).is_some_and(needs_certificate));
+            names.retain(|name| {
+                !config
+                    .listeners
+                    .by_name(name)
+                    .is_some_and(needs_certificate)
+            });
         }
         names
     }
@@ -304,7 +327,10 @@ impl<'a> Reader<'a> {
             let single = entry.parse::<IpAddr>().map(AddressRange::single);
             match single.or_else(|_| entry.parse::<AddressRange>()) {
                 Ok(range) => ranges.push(range),
-                Err(error) => self.reject(keys::OTTLA_CONSOLE_TRUSTED_PROXIES, format!("{entry}: {error}")),
+                Err(error) => self.reject(
+                    keys::OTTLA_CONSOLE_TRUSTED_PROXIES,
+                    format!("{entry}: {error}"),
+                ),
             }
         }
         ranges
@@ -315,7 +341,9 @@ impl<'a> Reader<'a> {
         let mut types = Vec::new();
         for entry in self.config.get(key) {
             match entry.split_once(':') {
-                Some((topic, message)) => types.push((topic.trim().to_owned(), message.trim().to_owned())),
+                Some((topic, message)) => {
+                    types.push((topic.trim().to_owned(), message.trim().to_owned()))
+                }
                 None => self.reject(
                     name,
                     format!("expected topic:message, as in orders:shop.Order, but got {entry}"),
@@ -370,7 +398,8 @@ impl<'a> Reader<'a> {
                 TokenRules::Signed(rules, _) => return rules.subject_claim,
                 TokenRules::Strimzi(rules, _) => match rules.usernames.first() {
                     Some(name) if name.prefix.is_empty() => return name.claim.clone(),
-                    // The console cannot add the prefix, and the bare name could be that of another principal.
+                    // The console cannot add the prefix, and the bare name could be that of another
+                    // principal.
                     _ => self.reject(
                         keys::OTTLA_CONSOLE_OIDC_ISSUER_URL,
                         "cannot be combined with a login listener that has oauth.username.prefix",
@@ -389,7 +418,9 @@ impl<'a> Reader<'a> {
         let mut clusters = BTreeMap::new();
         for name in names {
             let values = ConnectValues { config, name };
-            let url_key = keys::OTTLA_CONSOLE_CONNECT_NAME_URL.name().replace(NAME, name);
+            let url_key = keys::OTTLA_CONSOLE_CONNECT_NAME_URL
+                .name()
+                .replace(NAME, name);
             if config.raw_value(&url_key).is_none() {
                 self.reject(
                     &url_key,
@@ -416,7 +447,8 @@ impl<'a> Reader<'a> {
         clusters
     }
 
-    /// Returns `None` if the URL is not set or invalid. `prefix` precedes the TLS keys of the service.
+    /// Returns `None` if the URL is not set or invalid. `prefix` precedes the TLS keys of the
+    /// service.
     fn service(
         &mut self,
         prefix: &str,
@@ -458,7 +490,8 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Validates a URL. It must not contain a password, because DescribeConfigs and error messages show it.
+    /// Validates a URL. It must not contain a password, because DescribeConfigs and error messages
+    /// show it.
     fn url(&mut self, key: &str, url: Option<String>) -> Option<String> {
         let url = not_empty(url)?;
         let rest = url.strip_prefix("https://").or(url.strip_prefix("http://"));
@@ -528,7 +561,8 @@ mod tests {
         let scram = [
             (
                 "listeners",
-                "PLAINTEXT://localhost:9092,SASL_PLAINTEXT://localhost:9094,CONTROLLER://localhost:9093",
+                "PLAINTEXT://localhost:9092,SASL_PLAINTEXT://localhost:9094,CONTROLLER://\
+                 localhost:9093",
             ),
             (
                 "listener.security.protocol.map",
@@ -540,7 +574,10 @@ mod tests {
         let principal = |settings: &[(&str, &str)]| load(settings).expect("a good file").principal;
         assert_eq!(principal(&[AUTHORIZER]), None);
         assert_eq!(principal(&scram), None);
-        assert_eq!(principal(&[AUTHORIZER, named]).as_deref(), Some("User:console"));
+        assert_eq!(
+            principal(&[AUTHORIZER, named]).as_deref(),
+            Some("User:console")
+        );
         assert_eq!(
             principal(&[&scram[..], &[named]].concat()).as_deref(),
             Some("User:console")
@@ -583,13 +620,20 @@ mod tests {
             ),
             ("oidc.issuer.url", "https://provider", "oidc.client.id"),
             ("protobuf.value.types", "orders", "protobuf.value.types"),
-            ("protobuf.key.types", "orders:shop.Id", "protobuf.descriptor.set"),
+            (
+                "protobuf.key.types",
+                "orders:shop.Id",
+                "protobuf.descriptor.set",
+            ),
             ("tls.listener", "PLAINTEXT", "tls.listener"),
             ("login.listeners", "NONE", "login.listeners"),
             ("trusted.proxies", "proxy", "trusted.proxies"),
         ] {
             let error = load(&[(&format!("ottla.console.{key}"), value)]).expect_err(key);
-            assert!(error.contains(&format!("ottla.console.{named}: ")), "{error}");
+            assert!(
+                error.contains(&format!("ottla.console.{named}: ")),
+                "{error}"
+            );
             assert!(!error.contains("hush"), "{error}");
         }
     }

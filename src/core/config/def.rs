@@ -1,7 +1,9 @@
-//! Definition of a configuration key: type, default, allowed values, update mode, and whether Ottla supports it.
+//! Definition of a configuration key: type, default, allowed values, update mode, and whether Ottla
+//! supports it.
 //!
-//! Each key is defined exactly once, in the tables of `super::defs`. DescribeConfigs, the validation of AlterConfigs,
-//! the parser of `server.properties`, the constants in [`crate::keys`] and `docs/operating/configs.md` all use these tables.
+//! Each key is defined exactly once, in the tables of `super::defs`. DescribeConfigs, the
+//! validation of AlterConfigs, the parser of `server.properties`, the constants in [`crate::keys`]
+//! and `docs/operating/configs.md` all use these tables.
 
 use std::fmt;
 
@@ -100,13 +102,17 @@ impl fmt::Display for Valid {
             Self::OneOf(names) | Self::ListOf(names) | Self::SomeOf(names) => {
                 write!(f, "[{}]", names.join(", "))
             }
-            Self::OneOfIgnoringCase(names) => write!(f, "(case insensitive) [{}]", names.join(", ")),
+            Self::OneOfIgnoringCase(names) => {
+                write!(f, "(case insensitive) [{}]", names.join(", "))
+            }
             Self::Distinct => f.write_str("any list"),
             Self::DistinctSome => f.write_str("non-empty list"),
             Self::NonNull => f.write_str("non-null string"),
             Self::NonEmpty => f.write_str("non-empty string"),
             Self::GzipLevel => f.write_str("[1,...,9] or -1"),
-            Self::ThrottledReplicas => f.write_str("[partitionId]:[brokerId],[partitionId]:[brokerId],..."),
+            Self::ThrottledReplicas => {
+                f.write_str("[partitionId]:[brokerId],[partitionId]:[brokerId],...")
+            }
             Self::ShareOffsetReset => f.write_str("[latest, earliest, by_duration:PnDTnHnMn.nS]"),
             Self::Voters => f.write_str("{id}@{host}:{port},..."),
             Self::HostPorts => f.write_str("{host}:{port},..."),
@@ -148,11 +154,11 @@ impl UpdateMode {
 pub enum Support {
     /// The value is used.
     Used,
-    /// Configures a part that only Apache Kafka has, such as the JVM or its thread pools. Any valid value is accepted
-    /// and has no effect.
+    /// Configures a part that only Apache Kafka has, such as the JVM or its thread pools. Any valid
+    /// value is accepted and has no effect.
     NotApplicable,
-    /// Validated, stored and described, but not implemented yet. A value other than the default causes a startup
-    /// warning.
+    /// Validated, stored and described, but not implemented yet. A value other than the default
+    /// causes a startup warning.
     Accepted,
 }
 
@@ -190,9 +196,10 @@ impl ConfigDef {
     }
 }
 
-/// Declares a table of keys for a resource type, and a module `keys` with a typed constant for each key. Each entry has
-/// the form `CONSTANT "name" Kind = default, valid, Importance UpdateMode Support, "doc";`. The default is a string,
-/// `null` or `required`. `internal` can follow the support level.
+/// Declares a table of keys for a resource type, and a module `keys` with a typed constant for each
+/// key. Each entry has the form `CONSTANT "name" Kind = default, valid, Importance UpdateMode
+/// Support, "doc";`. The default is a string, `null` or `required`. `internal` can follow the
+/// support level.
 macro_rules! config_defs {
     ($table:ident for $resource:ident:
      $($constant:ident $name:literal $kind:ident = $default:tt, $valid:expr,

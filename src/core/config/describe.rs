@@ -56,9 +56,13 @@ pub fn group(effective: &EffectiveConfig, own: &BTreeMap<&str, &str>) -> Vec<Ent
 /// Describes a client-metrics subscription with these values.
 pub fn client_metrics(own: &BTreeMap<&str, &str>) -> Vec<Entry> {
     let default = |def: &ConfigDef| value_or_default(def, None);
-    resource(Scope::ClientMetrics, Origin::ClientMetrics, own, default, |_| {
-        Vec::new()
-    })
+    resource(
+        Scope::ClientMetrics,
+        Origin::ClientMetrics,
+        own,
+        default,
+        |_| Vec::new(),
+    )
 }
 
 /// Describes this broker: all keys with their effective values, and all other keys that are set.
@@ -92,10 +96,13 @@ pub fn cluster_default(effective: &EffectiveConfig) -> Vec<Entry> {
     effective.cluster().iter().map(entry).collect()
 }
 
-/// Describes the keys of the balancer among the dynamic values of one broker and of the cluster-wide default. Unlike other
-/// keys that Apache Kafka does not define, they have visible values.
+/// Describes the keys of the balancer among the dynamic values of one broker and of the
+/// cluster-wide default. Unlike other keys that Apache Kafka does not define, they have visible
+/// values.
 pub fn balancer_keys(broker: &BTreeMap<&str, &str>, cluster: &BTreeMap<&str, &str>) -> Vec<Entry> {
-    let inherited = cluster.iter().filter(|(name, _)| !broker.contains_key(*name));
+    let inherited = cluster
+        .iter()
+        .filter(|(name, _)| !broker.contains_key(*name));
     let inherited = inherited.map(|pair| (pair, Origin::DynamicDefaultBroker));
     let own = broker.iter().map(|pair| (pair, Origin::DynamicBroker));
     let keys = own
@@ -109,7 +116,11 @@ pub fn balancer_keys(broker: &BTreeMap<&str, &str>, cluster: &BTreeMap<&str, &st
             origin,
             is_sensitive: false,
             is_read_only: false,
-            synonyms: vec![Synonym { name, value, origin }],
+            synonyms: vec![Synonym {
+                name,
+                value,
+                origin,
+            }],
             kind: Some(Kind::String),
             doc: None,
         }
@@ -117,8 +128,8 @@ pub fn balancer_keys(broker: &BTreeMap<&str, &str>, cluster: &BTreeMap<&str, &st
     entries.collect()
 }
 
-/// Describes a topic, group or subscription: first the known keys, then unknown keys that have a value. Internal keys
-/// are included only if the resource or the broker sets them.
+/// Describes a topic, group or subscription: first the known keys, then unknown keys that have a
+/// value. Internal keys are included only if the resource or the broker sets them.
 fn resource(
     scope: Scope,
     own_origin: Origin,
@@ -132,7 +143,9 @@ fn resource(
             Some(Ok(value)) => Some(value.clone()),
             _ => default(def),
         };
-        let value = value.map(|value| value.to_text()).filter(|_| !def.is_sensitive());
+        let value = value
+            .map(|value| value.to_text())
+            .filter(|_| !def.is_sensitive());
         let mut synonyms = inherited(def);
         if matches!(own_value, Some(Ok(_))) {
             synonyms.insert(
@@ -157,20 +170,23 @@ fn resource(
         })
     });
     let is_unknown = |name: &str| defs::find(scope, name).is_none();
-    let unknown = own.keys().filter(|name| is_unknown(name)).map(|name| Entry {
-        name: (*name).to_owned(),
-        value: None,
-        origin: own_origin,
-        is_sensitive: true,
-        is_read_only: false,
-        synonyms: vec![Synonym {
+    let unknown = own
+        .keys()
+        .filter(|name| is_unknown(name))
+        .map(|name| Entry {
             name: (*name).to_owned(),
             value: None,
             origin: own_origin,
-        }],
-        kind: None,
-        doc: None,
-    });
+            is_sensitive: true,
+            is_read_only: false,
+            synonyms: vec![Synonym {
+                name: (*name).to_owned(),
+                value: None,
+                origin: own_origin,
+            }],
+            kind: None,
+            doc: None,
+        });
     defined.chain(unknown).collect()
 }
 
@@ -223,7 +239,9 @@ fn own_default(def: &ConfigDef) -> Vec<Synonym> {
 }
 
 fn first_origin(synonyms: &[Synonym]) -> Origin {
-    synonyms.first().map_or(Origin::Default, |synonym| synonym.origin)
+    synonyms
+        .first()
+        .map_or(Origin::Default, |synonym| synonym.origin)
 }
 
 #[cfg(test)]
@@ -284,7 +302,11 @@ mod tests {
             [
                 (Origin::Topic, "retention.ms", Some("1000")),
                 (Origin::DynamicBroker, "log.retention.ms", Some("3000")),
-                (Origin::DynamicDefaultBroker, "log.retention.ms", Some("2000")),
+                (
+                    Origin::DynamicDefaultBroker,
+                    "log.retention.ms",
+                    Some("2000")
+                ),
                 (Origin::StaticBroker, "log.retention.hours", Some("5")),
                 (Origin::Default, "log.retention.hours", Some("168")),
             ]
@@ -371,7 +393,9 @@ mod tests {
             [(Origin::DynamicDefaultBroker, "message.max.bytes", Some("2"))]
         );
         assert_eq!(
-            find(broker(&effective), "message.max.bytes").value.as_deref(),
+            find(broker(&effective), "message.max.bytes")
+                .value
+                .as_deref(),
             Some("3")
         );
     }
@@ -403,7 +427,9 @@ mod tests {
         );
         assert_eq!(metrics.origin, Origin::ClientMetrics);
         assert_eq!(
-            find(client_metrics(&BTreeMap::new()), "match").value.as_deref(),
+            find(client_metrics(&BTreeMap::new()), "match")
+                .value
+                .as_deref(),
             Some("")
         );
     }

@@ -20,9 +20,10 @@ fn effective() -> EffectiveConfig {
         .expect("a file")
         .into_iter()
         .map(|entry| (entry.key, entry.value));
-    // Load the values from a file, because a node without a file has additional defaults that Kafka would describe
-    // differently.
-    let path = std::env::temp_dir().join(format!("ottla-describe-{}.properties", std::process::id()));
+    // Load the values from a file, because a node without a file has additional defaults that Kafka
+    // would describe differently.
+    let path =
+        std::env::temp_dir().join(format!("ottla-describe-{}.properties", std::process::id()));
     let text: String = properties
         .map(|(key, value)| format!("{key}={value}\n"))
         .collect();
@@ -53,7 +54,10 @@ fn effective() -> EffectiveConfig {
 
 fn ours() -> Vec<(&'static str, Vec<Entry>)> {
     let effective = effective();
-    let topic = BTreeMap::from([("retention.ms", "1000"), ("cleanup.policy", "compact, delete")]);
+    let topic = BTreeMap::from([
+        ("retention.ms", "1000"),
+        ("cleanup.policy", "compact, delete"),
+    ]);
     let internal = BTreeMap::from([("internal.segment.bytes", "5000")]);
     let group = BTreeMap::from([
         ("consumer.session.timeout.ms", "50000"),

@@ -1,4 +1,5 @@
-//! Generates `docs/operating/configs.md` from the setting definitions; the test fails if the page is out of date.
+//! Generates `docs/operating/configs.md` from the setting definitions; the test fails if the page
+//! is out of date.
 //!
 //! `OTTLA_WRITE_DOCS=1 cargo test -p ottla-config docs_page` updates the page.
 
@@ -13,29 +14,40 @@ use super::synonyms;
 
 const HEAD: &str = "# Configuration
 
-Generated from `src/core/config/defs`. Ottla reads the `server.properties` of Apache Kafka and knows every setting of Apache Kafka
+Generated from `src/core/config/defs`. Ottla reads the `server.properties` of Apache Kafka and \
+                    knows every setting of Apache Kafka
 4.4.0, with the same types, defaults and limits. The column *Ottla* shows what a setting does:
 
 - **supported**: Ottla applies the value.
-- **n/a**: the setting concerns a part that Ottla does not have, such as the JVM or its thread pools. It has no effect.
-- **accepted**: the value is checked, stored and returned to clients, but has no effect yet. Ottla logs a warning if it is not the default.
+- **n/a**: the setting concerns a part that Ottla does not have, such as the JVM or its thread \
+                    pools. It has no effect.
+- **accepted**: the value is checked, stored and returned to clients, but has no effect yet. Ottla \
+                    logs a warning if it is not the default.
 
-Ottla refuses to start with settings that it cannot ignore safely: custom authorizers and policies, other storage plugins, TLS without a key,
+Ottla refuses to start with settings that it cannot ignore safely: custom authorizers and \
+                    policies, other storage plugins, TLS without a key,
 and SASL without a supported mechanism.
 
-The column *change* shows whether a setting can be changed at runtime: *restart* (no), *broker* (for a single broker), *cluster* (for a
+The column *change* shows whether a setting can be changed at runtime: *restart* (no), *broker* \
+                    (for a single broker), *cluster* (for a
 single broker or all). Internal settings are marked with `*`.
 
-The first value that exists applies: topic or group, dynamic broker setting, dynamic default of all brokers, `--override`,
+The first value that exists applies: topic or group, dynamic broker setting, dynamic default of \
+                    all brokers, `--override`,
 `server.properties`, default.
 
 - Settings that begin with `ottla.` exist only in Ottla. Apache Kafka ignores them.
 - Unknown settings are ignored with a warning.
-- Of the JVM options in `KAFKA_OPTS` and [the other variables](security.md#options-of-the-jvm), these have an effect:
-  `-Djava.security.auth.login.config` and the properties that its file refers to, `-Djava.security.krb5.conf`,
-  `-Djava.security.krb5.realm`, `-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls`, `-Djavax.net.ssl.trustStore` and
-  `-Djavax.net.ssl.trustStorePassword` (where the settings name no trust store), and the `-javaagent` of the
-  [JMX exporter](kafka-dashboards.md). Options that restrict access prevent the start if Ottla cannot apply them.
+- Of the JVM options in `KAFKA_OPTS` and [the other variables](security.md#options-of-the-jvm), \
+                    these have an effect:
+  `-Djava.security.auth.login.config` and the properties that its file refers to, \
+                    `-Djava.security.krb5.conf`,
+  `-Djava.security.krb5.realm`, `-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls`, \
+                    `-Djavax.net.ssl.trustStore` and
+  `-Djavax.net.ssl.trustStorePassword` (where the settings name no trust store), and the \
+                    `-javaagent` of the
+  [JMX exporter](kafka-dashboards.md). Options that restrict access prevent the start if Ottla \
+                    cannot apply them.
 - Of the settings for TLS and SASL, only key stores and trust stores change at runtime
   ([dynamic security settings](security.md#dynamic-settings)).
 ";
@@ -43,15 +55,16 @@ The first value that exists applies: topic or group, dynamic broker setting, dyn
 fn page() -> String {
     let mut page = HEAD.to_owned();
     page.push_str(
-        "\n## Defaults without a file\n\nWithout a `server.properties`, Ottla starts with these settings:\n\n",
+        "\n## Defaults without a file\n\nWithout a `server.properties`, Ottla starts with these \
+         settings:\n\n",
     );
     page.push_str("<!-- test: file server.properties -->\n\n```properties\n");
     for (key, value) in NO_FILE {
         page.push_str(&format!("{key}={value}\n"));
     }
     page.push_str(
-        "```\n\n<!-- test: run ottla format --config server.properties --cluster-id=\"$(ottla random-uuid)\" --standalone; \
-         start server.properties; clients localhost:9092 -->\n",
+        "```\n\n<!-- test: run ottla format --config server.properties --cluster-id=\"$(ottla \
+         random-uuid)\" --standalone; start server.properties; clients localhost:9092 -->\n",
     );
     for (title, defs) in [
         ("Topics", defs::all(Scope::Topic).collect::<Vec<_>>()),
@@ -73,16 +86,22 @@ fn page() -> String {
 const BALANCER: &str = "
 ## Balancer
 
-These settings exist only as dynamic defaults of all brokers: `ottla config set broker/default ottla.balancer.rate=100000000`.
-They have no effect in `server.properties`. Rates are in bytes per second, for each broker and direction.
+These settings exist only as dynamic defaults of all brokers: `ottla config set broker/default \
+                        ottla.balancer.rate=100000000`.
+They have no effect in `server.properties`. Rates are in bytes per second, for each broker and \
+                        direction.
 
-Other keys with the prefix `ottla.balancer.` hold the state of running operations; `ottla balance`, `ottla broker` and `ottla cluster roll`
-write and delete them. A change of any key with this prefix needs Alter and AlterConfigs on the cluster.
+Other keys with the prefix `ottla.balancer.` hold the state of running operations; `ottla \
+                        balance`, `ottla broker` and `ottla cluster roll`
+write and delete them. A change of any key with this prefix needs Alter and AlterConfigs on the \
+                        cluster.
 
-Tools that manage configs leave these keys alone. DescribeConfigs lists them only for `ottla config get`, the console, and requests that name them.
+Tools that manage configs leave these keys alone. DescribeConfigs lists them only for `ottla \
+                        config get`, the console, and requests that name them.
 The old AlterConfigs request keeps them, and fails if it contains a new value for one.
 
-Apache Kafka stores these keys, but does not validate them, needs only AlterConfigs, and hides their values. Ottla ignores invalid values.
+Apache Kafka stores these keys, but does not validate them, needs only AlterConfigs, and hides \
+                        their values. Ottla ignores invalid values.
 
 | key | default | meaning |
 |-|-|-|
@@ -125,7 +144,10 @@ fn balancer_section(page: &mut String) {
 
 fn section(page: &mut String, title: &str, mut defs: Vec<&'static ConfigDef>) {
     defs.sort_by_key(|def| def.name);
-    let used = defs.iter().filter(|def| def.support == Support::Used).count();
+    let used = defs
+        .iter()
+        .filter(|def| def.support == Support::Used)
+        .count();
     let not_applicable = defs
         .iter()
         .filter(|def| def.support == Support::NotApplicable)
@@ -138,7 +160,9 @@ fn section(page: &mut String, title: &str, mut defs: Vec<&'static ConfigDef>) {
         "\n## {title}\n\n{used} of {} supported{not_applicable}.\n\n",
         defs.len()
     ));
-    page.push_str("| key | type | default | allowed | change | Ottla | meaning |\n|-|-|-|-|-|-|-|\n");
+    page.push_str(
+        "| key | type | default | allowed | change | Ottla | meaning |\n|-|-|-|-|-|-|-|\n",
+    );
     for def in defs {
         page.push_str(&row(def));
     }
@@ -188,12 +212,13 @@ fn configuration_page_matches_the_definitions() {
     let found = std::fs::read_to_string(&path).expect("docs/operating/configs.md exists");
     assert!(
         found == expected,
-        "docs/operating/configs.md is out of date: OTTLA_WRITE_DOCS=1 cargo test -p ottla-config docs_page"
+        "docs/operating/configs.md is out of date: OTTLA_WRITE_DOCS=1 cargo test -p ottla-config \
+         docs_page"
     );
 }
 
-/// Collects the source files that may read configuration values: all modules, and the files of this module that are
-/// used at startup.
+/// Collects the source files that may read configuration values: all modules, and the files of this
+/// module that are used at startup.
 fn readers(folder: &Path, into: &mut String) {
     let entries = std::fs::read_dir(folder).expect("a folder of sources");
     for path in entries.map(|entry| entry.expect("an entry").path()) {
@@ -252,20 +277,29 @@ fn supported_keys_are_read() {
         words.contains(format!("{module}::{}", name.to_uppercase().replace('.', "_")).as_str())
     };
     let gives_default = |key: &str| {
-        let mut topics = defs::all(Scope::Topic).filter(|def| synonyms::topic_default(def.name) == Some(key));
-        let mut groups =
-            defs::all(Scope::Group).filter(|def| synonyms::group_default(def.name).as_deref() == Some(key));
-        topics.any(|def| is_read(Scope::Topic, def.name)) || groups.any(|def| is_read(Scope::Group, def.name))
+        let mut topics =
+            defs::all(Scope::Topic).filter(|def| synonyms::topic_default(def.name) == Some(key));
+        let mut groups = defs::all(Scope::Group)
+            .filter(|def| synonyms::group_default(def.name).as_deref() == Some(key));
+        topics.any(|def| is_read(Scope::Topic, def.name))
+            || groups.any(|def| is_read(Scope::Group, def.name))
     };
     let others = defs::DYNAMIC_ONLY.iter().chain(defs::OTTLA);
-    let idle: Vec<_> = [Scope::Topic, Scope::Broker, Scope::Group, Scope::ClientMetrics]
-        .into_iter()
-        .flat_map(|scope| defs::all(scope).map(move |def| (scope, def)))
-        .chain(others.map(|def| (Scope::Broker, def)))
-        .filter(|(_, def)| def.support == Support::Used)
-        .map(|(scope, def)| (scope, def.name))
-        .filter(|&(scope, name)| !(is_read(scope, name) || scope == Scope::Broker && gives_default(name)))
-        .collect();
+    let idle: Vec<_> = [
+        Scope::Topic,
+        Scope::Broker,
+        Scope::Group,
+        Scope::ClientMetrics,
+    ]
+    .into_iter()
+    .flat_map(|scope| defs::all(scope).map(move |def| (scope, def)))
+    .chain(others.map(|def| (Scope::Broker, def)))
+    .filter(|(_, def)| def.support == Support::Used)
+    .map(|(scope, def)| (scope, def.name))
+    .filter(|&(scope, name)| {
+        !(is_read(scope, name) || scope == Scope::Broker && gives_default(name))
+    })
+    .collect();
     assert!(
         idle.is_empty(),
         "documented as supported, but never read: {idle:?}"

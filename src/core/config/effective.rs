@@ -1,9 +1,9 @@
-//! Effective configuration of a node: `server.properties` with the two layers of dynamic values, and the topic and
-//! group settings that inherit from it.
+//! Effective configuration of a node: `server.properties` with the two layers of dynamic values,
+//! and the topic and group settings that inherit from it.
 //!
-//! The dynamic values come from the metadata image. An [`EffectiveConfig`] is immutable: when the dynamic values change, a
-//! new one is created and passed to the modules. It does not contain the dynamic keys of the balancer, which are numerous
-//! and change often.
+//! The dynamic values come from the metadata image. An [`EffectiveConfig`] is immutable: when the
+//! dynamic values change, a new one is created and passed to the modules. It does not contain the
+//! dynamic keys of the balancer, which are numerous and change often.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -46,9 +46,9 @@ impl EffectiveConfig {
         Self::new(node, [], [])
     }
 
-    /// Combines the file with the dynamic values of the cluster-wide default and of this broker. Values that are
-    /// invalid or cannot be set dynamically are ignored, as in Kafka. The metadata log can contain them, because the controller
-    /// does not know the file of each node.
+    /// Combines the file with the dynamic values of the cluster-wide default and of this broker.
+    /// Values that are invalid or cannot be set dynamically are ignored, as in Kafka. The metadata
+    /// log can contain them, because the controller does not know the file of each node.
     pub fn new<'a>(
         node: Arc<BrokerConfig>,
         cluster: impl IntoIterator<Item = (&'a str, &'a str)>,
@@ -66,7 +66,8 @@ impl EffectiveConfig {
     fn is_valid(&self) -> bool {
         let closes_listener = |(key, value): (&str, &str)| {
             let key = listener_base(key).unwrap_or(key);
-            matches!(key, "max.connections" | "max.connection.creation.rate") && value.trim().parse() == Ok(0)
+            matches!(key, "max.connections" | "max.connection.creation.rate")
+                && value.trim().parse() == Ok(0)
         };
         value_rules(self).is_empty()
             && group_rules::problems(self).is_empty()
@@ -76,8 +77,9 @@ impl EffectiveConfig {
                 .any(closes_listener)
     }
 
-    /// Applies the dynamic values one at a time, and skips those that fail validation. Unlike Kafka, it keeps the valid
-    /// ones: falling back to the configuration file could shorten the retention and delete data.
+    /// Applies the dynamic values one at a time, and skips those that fail validation. Unlike
+    /// Kafka, it keeps the valid ones: falling back to the configuration file could shorten the
+    /// retention and delete data.
     fn valid_part(&self) -> Self {
         let mut valid = Self::of_file(self.node.clone());
         let cluster = self.cluster_pairs().map(|pair| (Some(pair), None));
@@ -149,7 +151,10 @@ impl EffectiveConfig {
     }
 
     /// Returns the effective settings of a topic with these overrides.
-    pub fn topic<'a>(&'a self, own: impl IntoIterator<Item = (&'a str, &'a str)>) -> TopicSettings<'a> {
+    pub fn topic<'a>(
+        &'a self,
+        own: impl IntoIterator<Item = (&'a str, &'a str)>,
+    ) -> TopicSettings<'a> {
         TopicSettings {
             broker: self,
             own: own.into_iter().collect(),
@@ -157,14 +162,18 @@ impl EffectiveConfig {
     }
 
     /// Returns the effective settings of a group with these overrides.
-    pub fn group<'a>(&'a self, own: impl IntoIterator<Item = (&'a str, &'a str)>) -> GroupSettings<'a> {
+    pub fn group<'a>(
+        &'a self,
+        own: impl IntoIterator<Item = (&'a str, &'a str)>,
+    ) -> GroupSettings<'a> {
         GroupSettings {
             broker: self,
             own: own.into_iter().collect(),
         }
     }
 
-    /// Returns the value of a key for a listener: the listener-specific value if it is set, otherwise the general one.
+    /// Returns the value of a key for a listener: the listener-specific value if it is set,
+    /// otherwise the general one.
     pub fn of_listener<T: FromValue>(&self, listener: &str, key: Key<T>) -> T {
         let own = self.text(&format!("listener.name.{}.{key}", listener.to_lowercase()));
         let own = own.and_then(|text| parse_value(key.def, text).ok());
@@ -183,7 +192,8 @@ impl EffectiveConfig {
             .map(|(key, value)| (key.as_str(), value.as_str()))
     }
 
-    /// Returns the unparsed effective value of a broker key, which can be unknown. `None` if only the default applies.
+    /// Returns the unparsed effective value of a broker key, which can be unknown. `None` if only
+    /// the default applies.
     pub(super) fn text(&self, key: &str) -> Option<&str> {
         self.merged.get(key).map(String::as_str)
     }
@@ -216,8 +226,8 @@ impl EffectiveConfig {
                 synonyms.extend(value.map(|value| (origin, name.clone(), value.to_owned())));
             }
         }
-        // Skip synonyms with a higher precedence than the key itself. For example, a listener-specific key does not
-        // apply to the general key.
+        // Skip synonyms with a higher precedence than the key itself. For example, a
+        // listener-specific key does not apply to the general key.
         synonyms
             .into_iter()
             .skip_while(|(_, synonym, _)| synonym != name)
@@ -243,7 +253,8 @@ pub enum Origin {
     Group = 8,
 }
 
-/// Effective settings of a topic. Keys that the topic does not override are inherited from the broker.
+/// Effective settings of a topic. Keys that the topic does not override are inherited from the
+/// broker.
 pub struct TopicSettings<'a> {
     broker: &'a EffectiveConfig,
     own: BTreeMap<&'a str, &'a str>,
@@ -259,7 +270,8 @@ impl Settings<keys::Topic> for TopicSettings<'_> {
     }
 }
 
-/// Effective settings of a group. Keys that the group does not override are inherited from the broker.
+/// Effective settings of a group. Keys that the group does not override are inherited from the
+/// broker.
 pub struct GroupSettings<'a> {
     broker: &'a EffectiveConfig,
     own: BTreeMap<&'a str, &'a str>,
@@ -294,8 +306,8 @@ impl Settings<keys::ClientMetrics> for ClientMetricsSettings<'_> {
     }
 }
 
-/// Returns the default of a key that is allowed in `server.properties`. Kafka reports no default for keys that can only
-/// be set dynamically.
+/// Returns the default of a key that is allowed in `server.properties`. Kafka reports no default
+/// for keys that can only be set dynamically.
 fn file_default(name: &str) -> Option<&'static str> {
     let is_dynamic_only = defs::DYNAMIC_ONLY.iter().any(|def| def.name == name);
     defs::find(Scope::Broker, name)
@@ -304,8 +316,9 @@ fn file_default(name: &str) -> Option<&'static str> {
         .value()
 }
 
-/// Applies a layer of dynamic values. Each value replaces all synonyms of its key in the lower layers, regardless of
-/// their precedence: dynamic `log.retention.hours` overrides `log.retention.ms` from the file.
+/// Applies a layer of dynamic values. Each value replaces all synonyms of its key in the lower
+/// layers, regardless of their precedence: dynamic `log.retention.hours` overrides
+/// `log.retention.ms` from the file.
 fn apply_layer(merged: &mut BTreeMap<String, String>, layer: &BTreeMap<String, String>) {
     for (key, value) in layer {
         for synonym in broker_synonyms_without_listeners(key) {
@@ -431,10 +444,16 @@ mod tests {
         let own = "listener.name.plaintext.max.connections";
         let node = node(&[("max.connections", "100"), (own, "10")]);
         let file = EffectiveConfig::of_file(node.clone());
-        let of = |config: &EffectiveConfig, listener| config.of_listener(listener, keys::MAX_CONNECTIONS);
+        let of = |config: &EffectiveConfig, listener| {
+            config.of_listener(listener, keys::MAX_CONNECTIONS)
+        };
         assert_eq!((of(&file, "PLAINTEXT"), of(&file, "CONTROLLER")), (10, 100));
-        let dynamic = EffectiveConfig::new(node, [("max.connections", "50"), (own, "5")], [(own, "6")]);
-        assert_eq!((of(&dynamic, "PLAINTEXT"), of(&dynamic, "CONTROLLER")), (6, 50));
+        let dynamic =
+            EffectiveConfig::new(node, [("max.connections", "50"), (own, "5")], [(own, "6")]);
+        assert_eq!(
+            (of(&dynamic, "PLAINTEXT"), of(&dynamic, "CONTROLLER")),
+            (6, 50)
+        );
     }
 
     #[test]
@@ -446,19 +465,27 @@ mod tests {
                 .get(keys::topic::RETENTION_MS),
             604_800_000
         );
-        assert_eq!(effective.topic([]).get(keys::topic::INTERNAL_SEGMENT_BYTES), None);
+        assert_eq!(
+            effective.topic([]).get(keys::topic::INTERNAL_SEGMENT_BYTES),
+            None
+        );
         assert_eq!(effective.topic([]).get(keys::topic::FLUSH_MS), i64::MAX);
     }
 
     #[test]
     fn groups_fall_back_to_the_broker() {
-        let effective = EffectiveConfig::of_file(node(&[("group.consumer.session.timeout.ms", "50000")]));
+        let effective =
+            EffectiveConfig::of_file(node(&[("group.consumer.session.timeout.ms", "50000")]));
         assert_eq!(
-            effective.group([]).get(keys::group::CONSUMER_SESSION_TIMEOUT_MS),
+            effective
+                .group([])
+                .get(keys::group::CONSUMER_SESSION_TIMEOUT_MS),
             50_000
         );
         assert_eq!(
-            effective.group([]).get(keys::group::SHARE_AUTO_OFFSET_RESET),
+            effective
+                .group([])
+                .get(keys::group::SHARE_AUTO_OFFSET_RESET),
             "latest"
         );
     }

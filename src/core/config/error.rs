@@ -31,7 +31,9 @@ impl ConfigError {
     }
 
     pub(super) fn invalid_value(name: &str, value: &str, why: &str) -> Self {
-        Self::invalid(format!("Invalid value {value} for configuration {name}: {why}"))
+        Self::invalid(format!(
+            "Invalid value {value} for configuration {name}: {why}"
+        ))
     }
 }
 
@@ -41,7 +43,8 @@ impl ConfigError {
 pub struct SettingError {
     pub key: String,
     pub problem: String,
-    /// Source of the value, such as a line of `server.properties`. Added by [`super::BrokerConfig::locate`].
+    /// Source of the value, such as a line of `server.properties`. Added by
+    /// [`super::BrokerConfig::locate`].
     pub(super) location: Option<ValueLocation>,
 }
 

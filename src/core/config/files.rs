@@ -21,6 +21,8 @@ pub fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
 
     // Some files in /proc have the size 0, and no end.
     let mut bytes = Vec::new();
-    File::open(path)?.take(metadata.len()).read_to_end(&mut bytes)?;
+    File::open(path)?
+        .take(metadata.len())
+        .read_to_end(&mut bytes)?;
     Ok(bytes)
 }

@@ -1,6 +1,6 @@
-//! Consistency rules for group settings. They prevent configurations in which members always miss their session
-//! timeout, such as a heartbeat interval of 60 s with a session timeout of 30 s. They also check the lists of
-//! assignors and client tags.
+//! Consistency rules for group settings. They prevent configurations in which members always miss
+//! their session timeout, such as a heartbeat interval of 60 s with a session timeout of 30 s. They
+//! also check the lists of assignors and client tags.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -59,7 +59,8 @@ const RANGES: &[[Key<i32>; 3]] = &[
     ],
 ];
 
-/// Name and Java class of one of Kafka's built-in assignors. Kafka also accepts custom classes, which Ottla cannot load.
+/// Name and Java class of one of Kafka's built-in assignors. Kafka also accepts custom classes,
+/// which Ottla cannot load.
 type Assignor = (&'static str, &'static str);
 
 const CONSUMER_ASSIGNORS: &[Assignor] = &[
@@ -130,15 +131,16 @@ pub(super) fn tags_problem(config: &BrokerConfig) -> Option<SettingError> {
     duplicate_tags(key, config.raw_value(key)?).map(|why| SettingError::new(key, why))
 }
 
-/// Returns an error message if a list of client tags has duplicates. Takes the unparsed value, because parsing a list
-/// removes duplicates.
+/// Returns an error message if a list of client tags has duplicates. Takes the unparsed value,
+/// because parsing a list removes duplicates.
 pub(super) fn duplicate_tags(key: &str, text: &str) -> Option<String> {
     let mut seen = HashSet::new();
     let is_distinct = split_list(text).into_iter().all(|tag| seen.insert(tag));
     (!is_distinct).then(|| format!("{key} must not contain duplicate tag keys."))
 }
 
-/// Rejects assignors that Ottla does not have, and assignors that are listed both by name and by class.
+/// Rejects assignors that Ottla does not have, and assignors that are listed both by name and by
+/// class.
 pub(super) fn assignor_problems(config: &impl Settings) -> Vec<SettingError> {
     let mut problems = Vec::new();
     for (key, known) in [
@@ -149,7 +151,9 @@ pub(super) fn assignor_problems(config: &impl Settings) -> Vec<SettingError> {
         for entry in config.get(key) {
             let why = match assignor_name(known, &entry) {
                 Some(name) if seen.insert(name) => continue,
-                Some(name) => format!("the assignor {name} is listed twice; remove one of the entries"),
+                Some(name) => {
+                    format!("the assignor {name} is listed twice; remove one of the entries")
+                }
                 None => {
                     let names: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
                     format!(
@@ -164,8 +168,12 @@ pub(super) fn assignor_problems(config: &impl Settings) -> Vec<SettingError> {
     problems
 }
 
-/// Returns an error message if the values of a group select a task assignor that the broker does not list.
-pub(super) fn unknown_streams_assignor(own: &BTreeMap<&str, &str>, broker: &impl Settings) -> Option<String> {
+/// Returns an error message if the values of a group select a task assignor that the broker does
+/// not list.
+pub(super) fn unknown_streams_assignor(
+    own: &BTreeMap<&str, &str>,
+    broker: &impl Settings,
+) -> Option<String> {
     let key = keys::group::STREAMS_ASSIGNOR_NAME.name();
     let name = own.get(key)?.trim();
     let entries = broker.get(keys::GROUP_STREAMS_ASSIGNORS);
@@ -175,7 +183,9 @@ pub(super) fn unknown_streams_assignor(own: &BTreeMap<&str, &str>, broker: &impl
         .collect();
     (!names.contains(&name)).then(|| {
         let names = names.join(", ");
-        format!("{key} '{name}' is not a registered task assignor. Registered assignors are: [{names}].")
+        format!(
+            "{key} '{name}' is not a registered task assignor. Registered assignors are: [{names}]."
+        )
     })
 }
 

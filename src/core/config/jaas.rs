@@ -1,9 +1,9 @@
-//! Parser for JAAS login modules and their options. It uses the same grammar as Kafka (that of Java's
-//! `StreamTokenizer`). Only Kafka's modules for PLAIN, SCRAM and OAUTHBEARER and Java's Kerberos module are supported;
-//! classes are never loaded by name.
+//! Parser for JAAS login modules and their options. It uses the same grammar as Kafka (that of
+//! Java's `StreamTokenizer`). Only Kafka's modules for PLAIN, SCRAM and OAUTHBEARER and Java's
+//! Kerberos module are supported; classes are never loaded by name.
 //!
-//! `sasl.jaas.config` contains one module ([`parse`]). A file that `java.security.auth.login.config` names contains
-//! sections of modules ([`Sections`]):
+//! `sasl.jaas.config` contains one module ([`parse`]). A file that
+//! `java.security.auth.login.config` names contains sections of modules ([`Sections`]):
 //! ```text
 //! org.apache.kafka.common.security.plain.PlainLoginModule required username="admin" user_admin="secret" user_bob='x';
 //! ```
@@ -83,17 +83,20 @@ impl Options {
         self.0.get(name).map(String::as_str)
     }
 
-    /// Returns the options whose names start with `prefix`. The returned names do not include the prefix.
+    /// Returns the options whose names start with `prefix`. The returned names do not include the
+    /// prefix.
     pub fn with_prefix<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
-        let behind =
-            move |(key, value): (&'a String, &'a String)| Some((key.strip_prefix(prefix)?, value.as_str()));
+        let behind = move |(key, value): (&'a String, &'a String)| {
+            Some((key.strip_prefix(prefix)?, value.as_str()))
+        };
         self.0.iter().filter_map(behind)
     }
 
     /// Returns the PLAIN users and their passwords.
     pub fn users(self) -> impl Iterator<Item = (String, String)> {
-        let user =
-            |(key, password): (String, String)| Some((key.strip_prefix("user_")?.to_owned(), password));
+        let user = |(key, password): (String, String)| {
+            Some((key.strip_prefix("user_")?.to_owned(), password))
+        };
         self.0.into_iter().filter_map(user)
     }
 
@@ -117,7 +120,8 @@ impl Options {
     }
 }
 
-/// Replaces each `${name}` with the value of that system property. The error is the name of an undefined one.
+/// Replaces each `${name}` with the value of that system property. The error is the name of an
+/// undefined one.
 fn expand<'a>(text: &'a str, properties: &BTreeMap<String, String>) -> Result<String, &'a str> {
     let mut expanded = String::new();
     let mut rest = text;
@@ -139,7 +143,8 @@ fn expand<'a>(text: &'a str, properties: &BTreeMap<String, String>) -> Result<St
     Ok(expanded + rest)
 }
 
-/// Reason why login modules cannot be read. It never contains the value of an option, which may be a password.
+/// Reason why login modules cannot be read. It never contains the value of an option, which may be
+/// a password.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum JaasError {
     #[error(transparent)]
@@ -148,13 +153,18 @@ pub(super) enum JaasError {
     Syntax(String),
     #[error("unsupported login module {0}; Ottla supports {known}", known = MODULES.map(|(name, _)| name).join(", "))]
     Module(String),
-    #[error("{option} refers to an undefined system property; add -D{property}=VALUE to KAFKA_OPTS")]
+    #[error(
+        "{option} refers to an undefined system property; add -D{property}=VALUE to KAFKA_OPTS"
+    )]
     Undefined { option: String, property: String },
     #[error("{0} refers to an empty system property; give it a value")]
     Empty(String),
     /// An error in a section of a JAAS file.
     #[error("{name}: {source}")]
-    Section { name: String, source: Box<JaasError> },
+    Section {
+        name: String,
+        source: Box<JaasError>,
+    },
 }
 
 /// Parses one login module.
@@ -174,7 +184,8 @@ fn known(class: &str) -> Option<LoginModule> {
     module.map(|(_, module)| *module)
 }
 
-/// Sections of a JAAS file, such as `KafkaServer { ... };`. Contains the supported login modules by section name.
+/// Sections of a JAAS file, such as `KafkaServer { ... };`. Contains the supported login modules by
+/// section name.
 #[derive(Default)]
 pub(super) struct Sections(BTreeMap<String, Vec<(LoginModule, Options)>>);
 
@@ -190,7 +201,9 @@ impl Sections {
             tokens.sign('{', &format!("after {name}"))?;
             let mut modules = Vec::new();
             while let Some(class) = tokens.word_or('}')? {
-                let options = tokens.options().and_then(|options| options.expand(properties));
+                let options = tokens
+                    .options()
+                    .and_then(|options| options.expand(properties));
                 let options = options.map_err(|source| JaasError::Section {
                     name: name.clone(),
                     source: Box::new(source),
@@ -211,7 +224,8 @@ impl Sections {
         self.0.get(section)?.first()
     }
 
-    /// Returns the options of a module for a listener. The listener's own section takes precedence over `KafkaServer`.
+    /// Returns the options of a module for a listener. The listener's own section takes precedence
+    /// over `KafkaServer`.
     pub fn options(&self, listener: &str, login_module: LoginModule) -> Option<&Options> {
         const ALL: &str = "KafkaServer";
         let own = format!("{}.{ALL}", listener.to_lowercase());
@@ -313,7 +327,8 @@ impl Tokens<'_> {
         }
     }
 
-    /// Skips a comment after its first slash: `/*` up to `*/`, anything else up to the end of the line.
+    /// Skips a comment after its first slash: `/*` up to `*/`, anything else up to the end of the
+    /// line.
     fn skip_comment(&mut self) {
         if self.0.next_if_eq(&'*').is_none() {
             while self.0.next_if(|c| !matches!(c, '\n' | '\r')).is_some() {}
@@ -410,7 +425,10 @@ mod tests {
         );
         let comments =
             "/* of old: user_a=b; */ user_alice // her\n = /x\n \"s\\\"e\\\\c\\tr\\1011\\e\\477\";";
-        assert_eq!(users(comments), [pair("alice", "s\"e\\c\tr\u{41}1e\u{27}7")]);
+        assert_eq!(
+            users(comments),
+            [pair("alice", "s\"e\\c\tr\u{41}1e\u{27}7")]
+        );
         assert_eq!(users("'user_with space'=\"\";"), [pair("with space", "")]);
         assert_eq!(users(";"), []);
     }
@@ -420,13 +438,19 @@ mod tests {
         for (text, part) in [
             (String::new(), "class"),
             (PLAIN.to_owned(), "required"),
-            (format!("{PLAIN} needed user_a=hush;"), "required, requisite"),
+            (
+                format!("{PLAIN} needed user_a=hush;"),
+                "required, requisite",
+            ),
             (format!("{PLAIN} required user_a=hush"), "semicolon"),
             (
                 format!("{PLAIN} required user_a hush;"),
                 "'=' after option user_a",
             ),
-            (format!("{PLAIN} required user_a=12hush;"), "value of user_a"),
+            (
+                format!("{PLAIN} required user_a=12hush;"),
+                "value of user_a",
+            ),
             (format!("{PLAIN} required user_a=;"), "value of user_a"),
             (format!("{PLAIN} required ,user_a=hush;"), "','"),
             (
@@ -445,8 +469,9 @@ mod tests {
     #[test]
     fn a_file_has_sections_and_a_listener_its_own() {
         let text = format!(
-            "// of the brokers\nKafkaServer {{\n  com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true;\n  \
-             {PLAIN} required user_a=\"x\";\n}};\nsafe.KafkaServer {{ {PLAIN} required user_b=\"y\"; }};\nClient {{ }};"
+            "// of the brokers\nKafkaServer {{\n  com.sun.security.auth.module.Krb5LoginModule \
+             required useKeyTab=true;\n  {PLAIN} required user_a=\"x\";\n}};\nsafe.KafkaServer {{ \
+             {PLAIN} required user_b=\"y\"; }};\nClient {{ }};"
         );
         let sections = Sections::parse(&text, &BTreeMap::new()).unwrap();
         let users = |listener: &str| {
@@ -460,7 +485,10 @@ mod tests {
         for (text, part) in [
             ("KafkaServer".to_owned(), "'{' after KafkaServer"),
             ("{ }".to_owned(), "name of a section"),
-            ("KafkaServer { }".to_owned(), "';' after section KafkaServer"),
+            (
+                "KafkaServer { }".to_owned(),
+                "';' after section KafkaServer",
+            ),
             (
                 format!("KafkaServer {{ {PLAIN} required user_a=hush }};"),
                 "KafkaServer: expected the name of an option or a semicolon, not '}'",

@@ -1,5 +1,6 @@
-//! JVM settings for Apache Kafka that are not in `server.properties`: the options in variables such as `KAFKA_OPTS`,
-//! and the JAAS file that one of them names. With them, Ottla can run under an existing Kafka service definition.
+//! JVM settings for Apache Kafka that are not in `server.properties`: the options in variables such
+//! as `KAFKA_OPTS`, and the JAAS file that one of them names. With them, Ottla can run under an
+//! existing Kafka service definition.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,8 +16,8 @@ use super::sasl::SaslMechanism;
 use super::sasl::oauth::strimzi;
 use super::tls::StoreLocation;
 
-/// Variables whose options reach the JVM of a broker. A later one takes precedence. The JVM itself reads those with `JAVA`
-/// in their name, and Kafka's scripts pass the others.
+/// Variables whose options reach the JVM of a broker. A later one takes precedence. The JVM itself
+/// reads those with `JAVA` in their name, and Kafka's scripts pass the others.
 pub const JVM_VARIABLES: [&str; 10] = [
     "JAVA_TOOL_OPTIONS",
     "JDK_JAVA_OPTIONS",
@@ -31,7 +32,8 @@ pub const JVM_VARIABLES: [&str; 10] = [
 ];
 pub(super) const LOGIN_FILE: &str = "java.security.auth.login.config";
 
-/// An option of the JVM. The type does not implement `Debug`, because options can contain passwords.
+/// An option of the JVM. The type does not implement `Debug`, because options can contain
+/// passwords.
 #[derive(Clone)]
 pub(super) struct JavaOption {
     pub variable: &'static str,
@@ -94,7 +96,8 @@ pub(super) struct JavaOptions {
     oauth_variables: BTreeMap<&'static str, String>,
 }
 
-/// JAAS file, read once at startup. A read or parse error is only reported if a listener needs the file.
+/// JAAS file, read once at startup. A read or parse error is only reported if a listener needs the
+/// file.
 struct LoginFile {
     path: String,
     sections: Result<Sections, JaasError>,
@@ -146,7 +149,10 @@ impl JavaOptions {
     }
 
     /// Returns the first supported module in a section of the JAAS file.
-    pub fn first_login_module(&self, section: &str) -> Result<Option<&(LoginModule, Options)>, SettingError> {
+    pub fn first_login_module(
+        &self,
+        section: &str,
+    ) -> Result<Option<&(LoginModule, Options)>, SettingError> {
         let Some(file) = &self.login_file else {
             return Ok(None);
         };
@@ -170,8 +176,8 @@ impl JavaOptions {
 
 impl LoginFile {
     fn read(path: &str, properties: &BTreeMap<String, String>) -> Self {
-        // The path starts with `=` if the property was set with `==`, which makes Java ignore other login files. It can
-        // also be a file URL.
+        // The path starts with `=` if the property was set with `==`, which makes Java ignore other
+        // login files. It can also be a file URL.
         let path = path.trim_start_matches('=');
         let path = path.strip_prefix("file:").unwrap_or(path);
         let text = fs::read_to_string(path).map_err(JaasError::File);
@@ -183,14 +189,17 @@ impl LoginFile {
 }
 
 impl BrokerConfig {
-    /// Returns the options of a mechanism's login module for a listener. `sasl.jaas.config` takes precedence over the
-    /// JAAS file. `None` if neither is set. The error contains the key.
+    /// Returns the options of a mechanism's login module for a listener. `sasl.jaas.config` takes
+    /// precedence over the JAAS file. `None` if neither is set. The error contains the key.
     pub(super) fn login_module(
         &self,
         listener: &Listener,
         mechanism: SaslMechanism,
     ) -> Result<Option<Options>, SettingError> {
-        let (own, kind) = (listener.name.to_lowercase(), mechanism.name().to_lowercase());
+        let (own, kind) = (
+            listener.name.to_lowercase(),
+            mechanism.name().to_lowercase(),
+        );
         let key = format!("listener.name.{own}.{kind}.sasl.jaas.config");
         let expected = LoginModule::of(mechanism);
         if let Some(text) = self.raw_value(&key) {
@@ -209,7 +218,10 @@ impl BrokerConfig {
         match &file.sections {
             Ok(sections) => Ok(sections.options(&listener.name, expected).cloned()),
             Err(why) => {
-                let why = format!("not set, and {} ({LOGIN_FILE}) cannot be used: {why}", file.path);
+                let why = format!(
+                    "not set, and {} ({LOGIN_FILE}) cannot be used: {why}",
+                    file.path
+                );
                 Err(SettingError::new(key, why))
             }
         }

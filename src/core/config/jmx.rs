@@ -1,4 +1,5 @@
-//! JMX options in the environment of Apache Kafka. The `-javaagent` of Prometheus' JMX exporter configures the metrics (decision 47).
+//! JMX options in the environment of Apache Kafka. The `-javaagent` of Prometheus' JMX exporter
+//! configures the metrics (decision 47).
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,8 @@ impl<'a> Exporter<'a> {
         (!host.contains(['=', '/', ','])).then_some(Self { jar, address, file })
     }
 
-    /// Returns whether the version is before 1.0, according to the file names in the jar, or else to the name of the jar.
+    /// Returns whether the version is before 1.0, according to the file names in the jar, or else
+    /// to the name of the jar.
     fn is_version_0(&self) -> bool {
         const PACKAGE_OF_VERSION_1: &str = "io/prometheus/metrics/";
         match std::fs::read(self.jar) {
@@ -51,14 +53,20 @@ fn agents(environment: Environment<'_>) -> Vec<(&'static str, String)> {
 }
 
 /// Adds the address, the file and the version of the exporter, unless these keys are set.
-pub(super) fn add_defaults(originals: &mut BTreeMap<String, OriginalValue>, environment: Environment<'_>) {
+pub(super) fn add_defaults(
+    originals: &mut BTreeMap<String, OriginalValue>,
+    environment: Environment<'_>,
+) {
     let agents = agents(environment);
     let Some(exporter) = agents.iter().find_map(|(_, agent)| Exporter::parse(agent)) else {
         return;
     };
     let version = if exporter.is_version_0() { "0" } else { "1" };
     for (key, value) in [
-        (keys::OTTLA_METRICS_LISTENERS.name(), exporter.address.as_str()),
+        (
+            keys::OTTLA_METRICS_LISTENERS.name(),
+            exporter.address.as_str(),
+        ),
         (keys::OTTLA_METRICS_EXPORTER_FILE.name(), exporter.file),
         (keys::OTTLA_METRICS_EXPORTER_VERSION.name(), version),
     ] {
@@ -89,7 +97,8 @@ pub(super) fn warnings(environment: Environment<'_>) -> Vec<String> {
         .chain(others)
         .map(|option| {
             format!(
-                "{option} has no effect without a JVM; {listeners}=host:port serves metrics for Prometheus"
+                "{option} has no effect without a JVM; {listeners}=host:port serves metrics for \
+                 Prometheus"
             )
         })
         .collect()
@@ -119,7 +128,10 @@ mod tests {
                 |name: &str| (name == "EXTRA_ARGS").then(|| format!("-Xmx1g -javaagent:{agents}"));
             let mut originals = BTreeMap::new();
             add_defaults(&mut originals, &environment);
-            let values: Vec<_> = originals.into_values().map(|original| original.value).collect();
+            let values: Vec<_> = originals
+                .into_values()
+                .map(|original| original.value)
+                .collect();
             assert_eq!(values.join(" "), settings);
             assert_eq!(warnings(&environment).len(), warning_count);
             assert!(!warnings(&environment).concat().contains("secret"));

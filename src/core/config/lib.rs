@@ -1,16 +1,18 @@
-//! Configuration: all keys of Apache Kafka 4.4.0, the sources of their values, and the rules for changing them.
+//! Configuration: all keys of Apache Kafka 4.4.0, the sources of their values, and the rules for
+//! changing them.
 //!
-//! Reading order: [`def`] (definition of a key), `defs` (the tables), [`keys`] (their typed constants),
-//! `value` (parsing and formatting),
-//! `synonyms`, [`properties`] and `providers` (the file), `java_options` and `java_restrictions` (JVM settings),
-//! [`broker`] (validated startup configuration), `startup_warnings`, `listeners`, [`tls`], [`sasl`], `peer_connections` (connections to
-//! other nodes), `authorizer`, `console`, `check` (rules that involve several keys), [`effective`] (the file with
-//! dynamic values), [`describe`] (DescribeConfigs), [`alter`] (validation of changes), `client`
-//! (the configuration of clients), [`tiered`], [`balancer`] (settings and state of the balancer), [`releases`] and
-//! [`zookeeper`] (older releases), [`vendors`] (other distributions).
+//! Reading order: [`def`] (definition of a key), `defs` (the tables), [`keys`] (their typed
+//! constants), `value` (parsing and formatting), `synonyms`, [`properties`] and `providers` (the
+//! file), `java_options` and `java_restrictions` (JVM settings), [`broker`] (validated startup
+//! configuration), `startup_warnings`, `listeners`, [`tls`], [`sasl`], `peer_connections`
+//! (connections to other nodes), `authorizer`, `console`, `check` (rules that involve several
+//! keys), [`effective`] (the file with dynamic values), [`describe`] (DescribeConfigs), [`alter`]
+//! (validation of changes), `client` (the configuration of clients), [`tiered`], [`balancer`]
+//! (settings and state of the balancer), [`releases`] and [`zookeeper`] (older releases),
+//! [`vendors`] (other distributions).
 //!
-//! Precedence, highest first: the topic's or group's own value, the dynamic value of this broker, the dynamic
-//! cluster-wide default, the file, the default.
+//! Precedence, highest first: the topic's or group's own value, the dynamic value of this broker,
+//! the dynamic cluster-wide default, the file, the default.
 
 pub mod alter;
 mod authorizer;

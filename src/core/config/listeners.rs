@@ -1,5 +1,5 @@
-//! Listeners: bind addresses, advertised addresses, security protocols, and which listeners are used by the controller
-//! or between brokers. Parsing and validation follow Kafka.
+//! Listeners: bind addresses, advertised addresses, security protocols, and which listeners are
+//! used by the controller or between brokers. Parsing and validation follow Kafka.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -49,7 +49,12 @@ impl SecurityProtocol {
     }
 
     pub(super) fn from_name(name: &str) -> Option<Self> {
-        let all = [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl];
+        let all = [
+            Self::Plaintext,
+            Self::Ssl,
+            Self::SaslPlaintext,
+            Self::SaslSsl,
+        ];
         all.into_iter()
             .find(|protocol| protocol.name().eq_ignore_ascii_case(name))
     }
@@ -58,8 +63,8 @@ impl SecurityProtocol {
 /// An unresolved host and port from the configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
-    /// Host name or address. If empty, a listener binds to all interfaces, and an advertised address contains the host
-    /// name of the machine.
+    /// Host name or address. If empty, a listener binds to all interfaces, and an advertised
+    /// address contains the host name of the machine.
     pub host: String,
     pub port: u16,
 }
@@ -90,11 +95,12 @@ pub struct Listener {
     /// In upper case.
     pub name: String,
     pub protocol: SecurityProtocol,
-    /// Host name or address to bind to. If empty, the listener binds to all interfaces. A host name stands for all
-    /// addresses that it resolves to.
+    /// Host name or address to bind to. If empty, the listener binds to all interfaces. A host name
+    /// stands for all addresses that it resolves to.
     pub host: String,
     pub port: u16,
-    /// Entry in `advertised.listeners`. If `None`, the node advertises the address that it listens on.
+    /// Entry in `advertised.listeners`. If `None`, the node advertises the address that it listens
+    /// on.
     pub advertised: Option<Address>,
     /// Whether this is a controller listener.
     pub is_controller: bool,
@@ -111,10 +117,11 @@ impl Listener {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listeners {
     pub all: Vec<Listener>,
-    /// `controller.listener.names` in upper case. On a broker without the controller role, these listeners are not in
-    /// `all`.
+    /// `controller.listener.names` in upper case. On a broker without the controller role, these
+    /// listeners are not in `all`.
     pub controller_names: Vec<String>,
-    /// Security protocol of the first controller listener, which brokers without the controller role connect to.
+    /// Security protocol of the first controller listener, which brokers without the controller
+    /// role connect to.
     pub controller_protocol: Option<SecurityProtocol>,
     /// Name of the inter-broker listener.
     pub inter_broker: String,
@@ -140,7 +147,8 @@ pub(super) struct ListenerSettings {
     pub listeners: Vec<String>,
     pub advertised: Option<Vec<String>>,
     pub controller_names: Vec<String>,
-    /// `listener.security.protocol.map`. `protocol_map_given` is false if this is the default value.
+    /// `listener.security.protocol.map`. `protocol_map_given` is false if this is the default
+    /// value.
     pub protocol_map: String,
     pub protocol_map_given: bool,
     pub inter_broker_name: Option<String>,
@@ -179,7 +187,9 @@ pub(super) fn parse(settings: &ListenerSettings) -> Result<Listeners, SettingErr
         })
         .collect();
     let inter_broker = inter_broker_name(settings, &protocols)?;
-    let controller_protocol = controller_names.first().and_then(|name| protocols.get(name));
+    let controller_protocol = controller_names
+        .first()
+        .and_then(|name| protocols.get(name));
     let listeners = Listeners {
         all,
         controller_protocol: controller_protocol.copied(),
@@ -195,7 +205,10 @@ type Protocols = BTreeMap<String, SecurityProtocol>;
 
 const MAP: &str = "listener.security.protocol.map";
 
-fn protocol_map(settings: &ListenerSettings, controller_names: &[String]) -> Result<Protocols, SettingError> {
+fn protocol_map(
+    settings: &ListenerSettings,
+    controller_names: &[String],
+) -> Result<Protocols, SettingError> {
     let mut protocols = Protocols::new();
     let mut spellings = BTreeMap::new();
     for entry in settings
@@ -235,14 +248,15 @@ fn protocol_map(settings: &ListenerSettings, controller_names: &[String]) -> Res
     }
 
     let is_secure = |name: &str| {
-        SecurityProtocol::from_name(name).is_some_and(|protocol| protocol != SecurityProtocol::Plaintext)
+        SecurityProtocol::from_name(name)
+            .is_some_and(|protocol| protocol != SecurityProtocol::Plaintext)
     };
     let names = settings
         .listeners
         .iter()
         .map(|entry| entry.split(':').next().unwrap_or_default().to_uppercase());
-    // With the default protocol map, a controller listener with a custom name uses PLAINTEXT. If any listener uses
-    // another protocol, the user must map the controller listener explicitly.
+    // With the default protocol map, a controller listener with a custom name uses PLAINTEXT. If
+    // any listener uses another protocol, the user must map the controller listener explicitly.
     if !settings.protocol_map_given
         && !names
             .chain(controller_names.iter().cloned())
@@ -265,7 +279,8 @@ fn endpoints(
     let mut endpoints: Vec<Endpoint> = Vec::with_capacity(entries.len());
     for entry in entries {
         let Some((name, bind)) = split_endpoint(entry) else {
-            let why = format!("Unable to parse {entry} to a broker endpoint (allowed: NAME://host:port)");
+            let why =
+                format!("Unable to parse {entry} to a broker endpoint (allowed: NAME://host:port)");
             return Err(SettingError::new(key, why));
         };
         let Some(protocol) = protocols.get(&name) else {
@@ -320,8 +335,8 @@ fn check_ports(bound: &[Endpoint], entries: &[String]) -> Result<(), SettingErro
             };
             if !differ {
                 let why = format!(
-                    "Each listener must have a different port unless exactly one listener has an IPv4 address and the \
-                     other IPv6 address, listeners: {}, port: {}",
+                    "Each listener must have a different port unless exactly one listener has an \
+                     IPv4 address and the other IPv6 address, listeners: {}, port: {}",
                     entries.join(","),
                     one.port
                 );
@@ -341,16 +356,18 @@ fn check_advertised(
     const KEY: &str = "advertised.listeners";
     for (name, _, address) in advertised {
         if address.host == "0.0.0.0" {
-            let why =
-                format!("{KEY} cannot use the nonroutable meta-address 0.0.0.0. Use a routable IP address.");
+            let why = format!(
+                "{KEY} cannot use the nonroutable meta-address 0.0.0.0. Use a routable IP address."
+            );
             return Err(SettingError::new(KEY, why));
         }
         let is_bound = bound.iter().any(|(other, ..)| other == name);
         if is_broker && !is_bound && !controller_names.contains(name) {
             let names: Vec<&str> = bound.iter().map(|(name, ..)| name.as_str()).collect();
             let why = format!(
-                "{KEY} listener names must be equal to or a subset of the ones defined in listeners. Found {name}. The \
-                 valid options based on the current configuration are {}",
+                "{KEY} listener names must be equal to or a subset of the ones defined in \
+                 listeners. Found {name}. The valid options based on the current configuration \
+                 are {}",
                 names.join(",")
             );
             return Err(SettingError::new(KEY, why));
@@ -359,7 +376,10 @@ fn check_advertised(
     Ok(())
 }
 
-fn inter_broker_name(settings: &ListenerSettings, protocols: &Protocols) -> Result<String, SettingError> {
+fn inter_broker_name(
+    settings: &ListenerSettings,
+    protocols: &Protocols,
+) -> Result<String, SettingError> {
     const KEY: &str = "inter.broker.listener.name";
     match &settings.inter_broker_name {
         Some(_) if settings.inter_broker_protocol_given => Err(SettingError::new(
@@ -393,19 +413,23 @@ fn check_roles(
             .iter()
             .find(|name| listeners.by_name(name).is_none())
         {
-            let why =
-                format!("{CONTROLLER} must only contain values appearing in listeners; {name} does not");
+            let why = format!(
+                "{CONTROLLER} must only contain values appearing in listeners; {name} does not"
+            );
             return Err(SettingError::new(CONTROLLER, why));
         }
         if !settings.is_broker && listeners.broker().next().is_some() {
             let why = format!(
-                "listeners must only contain listeners of {CONTROLLER} when process.roles=controller"
+                "listeners must only contain listeners of {CONTROLLER} when \
+                 process.roles=controller"
             );
             return Err(SettingError::new("listeners", why));
         }
     } else {
         if listeners.controller().next().is_some() {
-            let why = format!("{CONTROLLER} must not contain a value of listeners when process.roles=broker");
+            let why = format!(
+                "{CONTROLLER} must not contain a value of listeners when process.roles=broker"
+            );
             return Err(SettingError::new(CONTROLLER, why));
         }
         if let Some(name) = listeners
@@ -425,22 +449,26 @@ fn check_roles(
     Ok(())
 }
 
-fn check_broker_listeners(settings: &ListenerSettings, listeners: &Listeners) -> Result<(), SettingError> {
-    let is_offered = |listener: &&Listener| settings.advertised.is_none() || listener.advertised.is_some();
+fn check_broker_listeners(
+    settings: &ListenerSettings,
+    listeners: &Listeners,
+) -> Result<(), SettingError> {
+    let is_offered =
+        |listener: &&Listener| settings.advertised.is_none() || listener.advertised.is_some();
     let offered: Vec<&str> = listeners
         .broker()
         .filter(is_offered)
         .map(|listener| listener.name.as_str())
         .collect();
     if offered.is_empty() {
-        let why = "There must be at least one broker advertised listener. Perhaps all listeners appear in \
-                   controller.listener.names?";
+        let why = "There must be at least one broker advertised listener. Perhaps all listeners \
+                   appear in controller.listener.names?";
         return Err(SettingError::new("listeners", why));
     }
     if !offered.contains(&listeners.inter_broker.as_str()) {
         let why = format!(
-            "inter.broker.listener.name must be a listener name defined in advertised.listeners; it is {}. The valid \
-             options based on currently configured listeners are {}",
+            "inter.broker.listener.name must be a listener name defined in advertised.listeners; \
+             it is {}. The valid options based on currently configured listeners are {}",
             listeners.inter_broker,
             offered.join(",")
         );
@@ -454,7 +482,8 @@ mod tests {
     use super::super::value::split_list;
     use super::*;
 
-    const DEFAULT_MAP: &str = "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT";
+    const DEFAULT_MAP: &str =
+        "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT";
 
     fn settings(listeners: &str, advertised: Option<&str>) -> ListenerSettings {
         ListenerSettings {
@@ -481,10 +510,16 @@ mod tests {
         let client = found.by_name("PLAINTEXT").expect("the client listener");
         assert_eq!((client.host.as_str(), client.port), ("", 9092));
         assert_eq!(
-            client.advertised.as_ref().map(ToString::to_string).as_deref(),
+            client
+                .advertised
+                .as_ref()
+                .map(ToString::to_string)
+                .as_deref(),
             Some("broker.example:19092")
         );
-        let controller = found.by_name("CONTROLLER").expect("the controller listener");
+        let controller = found
+            .by_name("CONTROLLER")
+            .expect("the controller listener");
         assert!(controller.is_controller && controller.protocol == SecurityProtocol::Plaintext);
         assert_eq!((controller.host.as_str(), controller.port), ("::1", 9093));
         assert_eq!(found.inter_broker, "PLAINTEXT");
@@ -497,7 +532,10 @@ mod tests {
             parse(&settings(listeners, advertised)).expect_err("refusal")
         };
         let good = "PLAINTEXT://:9092,CONTROLLER://:9093";
-        assert_eq!(refuse("PLAINTEXT:9092,CONTROLLER://:9093", None).key, "listeners");
+        assert_eq!(
+            refuse("PLAINTEXT:9092,CONTROLLER://:9093", None).key,
+            "listeners"
+        );
         assert_eq!(
             refuse("PLAINTEXT://:9092,CONTROLLER://:9092", None).key,
             "listeners"
@@ -515,12 +553,18 @@ mod tests {
             "listeners"
         );
         assert_eq!(refuse("CONTROLLER://:9093", None).key, "listeners");
-        assert_eq!(refuse("PLAINTEXT://:9092", None).key, "controller.listener.names");
+        assert_eq!(
+            refuse("PLAINTEXT://:9092", None).key,
+            "controller.listener.names"
+        );
         assert_eq!(
             refuse(good, Some("PLAINTEXT://0.0.0.0:9092")).key,
             "advertised.listeners"
         );
-        assert_eq!(refuse(good, Some("SSL://h:9092")).key, "advertised.listeners");
+        assert_eq!(
+            refuse(good, Some("SSL://h:9092")).key,
+            "advertised.listeners"
+        );
         let mut both = settings(good, None);
         both.inter_broker_name = Some("PLAINTEXT".to_owned());
         both.inter_broker_protocol_given = true;
@@ -544,7 +588,8 @@ mod tests {
             "PLAINTEXT://127.0.0.1:9092,SSL://[::1]:9092,CONTROLLER://:9093",
             None,
         ));
-        // The default protocol map does not apply to the controller listener if another listener uses SSL.
+        // The default protocol map does not apply to the controller listener if another listener
+        // uses SSL.
         assert_eq!(found.expect_err("refusal").key, "listeners");
         let mut mapped = settings("A://127.0.0.1:9092,B://[::1]:9092,CONTROLLER://:9093", None);
         mapped.protocol_map = "A:PLAINTEXT,B:PLAINTEXT,CONTROLLER:PLAINTEXT".to_owned();

@@ -1,9 +1,9 @@
-//! Client settings for connections to other nodes of the cluster. Controllers are reached through the first listener in
-//! `controller.listener.names`, brokers through the inter-broker listener. Protocol, key stores and login come from
-//! the respective listener.
+//! Client settings for connections to other nodes of the cluster. Controllers are reached through
+//! the first listener in `controller.listener.names`, brokers through the inter-broker listener.
+//! Protocol, key stores and login come from the respective listener.
 //!
-//! On a node with the controller role, missing client settings do not prevent the start, because the cluster may have
-//! no other nodes.
+//! On a node with the controller role, missing client settings do not prevent the start, because
+//! the cluster may have no other nodes.
 
 use super::broker::BrokerConfig;
 use super::effective::EffectiveConfig;
@@ -25,7 +25,8 @@ pub struct PeerConnectionSettings {
     pub login: Option<LoginSettings>,
 }
 
-/// Credentials of this node for other nodes. The type does not implement `Debug`, because it contains a password.
+/// Credentials of this node for other nodes. The type does not implement `Debug`, because it
+/// contains a password.
 #[derive(Clone, PartialEq)]
 pub struct LoginSettings {
     pub mechanism: SaslMechanism,
@@ -47,8 +48,8 @@ pub enum Credentials {
     Ticket(KerberosClientSettings),
 }
 
-/// Returns the problems with the settings for connections to controllers and to brokers. Empty on nodes with the
-/// controller role.
+/// Returns the problems with the settings for connections to controllers and to brokers. Empty on
+/// nodes with the controller role.
 pub(super) fn problems(config: &BrokerConfig) -> impl Iterator<Item = SettingError> {
     let links = || [config.controller_link(), config.broker_link()];
     let links = (!config.is_controller).then(links);
@@ -56,21 +57,27 @@ pub(super) fn problems(config: &BrokerConfig) -> impl Iterator<Item = SettingErr
 }
 
 impl BrokerConfig {
-    /// Returns this configuration with the dynamic stores of all listeners. They also apply to connections to other
-    /// nodes (KAFKA-8336). Blocks if they refer to a config provider, and fails if that cannot resolve them.
+    /// Returns this configuration with the dynamic stores of all listeners. They also apply to
+    /// connections to other nodes (KAFKA-8336). Blocks if they refer to a config provider, and
+    /// fails if that cannot resolve them.
     pub fn with_dynamic_tls(&self, dynamic: &EffectiveConfig) -> Result<Self, SettingError> {
         let values: Vec<_> = dynamic.dynamic_tls("").collect::<Result<_, _>>()?;
-        let values: Vec<_> = values.iter().map(|(key, value)| (*key, value.as_str())).collect();
+        let values: Vec<_> = values
+            .iter()
+            .map(|(key, value)| (*key, value.as_str()))
+            .collect();
         Ok(self.with(&values))
     }
 
-    /// Returns the address that the settings give other nodes for a listener: its entry in `advertised.listeners`. For
-    /// the first controller listener without a host, the default is this node's entry in `controller.quorum.voters`
-    /// (KAFKA-20380).
+    /// Returns the address that the settings give other nodes for a listener: its entry in
+    /// `advertised.listeners`. For the first controller listener without a host, the default is
+    /// this node's entry in `controller.quorum.voters` (KAFKA-20380).
     pub fn advertised_address(&self, listener: &Listener) -> Option<Address> {
-        let is_for_voters =
-            self.listeners.controller_names.first() == Some(&listener.name) && listener.is_wildcard();
-        let of_voter = self.static_voter_address(self.node_id).filter(|_| is_for_voters);
+        let is_for_voters = self.listeners.controller_names.first() == Some(&listener.name)
+            && listener.is_wildcard();
+        let of_voter = self
+            .static_voter_address(self.node_id)
+            .filter(|_| is_for_voters);
         listener.advertised.clone().or(of_voter)
     }
 
@@ -104,7 +111,10 @@ impl BrokerConfig {
     pub fn broker_link(&self) -> Result<PeerConnectionSettings, SettingError> {
         let name = &self.listeners.inter_broker;
         let listener = self.listeners.by_name(name).ok_or_else(|| {
-            SettingError::new("inter.broker.listener.name", format!("unknown listener {name}"))
+            SettingError::new(
+                "inter.broker.listener.name",
+                format!("unknown listener {name}"),
+            )
         })?;
         self.client_link(listener.clone(), keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL)
     }
@@ -117,27 +127,42 @@ impl BrokerConfig {
     ) -> Result<PeerConnectionSettings, SettingError> {
         let lookup = |key: &str| self.raw_value(key);
         let tls = listener.protocol.has_tls();
-        let mut tls = tls.then(|| client::settings(&lookup, &listener)).transpose()?;
+        let mut tls = tls
+            .then(|| client::settings(&lookup, &listener))
+            .transpose()?;
         if let Some(tls) = tls.as_mut().filter(|tls| tls.truststore.is_none()) {
             tls.truststore = self.java.truststore();
         }
         let login = listener.protocol.has_sasl();
-        let login = login.then(|| self.login(&listener, mechanism_key)).transpose()?;
-        Ok(PeerConnectionSettings { listener, tls, login })
+        let login = login
+            .then(|| self.login(&listener, mechanism_key))
+            .transpose()?;
+        Ok(PeerConnectionSettings {
+            listener,
+            tls,
+            login,
+        })
     }
 
-    fn login(&self, listener: &Listener, mechanism_key: Key<String>) -> Result<LoginSettings, SettingError> {
+    fn login(
+        &self,
+        listener: &Listener,
+        mechanism_key: Key<String>,
+    ) -> Result<LoginSettings, SettingError> {
         let name = self.get(mechanism_key);
         let mechanism = SaslMechanism::from_name(&name).ok_or_else(|| {
             let ours = SaslMechanism::ALL.map(SaslMechanism::name).join(", ");
             let why = format!(
-                "unsupported mechanism {name} for connections to other nodes (listener {}); Ottla supports {ours}",
+                "unsupported mechanism {name} for connections to other nodes (listener {}); Ottla \
+                 supports {ours}",
                 listener.name
             );
             SettingError::new(mechanism_key, why)
         })?;
         let credentials = match mechanism {
-            SaslMechanism::OAuthBearer => Credentials::Token(client_tokens::own_tokens(self, listener)?),
+            SaslMechanism::OAuthBearer => {
+                Credentials::Token(client_tokens::own_tokens(self, listener)?)
+            }
             SaslMechanism::Gssapi => Credentials::Ticket(client_settings(self, listener)?),
             _ => self.password(listener, mechanism)?,
         };
@@ -147,10 +172,17 @@ impl BrokerConfig {
         })
     }
 
-    fn password(&self, listener: &Listener, mechanism: SaslMechanism) -> Result<Credentials, SettingError> {
+    fn password(
+        &self,
+        listener: &Listener,
+        mechanism: SaslMechanism,
+    ) -> Result<Credentials, SettingError> {
         // As in Kafka, `sasl.jaas.config` is only read with a listener and mechanism prefix.
         let (own, name) = (listener.name.to_lowercase(), mechanism.name());
-        let key = format!("listener.name.{own}.{}.sasl.jaas.config", name.to_lowercase());
+        let key = format!(
+            "listener.name.{own}.{}.sasl.jaas.config",
+            name.to_lowercase()
+        );
         let Some(options) = self.login_module(listener, mechanism)? else {
             let why = format!(
                 "connections to listener {} with {name} require a user name and a password",
@@ -163,7 +195,8 @@ impl BrokerConfig {
                 .get("tokenauth")
                 .is_some_and(|value| value.eq_ignore_ascii_case("true"));
         let (user, password) = options.client_credentials().ok_or_else(|| {
-            let why = "connections to other nodes require username=\"...\" and password=\"...\" here";
+            let why =
+                "connections to other nodes require username=\"...\" and password=\"...\" here";
             SettingError::new(key, why)
         })?;
         Ok(if is_token {
@@ -220,10 +253,16 @@ mod tests {
             format!("{SCRAM} username=broker password=\"c\";"),
         );
         let properties = [
-            ("listener.name.controller.plain.sasl.jaas.config", plain.as_str()),
+            (
+                "listener.name.controller.plain.sasl.jaas.config",
+                plain.as_str(),
+            ),
             ("listener.name.safe.scram-sha-512.sasl.jaas.config", &scram),
             ("ssl.truststore.location", "/general.jks"),
-            ("listener.name.controller.ssl.truststore.location", "/own.jks"),
+            (
+                "listener.name.controller.ssl.truststore.location",
+                "/own.jks",
+            ),
             (
                 "listener.name.controller.ssl.endpoint.identification.algorithm",
                 "",
@@ -238,9 +277,17 @@ mod tests {
             } => (mechanism, user, password),
             _ => panic!("not by a password"),
         };
-        let of = |mechanism, user: &str, password: &str| (mechanism, user.to_owned(), password.to_owned());
-        assert_eq!(login(&controllers), of(SaslMechanism::Plain, "ottla", "a b"));
-        assert_eq!(login(&brokers), of(SaslMechanism::ScramSha512, "broker", "c"));
+        let of = |mechanism, user: &str, password: &str| {
+            (mechanism, user.to_owned(), password.to_owned())
+        };
+        assert_eq!(
+            login(&controllers),
+            of(SaslMechanism::Plain, "ottla", "a b")
+        );
+        assert_eq!(
+            login(&brokers),
+            of(SaslMechanism::ScramSha512, "broker", "c")
+        );
         let trust = |link: &PeerConnectionSettings| {
             let tls = link.tls.clone().expect("TLS");
             assert!(tls.keystore.is_some(), "the general key store is shown");
@@ -276,7 +323,8 @@ mod tests {
             (
                 "SASL_PLAINTEXT",
                 &[("sasl.jaas.config", &general)],
-                "plain.sasl.jaas.config: connections to listener CONTROLLER with PLAIN require a user name",
+                "plain.sasl.jaas.config: connections to listener CONTROLLER with PLAIN require a \
+                 user name",
             ),
             ("SASL_PLAINTEXT", &[(own, &server)], "require username="),
             (
@@ -298,7 +346,10 @@ mod tests {
     fn a_node_that_is_alone_needs_nothing_of_it() {
         let properties = [
             ("process.roles", "broker,controller"),
-            ("listeners", "PLAINTEXT://:9092,SAFE://:9094,CONTROLLER://:9093"),
+            (
+                "listeners",
+                "PLAINTEXT://:9092,SAFE://:9094,CONTROLLER://:9093",
+            ),
         ];
         assert_eq!(
             load(
@@ -320,7 +371,10 @@ mod tests {
         let changed = [("listener.name.safe.ssl.truststore.location", "/new.jks")];
         let dynamic = EffectiveConfig::new(file.clone().into(), [], changed);
         let paths = links(&file.with_dynamic_tls(&dynamic).expect("no providers")).map(|link| {
-            let store = link.tls.and_then(|tls| tls.truststore).expect("a trust store");
+            let store = link
+                .tls
+                .and_then(|tls| tls.truststore)
+                .expect("a trust store");
             store.path().expect("a file").display().to_string()
         });
         assert_eq!(paths, ["/old.jks", "/new.jks"]);
@@ -353,7 +407,11 @@ mod tests {
                 ("controller.quorum.voters", "2@two:2,1@one:1"),
             ];
             let config = test_config::load(&own, more, None).expect("a good file");
-            let addresses = config.listeners.all.iter().map(|l| config.advertised_address(l));
+            let addresses = config
+                .listeners
+                .all
+                .iter()
+                .map(|l| config.advertised_address(l));
             let addresses = addresses.map(|address| address.map(|address| address.to_string()));
             addresses.map(Option::unwrap_or_default).collect::<Vec<_>>()
         };
@@ -372,6 +430,8 @@ mod tests {
         ];
         let [controllers, _] = links(&load("SSL", &properties).expect("a good file"));
         let truststore = controllers.tls.and_then(|tls| tls.truststore);
-        assert!(matches!(truststore, Some(StoreLocation::Text { certificates, .. }) if certificates == "c"));
+        assert!(
+            matches!(truststore, Some(StoreLocation::Text { certificates, .. }) if certificates == "c")
+        );
     }
 }

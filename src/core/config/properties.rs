@@ -1,9 +1,9 @@
-//! Parser for Java's `.properties` format, compatible with `java.util.Properties`. Entries keep their line number for
-//! error messages.
+//! Parser for Java's `.properties` format, compatible with `java.util.Properties`. Entries keep
+//! their line number for error messages.
 //!
-//! A backslash at the end of a line continues it on the next one. `#` and `!` start a comment. The key ends at the
-//! first unescaped `=`, `:` or white space. `\t \n \r \f \uXXXX` are escapes; any other escaped character is used
-//! literally. Files are decoded as ISO 8859-1, as in Java.
+//! A backslash at the end of a line continues it on the next one. `#` and `!` start a comment. The
+//! key ends at the first unescaped `=`, `:` or white space. `\t \n \r \f \uXXXX` are escapes; any
+//! other escaped character is used literally. Files are decoded as ISO 8859-1, as in Java.
 
 /// One entry. Entries are in file order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,7 +25,8 @@ pub fn latin1(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| char::from(*byte)).collect()
 }
 
-/// Parses all entries. If a key occurs several times, all its entries are returned; the last one takes effect.
+/// Parses all entries. If a key occurs several times, all its entries are returned; the last one
+/// takes effect.
 pub fn parse(text: &str) -> Result<Vec<Property>, PropertiesError> {
     let mut entries = Vec::new();
     for (line, logical) in logical_lines(text) {
@@ -39,8 +40,8 @@ pub fn parse(text: &str) -> Result<Vec<Property>, PropertiesError> {
     Ok(entries)
 }
 
-/// Joins continuation lines and removes comments, blank lines and leading white space. Returns each line with its
-/// number.
+/// Joins continuation lines and removes comments, blank lines and leading white space. Returns each
+/// line with its number.
 fn logical_lines(text: &str) -> Vec<(usize, String)> {
     let mut lines = Vec::new();
     let mut open: Option<(usize, String)> = None;

@@ -1,10 +1,12 @@
-//! Config providers: replaces `${provider:path:key}` in the values of `server.properties` before they are parsed
-//! (KIP-297).
+//! Config providers: replaces `${provider:path:key}` in the values of `server.properties` before
+//! they are parsed (KIP-297).
 //!
-//! Three of Kafka's providers are supported: environment variables, a properties file, and a directory of files. So are
-//! Strimzi's providers for Secrets and ConfigMaps, and `ottla.KubernetesNodeConfigProvider` for the labels of a node. They
-//! are only used if `config.providers` in the file names them. Of the dynamic values, only the secrets of TLS may refer to them.
-//! Other values appear in responses and errors, so a client could read any file of the node.
+//! Three of Kafka's providers are supported: environment variables, a properties file, and a
+//! directory of files. So are Strimzi's providers for Secrets and ConfigMaps, and
+//! `ottla.KubernetesNodeConfigProvider` for the labels of a node. They are only used if
+//! `config.providers` in the file names them. Of the dynamic values, only the secrets of TLS may
+//! refer to them. Other values appear in responses and errors, so a client could read any file of
+//! the node.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -88,8 +90,10 @@ impl<'a> Providers<'a> {
             .map(|text| split_list(text))
             .unwrap_or_default();
         let mut by_name = BTreeMap::new();
-        // As in Kafka, a provider without a class is ignored, and references to it are not replaced.
-        let has_class = |name: &String| settings.contains_key(&format!("config.providers.{name}.class"));
+        // As in Kafka, a provider without a class is ignored, and references to it are not
+        // replaced.
+        let has_class =
+            |name: &String| settings.contains_key(&format!("config.providers.{name}.class"));
         for name in names.into_iter().filter(has_class) {
             let provider = Provider::new(&name, settings)?;
             by_name.insert(name, provider);
@@ -101,7 +105,8 @@ impl<'a> Providers<'a> {
         })
     }
 
-    /// Replaces all references to configured providers. References that cannot be resolved remain unchanged.
+    /// Replaces all references to configured providers. References that cannot be resolved remain
+    /// unchanged.
     pub fn resolve(&self, value: &str) -> Result<String, ReferenceError> {
         let mut out = String::with_capacity(value.len());
         let mut rest = value;
@@ -129,7 +134,9 @@ impl<'a> Providers<'a> {
         };
         let (path, key) = target.split_once(':').unwrap_or(("", target));
         match provider {
-            Provider::Environment { .. } if !path.is_empty() => Err(ReferenceError::Path(path.to_owned())),
+            Provider::Environment { .. } if !path.is_empty() => {
+                Err(ReferenceError::Path(path.to_owned()))
+            }
             Provider::Environment { allowed } => {
                 let may_read = allowed
                     .as_ref()
@@ -175,18 +182,22 @@ impl Provider {
                     .map(|text| JavaPattern::whole(text, Limits::NAMES));
                 let allowed = pattern.transpose();
                 Ok(Self::Environment {
-                    allowed: allowed
-                        .map_err(|error| SettingError::new(key, format!("invalid pattern: {error}")))?,
+                    allowed: allowed.map_err(|error| {
+                        SettingError::new(key, format!("invalid pattern: {error}"))
+                    })?,
                 })
             }
             "FileConfigProvider" => Ok(Self::File { allowed: paths()? }),
             "DirectoryConfigProvider" => Ok(Self::Directory { allowed: paths()? }),
             "KubernetesSecretConfigProvider" => Ok(Self::Kubernetes(KubernetesObject::Secret)),
-            "KubernetesConfigMapConfigProvider" => Ok(Self::Kubernetes(KubernetesObject::ConfigMap)),
+            "KubernetesConfigMapConfigProvider" => {
+                Ok(Self::Kubernetes(KubernetesObject::ConfigMap))
+            }
             "KubernetesNodeConfigProvider" => Ok(Self::Kubernetes(KubernetesObject::Node)),
             _ => {
                 let why = format!(
-                    "unsupported provider '{class}'; Ottla supports EnvVarConfigProvider, FileConfigProvider and DirectoryConfigProvider, and those for Kubernetes"
+                    "unsupported provider '{class}'; Ottla supports EnvVarConfigProvider, \
+                     FileConfigProvider and DirectoryConfigProvider, and those for Kubernetes"
                 );
                 Err(SettingError::new(key("class"), why))
             }
@@ -194,7 +205,8 @@ impl Provider {
     }
 }
 
-/// Returns a dynamic value of a listener's TLS settings with its references replaced, if it is a secret. Blocks.
+/// Returns a dynamic value of a listener's TLS settings with its references replaced, if it is a
+/// secret. Blocks.
 pub(super) fn resolve_tls_secret(
     config: &BrokerConfig,
     key: &str,
@@ -217,16 +229,21 @@ pub(super) fn resolve_tls_secret(
         .map_err(|error| SettingError::new(key, error))
 }
 
-/// Rejects a secret with which clients are verified if a provider has not resolved a reference in it. The text of the
-/// reference would be the secret.
-pub(super) fn check_resolved(config: &BrokerConfig, key: &str, secret: &str) -> Result<(), SettingError> {
+/// Rejects a secret with which clients are verified if a provider has not resolved a reference in
+/// it. The text of the reference would be the secret.
+pub(super) fn check_resolved(
+    config: &BrokerConfig,
+    key: &str,
+    secret: &str,
+) -> Result<(), SettingError> {
     let mut rest = secret;
     while let Some((_, reference, after)) = next_reference(rest) {
         if let Some((provider, _)) = reference.split_once(':')
             && config.is_set(&format!("config.providers.{provider}.class"))
         {
             let why = format!(
-                "${{{reference}}} has no value, and its text would be the secret. Define the value, and list {provider} in config.providers"
+                "${{{reference}}} has no value, and its text would be the secret. Define the \
+                 value, and list {provider} in config.providers"
             );
             return Err(SettingError::new(key, why));
         }
@@ -243,7 +260,8 @@ fn next_reference(text: &str) -> Option<(&str, &str, &str)> {
 }
 
 fn allowed_paths(key: &str, text: &str) -> Result<Vec<PathBuf>, SettingError> {
-    let fail = |path: &Path, why: &str| SettingError::new(key, format!("Path {} {why}", path.display()));
+    let fail =
+        |path: &Path, why: &str| SettingError::new(key, format!("Path {} {why}", path.display()));
     let read = |item: &str| {
         let path = normalized(Path::new(item));
         match (path.is_absolute(), path.exists()) {
@@ -305,11 +323,16 @@ fn property_of(path: &Path, key: &str, read: ReadFile) -> Result<Option<String>,
         .map(|entry| entry.value))
 }
 
-/// Returns an entry of an object. A key with `*`, such as `*.crt`, selects all matching entries, one after the other.
+/// Returns an entry of an object. A key with `*`, such as `*.crt`, selects all matching entries,
+/// one after the other.
 fn entry_of(kind: KubernetesObject, path: &str, key: &str) -> Result<String, String> {
-    let read = KUBERNETES.get().ok_or("this program cannot access Kubernetes")?;
+    let read = KUBERNETES
+        .get()
+        .ok_or("this program cannot access Kubernetes")?;
     let is_selected = |name: &str| match key.split_once('*') {
-        Some((start, end)) => name.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
+        Some((start, end)) => name
+            .strip_prefix(start)
+            .is_some_and(|rest| rest.ends_with(end)),
         None => name == key,
     };
     let entries = read(kind, path)?
@@ -321,7 +344,11 @@ fn entry_of(kind: KubernetesObject, path: &str, key: &str) -> Result<String, Str
     joined.ok_or_else(|| "it has no such entry".to_owned())
 }
 
-fn content_of(directory: &Path, key: &str, read: ReadFile) -> Result<Option<String>, ReferenceError> {
+fn content_of(
+    directory: &Path,
+    key: &str,
+    read: ReadFile,
+) -> Result<Option<String>, ReferenceError> {
     let file = directory.join(key);
     // The key must be a file directly in the directory, so that `..` cannot escape from it.
     if file.parent() != Some(directory) || !file.is_file() {
@@ -358,7 +385,10 @@ mod tests {
         ]);
         let providers = Providers::from_settings(&known, &environment).expect("providers");
         let resolve = |text: &str| providers.resolve(text).expect("resolved");
-        assert_eq!(resolve("PLAINTEXT://:${env:OTTLA_PORT}!"), "PLAINTEXT://:9192!");
+        assert_eq!(
+            resolve("PLAINTEXT://:${env:OTTLA_PORT}!"),
+            "PLAINTEXT://:9192!"
+        );
         assert_eq!(
             resolve("${env:NOT_SET} ${vault:a:b} ${open"),
             "${env:NOT_SET} ${vault:a:b} ${open"
@@ -380,8 +410,16 @@ mod tests {
             ("config.providers.env.class", "EnvVarConfigProvider"),
         ];
         for (file, key, expected) in [
-            (&providers[..], "listener.name.a.ssl.keystore.password", &*secret),
-            (&providers[..], "listener.name.a.ssl.keystore.type", reference),
+            (
+                &providers[..],
+                "listener.name.a.ssl.keystore.password",
+                &*secret,
+            ),
+            (
+                &providers[..],
+                "listener.name.a.ssl.keystore.type",
+                reference,
+            ),
             (&[], "listener.name.a.ssl.keystore.password", reference),
         ] {
             let config = crate::test_config::load(file, &[], None).expect("a configuration");
@@ -420,8 +458,14 @@ mod tests {
         ]);
         let providers = Providers::from_settings(&known, &environment).expect("providers");
         let resolve = |text: &str| providers.resolve(text).expect("resolved");
-        assert_eq!(resolve(&format!("${{file:{here}/secrets:password}}")), "hidden");
-        assert_eq!(resolve("${file:/etc/passwd:root}"), "${file:/etc/passwd:root}");
+        assert_eq!(
+            resolve(&format!("${{file:{here}/secrets:password}}")),
+            "hidden"
+        );
+        assert_eq!(
+            resolve("${file:/etc/passwd:root}"),
+            "${file:/etc/passwd:root}"
+        );
         let escape = format!("${{file:{here}/../../etc/passwd:root}}");
         assert_eq!(resolve(&escape), escape);
         assert_eq!(

@@ -26,7 +26,8 @@ const fn old(
     }
 }
 
-/// The changes since release 3.3. Thread pools, lingering and features in early access are left out.
+/// The changes since release 3.3. Thread pools, lingering and features in early access are left
+/// out.
 pub const OLD_DEFAULTS: &[OldDefault] = &[
     old(
         "log.message.timestamp.after.max.ms",
@@ -65,7 +66,9 @@ pub const REMOVED_TOPIC_KEYS: [&str; 3] = [
 pub fn first_release_of_topic_key(key: &str) -> Option<&'static str> {
     match key {
         "message.timestamp.before.max.ms" | "message.timestamp.after.max.ms" => Some("3.6"),
-        "compression.gzip.level" | "compression.lz4.level" | "compression.zstd.level" => Some("3.8"),
+        "compression.gzip.level" | "compression.lz4.level" | "compression.zstd.level" => {
+            Some("3.8")
+        }
         "remote.log.copy.disable" | "remote.log.delete.on.disable" => Some("3.9"),
         "errors.deadletterqueue.group.enable"
         | "max.decompressed.message.bytes"
@@ -103,9 +106,12 @@ impl Replacement {
             ]),
             "delegation.token.master.key" => Self::Keys(&["delegation.token.secret.key"]),
             "port" | "host.name" => Self::Advice("Only listeners applies"),
-            "advertised.port" | "advertised.host.name" => Self::Advice("Only advertised.listeners applies"),
+            "advertised.port" | "advertised.host.name" => {
+                Self::Advice("Only advertised.listeners applies")
+            }
             "control.plane.listener.name" => Self::Advice(
-                "That listener now accepts all requests, and controllers use controller.listener.names",
+                "That listener now accepts all requests, and controllers use \
+                 controller.listener.names",
             ),
             "quota.producer.default" => {
                 Self::Advice("Set producer_byte_rate with kafka-configs.sh --client-defaults")
@@ -131,13 +137,16 @@ impl Replacement {
             | "message.format.version"
             | "offsets.commit.required.acks"
             | "reserved.broker.max.id" => Self::Nothing,
-            _ if key.starts_with("zookeeper.") || key.starts_with("password.encoder.") => Self::Nothing,
+            _ if key.starts_with("zookeeper.") || key.starts_with("password.encoder.") => {
+                Self::Nothing
+            }
             _ => return None,
         })
     }
 }
 
-/// Returns a warning if `key` is a removed setting that had an effect, unless `is_set` is true for its replacements.
+/// Returns a warning if `key` is a removed setting that had an effect, unless `is_set` is true for
+/// its replacements.
 pub fn removal_warning(key: &str, value: &str, is_set: impl Fn(&str) -> bool) -> Option<String> {
     match Replacement::of(key, value)? {
         Replacement::Keys(keys) => {
@@ -172,7 +181,11 @@ mod tests {
         let warning = removal_warning("message.timestamp.difference.max.ms", "5", |key| {
             key.contains("before")
         });
-        assert!(warning.unwrap().ends_with("set message.timestamp.after.max.ms=5"));
+        assert!(
+            warning
+                .unwrap()
+                .ends_with("set message.timestamp.after.max.ms=5")
+        );
         assert!(
             !removal_warning("delegation.token.master.key", "hunter2", |_| false)
                 .unwrap()

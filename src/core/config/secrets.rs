@@ -1,7 +1,8 @@
 //! Removes secrets from messages that quote a key or a value.
 //!
-//! The type of a setting is not enough. A stray backslash appends the next line to a harmless value, a missing one turns the lines of
-//! a private key into settings, and a URL can contain a password.
+//! The type of a setting is not enough. A stray backslash appends the next line to a harmless
+//! value, a missing one turns the lines of a private key into settings, and a URL can contain a
+//! password.
 
 use crate::balancer;
 use crate::defs::{self, Scope};
@@ -19,8 +20,8 @@ const SECRET_NAMES: [&str; 8] = [
     "connection.string",
     "credentials.json",
 ];
-/// Ends of the names that also count before a colon or white space. The shorter ones occur in sentences and file names,
-/// as in `server.key: not found`.
+/// Ends of the names that also count before a colon or white space. The shorter ones occur in
+/// sentences and file names, as in `server.key: not found`.
 const SECRET_SETTINGS: [&str; 12] = [
     ".password",
     ".secret",
@@ -39,12 +40,14 @@ const SECRET_SETTINGS: [&str; 12] = [
 const SENTENCE_WORDS: [&str; 7] = ["is", "has", "does", "must", "for", "of", "or"];
 /// A Kerberos option that is no secret.
 const STORE_KEY: &str = "storekey=true";
-/// The parser of JSON quotes a misplaced string after this text, such as credentials that were encoded twice.
+/// The parser of JSON quotes a misplaced string after this text, such as credentials that were
+/// encoded twice.
 const QUOTED_JSON: &str = "invalid type: string ";
 /// Starts of the examples with which advice follows such a name.
 const PLACEHOLDERS: [&str; 3] = ["...", "\"...", "<"];
 
-/// Returns the message without the credentials and queries of URLs, and without the text after the name of a secret.
+/// Returns the message without the credentials and queries of URLs, and without the text after the
+/// name of a secret.
 pub fn without_secrets(message: &str) -> String {
     // The replacement has the same length, so the positions also apply to the message.
     let lower_case = message
@@ -72,13 +75,15 @@ pub fn without_secrets(message: &str) -> String {
     Vec::from_iter(message.split(' ').map(without_credentials)).join(" ")
 }
 
-/// Returns whether the name of a setting suggests a secret. Plugins define settings whose types are unknown.
+/// Returns whether the name of a setting suggests a secret. Plugins define settings whose types are
+/// unknown.
 pub fn is_secret_name(key: &str) -> bool {
     let key = key.to_ascii_lowercase();
     SECRET_NAMES.iter().any(|name| key.ends_with(name))
 }
 
-/// Returns the value of a dynamic broker setting, or a placeholder. As in DescribeConfigs, an unknown setting counts as a secret.
+/// Returns the value of a dynamic broker setting, or a placeholder. As in DescribeConfigs, an
+/// unknown setting counts as a secret.
 pub fn shown_broker_value(key: &str, value: &str) -> String {
     if balancer::is_key(key) {
         return value.to_owned();
@@ -89,7 +94,8 @@ pub fn shown_broker_value(key: &str, value: &str) -> String {
     }
 }
 
-/// Returns the position after each `separator` that follows one of the names. White space may come between them.
+/// Returns the position after each `separator` that follows one of the names. White space may come
+/// between them.
 fn value_starts(text: &str, names: &[&str], separator: char) -> Vec<usize> {
     let follows_name = |position: &usize| {
         let before = text.get(..*position).unwrap_or_default().trim_end();
@@ -103,7 +109,8 @@ fn value_starts(text: &str, names: &[&str], separator: char) -> Vec<usize> {
         .collect()
 }
 
-/// Returns the start of each value that only white space separates from its name, which a properties file allows.
+/// Returns the start of each value that only white space separates from its name, which a
+/// properties file allows.
 fn value_starts_after_space(text: &str) -> Vec<usize> {
     let value_start = |(position, _): (usize, &str)| {
         let (before, after) = text.split_at_checked(position)?;
@@ -136,12 +143,15 @@ fn without_credentials(word: &str) -> String {
     }
 }
 
-/// Returns the key of an unknown setting, or a placeholder if the line may be a part of a password or a private key.
+/// Returns the key of an unknown setting, or a placeholder if the line may be a part of a password
+/// or a private key.
 pub(super) fn shown_key<'a>(key: &'a str, value: &str) -> &'a str {
     // Base64 ends with up to two equals signs.
     let has_value = !value.trim().trim_start_matches('=').is_empty();
     let is_lower_case = |word: &str| word.bytes().all(|byte| byte.is_ascii_lowercase());
-    let has_prefix = key.split_once('.').is_some_and(|(first, _)| is_lower_case(first));
+    let has_prefix = key
+        .split_once('.')
+        .is_some_and(|(first, _)| is_lower_case(first));
 
     if has_value || has_prefix {
         key
@@ -161,7 +171,10 @@ mod tests {
             ("s3://a:b/c@d/e is invalid", "s3://[hidden]@d/e is invalid"),
             ("https://a/b?sig=c fails", "https://a/b?[hidden] fails"),
             ("https://a/b?user=c@d&sig=e fails", "https://[hidden] fails"),
-            ("8gcs.credentials.json {b}", "8gcs.credentials.json [hidden]"),
+            (
+                "8gcs.credentials.json {b}",
+                "8gcs.credentials.json [hidden]",
+            ),
             ("user.password of the Secret", "user.password of the Secret"),
             ("add password=... here", "add password=... here"),
             ("8ssl.key.password = b", "8ssl.key.password =[hidden]"),

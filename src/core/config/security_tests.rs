@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use crate::sasl::oauth::TokenRules;
 use crate::tls::{ClientAuth, TlsSettings, TlsVersion};
-use crate::{AuthorizerSettings, BrokerConfig, ConsoleSettings, EffectiveConfig, SaslMechanism, Source};
+use crate::{
+    AuthorizerSettings, BrokerConfig, ConsoleSettings, EffectiveConfig, SaslMechanism, Source,
+};
 
 type Pairs<'a> = &'a [(&'a str, &'a str)];
 
@@ -75,7 +77,8 @@ fn assert_refused(properties: Pairs<'_>, variables: Pairs<'_>, name: &str) {
 /// Returns the password of the only user of a JAAS file. The last variable also names the file.
 fn password_in_file(value: &str, variables: Pairs<'_>) -> Result<String, String> {
     let file = tempfile::NamedTempFile::new().unwrap();
-    let text = format!("// ${{comment}}\nKafkaServer {{ {PLAIN} required user_admin=\"{value}\"; }};");
+    let text =
+        format!("// ${{comment}}\nKafkaServer {{ {PLAIN} required user_admin=\"{value}\"; }};");
     std::fs::write(&file, text).unwrap();
     let ((variable, options), others) = variables.split_last().unwrap();
     let path = file.path().display();
@@ -90,7 +93,11 @@ fn password_in_file(value: &str, variables: Pairs<'_>) -> Result<String, String>
 #[test]
 fn all_variables_of_the_jvm_define_properties_in_their_order() {
     let options = JVM_VARIABLES.map(|variable| format!("-Xmx1g -Dsecret={variable}"));
-    let variables = Vec::from_iter(JVM_VARIABLES.into_iter().zip(options.iter().map(String::as_str)));
+    let variables = Vec::from_iter(
+        JVM_VARIABLES
+            .into_iter()
+            .zip(options.iter().map(String::as_str)),
+    );
     for (index, variable) in JVM_VARIABLES.into_iter().enumerate() {
         assert_eq!(
             password_in_file("${secret}", &variables[..=index]).as_deref(),
@@ -116,13 +123,20 @@ fn references_in_a_jaas_file_are_replaced_as_in_java() {
 
 #[test]
 fn an_unresolved_reference_never_becomes_a_password() {
-    for (options, part) in [("", "-Dadmin.password="), ("-Dadmin.password=", "user_admin")] {
-        let refusal = password_in_file("${admin.password}", &[("KAFKA_OPTS", options)]).unwrap_err();
+    for (options, part) in [
+        ("", "-Dadmin.password="),
+        ("-Dadmin.password=", "user_admin"),
+    ] {
+        let refusal =
+            password_in_file("${admin.password}", &[("KAFKA_OPTS", options)]).unwrap_err();
         assert!(refusal.contains(part), "{refusal}");
     }
 
     let users = format!("{PLAIN} required user_admin=\"${{env:SECRET}}\";");
-    for setting in [(USERS, &*users), ("delegation.token.secret.key", "${env:SECRET}")] {
+    for setting in [
+        (USERS, &*users),
+        ("delegation.token.secret.key", "${env:SECRET}"),
+    ] {
         let properties = [
             ("config.providers", "env"),
             ("config.providers.env.class", "EnvVarConfigProvider"),
@@ -153,7 +167,8 @@ fn white_space_around_a_value_changes_nothing() {
     ];
     let read = |space: &str| {
         let padded = NODE.iter().chain(&settings);
-        let padded = Vec::from_iter(padded.map(|(key, value)| (*key, format!("{space}{value}{space}"))));
+        let padded =
+            Vec::from_iter(padded.map(|(key, value)| (*key, format!("{space}{value}{space}"))));
         let padded = Vec::from_iter(padded.iter().map(|(key, value)| (*key, value.as_str())));
         let config = with_dynamic(&padded, &[]);
         let sasl = config.node().sasl(&config.node().listeners.all[1]);
@@ -188,8 +203,11 @@ fn unicode_spaces_are_part_of_a_value() {
         let config = load(&properties, &[("KAFKA_OPTS", allowed)]).unwrap();
 
         let authorizer = AuthorizerSettings::of(&config).unwrap();
-        assert!(authorizer.super_users == [admin.clone()].into() && !authorizer.allows_without_acls);
-        let Some(TokenRules::Signed(rules, _)) = config.sasl(&config.listeners.all[1]).tokens else {
+        assert!(
+            authorizer.super_users == [admin.clone()].into() && !authorizer.allows_without_acls
+        );
+        let Some(TokenRules::Signed(rules, _)) = config.sasl(&config.listeners.all[1]).tokens
+        else {
             panic!("the tokens are signed")
         };
         assert_eq!(rules.issuer.as_ref(), Some(&audience));
@@ -220,7 +238,10 @@ fn unusable_values_do_not_fall_back_to_a_weaker_one() {
     let map = format!("{},mutual:PLAINTEXT", NODE[1].1);
     let cases: [(Pairs<'_>, _); 10] = [
         (&dotted, ("listener.name.a.b.ssl.client.auth", "Required")),
-        (&dotted, ("listener.name.a.b.principal.builder.class", "my.Class")),
+        (
+            &dotted,
+            ("listener.name.a.b.principal.builder.class", "my.Class"),
+        ),
         (&oauth, (handler, "")),
         (&oauth, (oauth[1].0, &*scope)),
         (&[], ("principal.builder.class", "")),
@@ -229,7 +250,10 @@ fn unusable_values_do_not_fall_back_to_a_weaker_one() {
             &[(CLIENT_AUTH, "required")],
             ("listener.name.safe.ssl.truststore.location", ""),
         ),
-        (&[], ("listener.name.mutual.ssl.trustmanager.algorithm", "Spiffe")),
+        (
+            &[],
+            ("listener.name.mutual.ssl.trustmanager.algorithm", "Spiffe"),
+        ),
         (&[], ("ssl.provider", "BCJSSE")),
         (&[], ("security.providers", "my.Creator")),
     ];
@@ -251,7 +275,8 @@ fn options_of_the_jvm_that_restrict_access_prevent_the_start() {
         "-Djdk.tls.namedGroups=secp384r1",
         "-Djdk.tls.maxCertificateChainLength=2",
         "-Dorg.apache.kafka.allowed.login.modules=my.Module",
-        "-Dorg.apache.kafka.disallowed.login.modules=org.apache.kafka.common.security.scram.ScramLoginModule",
+        "-Dorg.apache.kafka.disallowed.login.modules=org.apache.kafka.common.security.scram.\
+         ScramLoginModule",
         "-XX:VMOptionsFile=/options",
         "@/options",
     ] {
@@ -264,10 +289,13 @@ fn options_of_the_jvm_that_restrict_access_prevent_the_start() {
 
 #[test]
 fn options_of_the_jvm_whose_rules_hold_are_accepted() {
-    let options = "-Dcom.sun.net.ssl.checkRevocation=false -Djava.security.manager=allow -Djdk.tls.ephemeralDHKeySize=2048 \
-                   -Djdk.tls.rejectClientInitiatedRenegotiation=true -Djdk.tls.server.protocols=TLSv1.2,TLSv1.3 \
+    let options = "-Dcom.sun.net.ssl.checkRevocation=false -Djava.security.manager=allow \
+                   -Djdk.tls.ephemeralDHKeySize=2048 \
+                   -Djdk.tls.rejectClientInitiatedRenegotiation=true \
+                   -Djdk.tls.server.protocols=TLSv1.2,TLSv1.3 \
                    -Djdk.tls.maxHandshakeMessageSize=65536 -Djava.security.egd=file:/dev/urandom \
-                   -Dorg.apache.kafka.allowed.login.modules=org.apache.kafka.common.security.scram.ScramLoginModule";
+                   -Dorg.apache.kafka.allowed.login.modules=org.apache.kafka.common.security.\
+                   scram.ScramLoginModule";
     load(&[], &[("KAFKA_OPTS", options)]).unwrap();
 
     let without_security = [
@@ -288,10 +316,11 @@ fn options_of_the_jvm_whose_rules_hold_are_accepted() {
 
 #[test]
 fn security_properties_have_no_effect_as_options() {
-    let options = "-Docsp.enable=true -Djdk.certpath.disabledAlgorithms=SHA1 -Djdk.tls.disabledAlgorithms=TLSv1.2 \
-                   -Djdk.sasl.disabledMechanisms=PLAIN -Djdk.security.caDistrustPolicies=A -Djdk.security.legacyAlgorithms=SHA1 \
-                   -Djdk.security.provider.preferred=A:B -Djdk.tls.alpnCharset=UTF-8 -Djdk.tls.keyLimits=A \
-                   -Djdk.tls.server.defaultDHEParameters=A";
+    let options = "-Docsp.enable=true -Djdk.certpath.disabledAlgorithms=SHA1 \
+                   -Djdk.tls.disabledAlgorithms=TLSv1.2 -Djdk.sasl.disabledMechanisms=PLAIN \
+                   -Djdk.security.caDistrustPolicies=A -Djdk.security.legacyAlgorithms=SHA1 \
+                   -Djdk.security.provider.preferred=A:B -Djdk.tls.alpnCharset=UTF-8 \
+                   -Djdk.tls.keyLimits=A -Djdk.tls.server.defaultDHEParameters=A";
     load(&[], &[("KAFKA_OPTS", options)]).unwrap();
 }
 
@@ -310,7 +339,11 @@ fn restrictions_of_tls_are_accepted_without_tls() {
         file.path().display()
     );
 
-    std::fs::write(&file, "ocsp.enable=true\njdk.tls.disabledAlgorithms=TLSv1.2\n").unwrap();
+    std::fs::write(
+        &file,
+        "ocsp.enable=true\njdk.tls.disabledAlgorithms=TLSv1.2\n",
+    )
+    .unwrap();
     load(&only_sasl, &[("KAFKA_OPTS", &options)]).unwrap();
 
     std::fs::write(&file, "jdk.sasl.disabledMechanisms=PLAIN\n").unwrap();
@@ -347,7 +380,10 @@ fn a_file_of_security_properties_is_refused_if_it_restricts_access() {
 
 #[test]
 fn dynamic_values_of_a_listener_change_only_its_stores() {
-    let file = [(CLIENT_AUTH, "required"), ("ssl.enabled.protocols", "TLSv1.3")];
+    let file = [
+        (CLIENT_AUTH, "required"),
+        ("ssl.enabled.protocols", "TLSv1.3"),
+    ];
     let dynamic = [
         (CLIENT_AUTH, "none"),
         ("listener.name.safe.ssl.enabled.protocols", "TLSv1.2"),
@@ -366,13 +402,20 @@ fn dynamic_values_of_a_listener_change_only_its_stores() {
         "",
     )];
     let config = with_dynamic(&[], &names);
-    let link = config.node().with_dynamic_tls(&config).unwrap().controller_link();
+    let link = config
+        .node()
+        .with_dynamic_tls(&config)
+        .unwrap()
+        .controller_link();
     assert!(link.unwrap().tls.unwrap().checks_names);
 }
 
 #[test]
 fn dynamic_values_without_a_prefix_apply_to_broker_listeners_at_the_start() {
-    let dynamic = [("ssl.client.auth", "none"), ("ssl.enabled.protocols", "TLSv1.2")];
+    let dynamic = [
+        ("ssl.client.auth", "none"),
+        ("ssl.enabled.protocols", "TLSv1.2"),
+    ];
     let config = with_dynamic(&[("ssl.client.auth", "required")], &dynamic);
     let broker = tls(&config, "MUTUAL");
     assert!(broker.client_auth == ClientAuth::None && broker.versions == [TlsVersion::Tls12]);
@@ -384,7 +427,12 @@ fn dynamic_values_without_a_prefix_apply_to_broker_listeners_at_the_start() {
     )];
     let config = with_dynamic(&map, &[("sasl.enabled.mechanisms", "SCRAM-SHA-512")]);
     let started = config.of_logins().unwrap();
-    let mechanism = |name| started.sasl(started.listeners.by_name(name).unwrap()).mechanisms[0].mechanism;
+    let mechanism = |name| {
+        started
+            .sasl(started.listeners.by_name(name).unwrap())
+            .mechanisms[0]
+            .mechanism
+    };
     assert_eq!(
         ["SAFE", "CONTROLLER"].map(mechanism),
         [SaslMechanism::ScramSha512, SaslMechanism::ScramSha256]
@@ -415,7 +463,9 @@ fn options_of_the_jvm_also_restrict_dynamic_values() {
         (&*disallowed, ("sasl.enabled.mechanisms", "PLAIN")),
     ] {
         let node = load(&file, &[("KAFKA_OPTS", option)]).unwrap();
-        let refusal = EffectiveConfig::new(node, [], [dynamic]).of_logins().unwrap_err();
+        let refusal = EffectiveConfig::new(node, [], [dynamic])
+            .of_logins()
+            .unwrap_err();
         assert!(refusal.key.starts_with("KAFKA_OPTS: -D"), "{refusal}");
     }
 }
@@ -423,7 +473,10 @@ fn options_of_the_jvm_also_restrict_dynamic_values() {
 #[test]
 fn an_unusable_dynamic_inter_broker_mechanism_is_ignored() {
     const KEY: &str = "sasl.mechanism.inter.broker.protocol";
-    let file = [("inter.broker.listener.name", "SAFE"), (KEY, "SCRAM-SHA-256")];
+    let file = [
+        ("inter.broker.listener.name", "SAFE"),
+        (KEY, "SCRAM-SHA-256"),
+    ];
     let config = with_dynamic(&file, &[(KEY, "PLAIN"), ("ssl.client.auth", "required")]);
 
     let started = config.of_logins().unwrap();
@@ -439,7 +492,8 @@ fn an_unusable_dynamic_inter_broker_mechanism_is_ignored() {
 
 #[test]
 fn a_dynamic_principal_builder_is_refused_only_if_a_listener_uses_it() {
-    const DEFAULT: &str = "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder";
+    const DEFAULT: &str =
+        "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder";
     let dynamic = [("principal.builder.class", "my.Class")];
     let file = [
         ("listener.name.plaintext.principal.builder.class", DEFAULT),

@@ -1,4 +1,5 @@
-//! Typed access to configuration values, and the defaults that topics and groups inherit from the broker.
+//! Typed access to configuration values, and the defaults that topics and groups inherit from the
+//! broker.
 
 use super::def::ConfigDef;
 use super::defs::{self, Scope};
@@ -6,8 +7,8 @@ use super::keys::{self, Broker, Key};
 use super::synonyms;
 use super::value::{Value, parse_value};
 
-/// A source of configuration values for resources of type `R`: the startup configuration, the effective configuration,
-/// or the settings of a topic, group or client-metrics subscription.
+/// A source of configuration values for resources of type `R`: the startup configuration, the
+/// effective configuration, or the settings of a topic, group or client-metrics subscription.
 pub trait Settings<R = Broker> {
     /// Returns the untyped effective value, or `None` if the key has no value.
     fn value(&self, def: &ConfigDef) -> Option<Value>;
@@ -50,7 +51,8 @@ impl FromValue for String {
     fn from_value(value: Option<Value>) -> Self {
         match value {
             Some(Value::Text(text)) => text,
-            // `streams.assignor.name` is a string, but inherits its default from a broker key that is a list.
+            // `streams.assignor.name` is a string, but inherits its default from a broker key that
+            // is a list.
             Some(other) => other.to_text(),
             None => Self::new(),
         }
@@ -66,7 +68,8 @@ impl<T: FromValue> FromValue for Option<T> {
 const MINUTE_MS: i64 = 60 * 1000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
 
-/// Retention time of segments, from the three `log.retention.*` keys with different units. −1 means unlimited.
+/// Retention time of segments, from the three `log.retention.*` keys with different units. −1 means
+/// unlimited.
 pub(super) fn log_retention_ms(broker: &impl Settings) -> i64 {
     let minutes = || Some(i64::from(broker.get(keys::LOG_RETENTION_MINUTES)?) * MINUTE_MS);
     let hours = || i64::from(broker.get(keys::LOG_RETENTION_HOURS)) * HOUR_MS;
@@ -90,11 +93,14 @@ pub(super) fn log_roll_jitter_ms(broker: &impl Settings) -> i64 {
 
 fn log_flush_interval_ms(broker: &impl Settings) -> i64 {
     let scheduler = || broker.get(keys::LOG_FLUSH_SCHEDULER_INTERVAL_MS);
-    broker.get(keys::LOG_FLUSH_INTERVAL_MS).unwrap_or_else(scheduler)
+    broker
+        .get(keys::LOG_FLUSH_INTERVAL_MS)
+        .unwrap_or_else(scheduler)
 }
 
-/// Parses a value, or returns the default of the key. Invalid values are treated as not set: values are validated when
-/// they are set, so an invalid one can only come from the metadata of a newer version.
+/// Parses a value, or returns the default of the key. Invalid values are treated as not set: values
+/// are validated when they are set, so an invalid one can only come from the metadata of a newer
+/// version.
 pub(super) fn value_or_default(def: &ConfigDef, text: Option<&str>) -> Option<Value> {
     let parsed = text.and_then(|text| parse_value(def, text).ok());
     parsed.or_else(|| parse_value(def, def.default.value()?).ok())

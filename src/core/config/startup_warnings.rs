@@ -53,7 +53,8 @@ pub(super) fn of(originals: &BTreeMap<String, OriginalValue>) -> StartupWarnings
                 continue;
             }
         }
-        if let Some(warning) = removal_warning(key, &entry.value, |key| originals.contains_key(key)) {
+        if let Some(warning) = removal_warning(key, &entry.value, |key| originals.contains_key(key))
+        {
             warnings.push(format!("{}: {warning}", entry.location));
             continue;
         }
@@ -61,9 +62,11 @@ pub(super) fn of(originals: &BTreeMap<String, OriginalValue>) -> StartupWarnings
             Some(def) if def.support == Support::Used || !differs(def, &entry.value) => {}
             Some(def) if def.support == Support::NotApplicable => not_applicable.push(name()),
             // No warning is needed if the metrics are already served or no reporter is configured.
-            Some(_) if REPORTERS.contains(&key.as_str()) && (is_served || entry.value.is_empty()) => {}
+            Some(_)
+                if REPORTERS.contains(&key.as_str()) && (is_served || entry.value.is_empty()) => {}
             Some(_) if REPORTERS.contains(&key.as_str()) => warnings.push(format!(
-                "{}: {key} has no effect without a JVM; {METRICS}=host:port serves metrics for Prometheus",
+                "{}: {key} has no effect without a JVM; {METRICS}=host:port serves metrics for \
+                 Prometheus",
                 entry.location
             )),
             Some(def) => warnings.push(without_effect(def, key, entry)),
@@ -75,7 +78,10 @@ pub(super) fn of(originals: &BTreeMap<String, OriginalValue>) -> StartupWarnings
         }
     }
     if !unknown.is_empty() {
-        warnings.push(format!("unknown settings are ignored: {}", unknown.join(", ")));
+        warnings.push(format!(
+            "unknown settings are ignored: {}",
+            unknown.join(", ")
+        ));
     }
     let remark = (!not_applicable.is_empty()).then(|| {
         format!(
@@ -91,23 +97,29 @@ pub(super) fn of(originals: &BTreeMap<String, OriginalValue>) -> StartupWarnings
     }
 }
 
-/// Warns about the settings of other balancers, and about those of Ottla's balancer, which are only dynamic.
+/// Warns about the settings of other balancers, and about those of Ottla's balancer, which are only
+/// dynamic.
 fn about_balancing(key: &str, value: &str) -> Option<String> {
     const REPLACEMENT: &str = "Ottla has its own balancer: see 'ottla balance --help'";
     let value = value.trim().to_lowercase();
     match key {
         "metric.reporters" if value.contains("cruisecontrol") => Some(format!(
-            "Cruise Control gets no metrics from this node, because its reporter needs a JVM. {REPLACEMENT}"
+            "Cruise Control gets no metrics from this node, because its reporter needs a JVM. \
+             {REPLACEMENT}"
         )),
-        "confluent.balancer.enable" if value == "true" => Some(format!("{key} has no effect. {REPLACEMENT}")),
+        "confluent.balancer.enable" if value == "true" => {
+            Some(format!("{key} has no effect. {REPLACEMENT}"))
+        }
         _ if balancer::is_key(key) => Some(format!(
-            "{key} has no effect here. Set it for the running cluster: ottla config set broker/default {key}=VALUE"
+            "{key} has no effect here. Set it for the running cluster: ottla config set \
+             broker/default {key}=VALUE"
         )),
         _ => None,
     }
 }
 
-/// Warns if `broker.id` is set (KIP-1232). `originals` must not yet contain the value that is copied from `node.id`.
+/// Warns if `broker.id` is set (KIP-1232). `originals` must not yet contain the value that is
+/// copied from `node.id`.
 pub(super) fn of_broker_id(originals: &BTreeMap<String, OriginalValue>) -> Option<String> {
     let location = &originals.get("broker.id")?.location;
     Some(format!(
@@ -136,13 +148,20 @@ fn differs(def: &ConfigDef, text: &str) -> bool {
 }
 
 /// Returns whether Kafka reads the key although it does not define it.
-pub(super) fn is_undefined_but_read(key: &str, originals: &BTreeMap<String, OriginalValue>) -> bool {
+pub(super) fn is_undefined_but_read(
+    key: &str,
+    originals: &BTreeMap<String, OriginalValue>,
+) -> bool {
     let without_prefix = |prefix_key: Key<String>, default: &str| {
         let prefix = originals.get(prefix_key.name());
         key.strip_prefix(prefix.map_or(default, |entry| entry.value.trim()))
     };
     key.starts_with("config.providers.")
-        || without_prefix(keys::REMOTE_LOG_METADATA_MANAGER_IMPL_PREFIX, "rlmm.config.").is_some()
+        || without_prefix(
+            keys::REMOTE_LOG_METADATA_MANAGER_IMPL_PREFIX,
+            "rlmm.config.",
+        )
+        .is_some()
         || without_prefix(keys::REMOTE_LOG_STORAGE_MANAGER_IMPL_PREFIX, "rsm.config.")
             .is_some_and(tiered::is_plugin_key)
         || matches!(key, "super.users" | "allow.everyone.if.no.acl.found")
@@ -154,7 +173,8 @@ mod tests {
 
     #[test]
     fn settings_of_balancers_name_the_replacement() {
-        let reporter = "com.linkedin.kafka.cruisecontrol.metricsreporter.CruiseControlMetricsReporter";
+        let reporter =
+            "com.linkedin.kafka.cruisecontrol.metricsreporter.CruiseControlMetricsReporter";
         for (key, value, expected) in [
             ("metric.reporters", reporter, "ottla balance"),
             ("confluent.balancer.enable", "true", "ottla balance"),
@@ -165,8 +185,12 @@ mod tests {
                 "ottla config set broker/default ottla.balancer.auto=",
             ),
         ] {
-            let config =
-                test_config::load(&[("ottla.metrics.listeners", ":7071")], &[(key, value)], None).unwrap();
+            let config = test_config::load(
+                &[("ottla.metrics.listeners", ":7071")],
+                &[(key, value)],
+                None,
+            )
+            .unwrap();
             let about_key = |notice: &&String| notice.contains(key) || notice.contains("Cruise");
             let notices: Vec<_> = config.notices().iter().filter(about_key).collect();
             assert!(

@@ -7,8 +7,8 @@ const EDITS_MAX: usize = 2;
 /// Minimum length of a key for suggestions; shorter keys resemble too many others.
 const KEY_CHARS_MIN: usize = 6;
 
-/// Returns the known key that most resembles `unknown`. For a topic key such as `retention.ms`, this is the
-/// corresponding broker key, `log.retention.ms`.
+/// Returns the known key that most resembles `unknown`. For a topic key such as `retention.ms`,
+/// this is the corresponding broker key, `log.retention.ms`.
 pub(super) fn similar_key(unknown: &str) -> Option<&'static str> {
     let of_topic = format!("log.{unknown}");
     if let Some(def) = defs::broker().find(|def| def.name == of_topic) {
@@ -41,7 +41,11 @@ fn edits(from: &str, to: &str) -> usize {
         let mut next = vec![line + 1];
         for ((replaced, removed), to) in row.iter().zip(row.iter().skip(1)).zip(to.chars()) {
             let inserted = next.last().map_or(usize::MAX, |last| last + 1);
-            next.push(inserted.min(removed + 1).min(replaced + usize::from(from != to)));
+            next.push(
+                inserted
+                    .min(removed + 1)
+                    .min(replaced + usize::from(from != to)),
+            );
         }
         row = next;
     }

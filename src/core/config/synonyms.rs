@@ -1,5 +1,5 @@
-//! Synonyms of configuration keys: topic keys and the broker keys that contain their defaults, and broker keys for the
-//! same setting in milliseconds, minutes and hours.
+//! Synonyms of configuration keys: topic keys and the broker keys that contain their defaults, and
+//! broker keys for the same setting in milliseconds, minutes and hours.
 
 use super::alter::is_security_key;
 
@@ -13,13 +13,16 @@ pub fn broker_synonyms(name: &str) -> Vec<String> {
         return family.keys.iter().map(|key| (*key).to_owned()).collect();
     }
     match listener_base(name) {
-        Some(base) => vec![name.to_owned(), mechanism_key(base).unwrap_or(base).to_owned()],
+        Some(base) => vec![
+            name.to_owned(),
+            mechanism_key(base).unwrap_or(base).to_owned(),
+        ],
         None => vec![name.to_owned()],
     }
 }
 
-/// Like [`broker_synonyms`], but without the general key of a listener-specific one, because a dynamic change of the
-/// listener-specific key must not hide the general key.
+/// Like [`broker_synonyms`], but without the general key of a listener-specific one, because a
+/// dynamic change of the listener-specific key must not hide the general key.
 pub fn broker_synonyms_without_listeners(name: &str) -> Vec<&str> {
     match FAMILIES
         .iter()
@@ -36,7 +39,8 @@ pub fn listener_base(name: &str) -> Option<&str> {
     rest.split_once('.').map(|(_, base)| base)
 }
 
-/// Returns the key of a key store or trust store that follows the prefix of a listener, whose name can contain dots.
+/// Returns the key of a key store or trust store that follows the prefix of a listener, whose name
+/// can contain dots.
 pub(super) fn store_key(name: &str) -> Option<&str> {
     let mut base = listener_base(name)?;
     while !is_security_key(base) {
@@ -53,8 +57,8 @@ pub fn topic_default(name: &str) -> Option<&'static str> {
         .map(|(_, broker)| *broker)
 }
 
-/// Returns the broker key that contains the default of a group key: usually the same name with the prefix `group.`.
-/// Returns `None` for keys without a broker key.
+/// Returns the broker key that contains the default of a group key: usually the same name with the
+/// prefix `group.`. Returns `None` for keys without a broker key.
 pub fn group_default(name: &str) -> Option<String> {
     match name {
         "errors.deadletterqueue.copy.record.enable"
@@ -98,7 +102,11 @@ const FAMILIES: &[Family] = &[
         one_way: true,
     },
     Family {
-        keys: &["log.retention.ms", "log.retention.minutes", "log.retention.hours"],
+        keys: &[
+            "log.retention.ms",
+            "log.retention.minutes",
+            "log.retention.hours",
+        ],
         one_way: false,
     },
 ];
@@ -114,7 +122,10 @@ const MECHANISM_KEYS: &[&str] = &[
 
 /// Returns the key without its `<mechanism>.` prefix.
 pub(super) fn mechanism_key(base: &str) -> Option<&'static str> {
-    MECHANISM_KEYS.iter().copied().find(|key| base.ends_with(key))
+    MECHANISM_KEYS
+        .iter()
+        .copied()
+        .find(|key| base.ends_with(key))
 }
 
 const TOPIC: &[(&str, &str)] = &[
@@ -131,7 +142,10 @@ const TOPIC: &[(&str, &str)] = &[
     ("local.retention.bytes", "log.local.retention.bytes"),
     ("local.retention.ms", "log.local.retention.ms"),
     ("max.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms"),
-    ("max.decompressed.message.bytes", "max.decompressed.message.bytes"),
+    (
+        "max.decompressed.message.bytes",
+        "max.decompressed.message.bytes",
+    ),
     ("max.message.bytes", "message.max.bytes"),
     (
         "message.timestamp.after.max.ms",
@@ -142,7 +156,10 @@ const TOPIC: &[(&str, &str)] = &[
         "log.message.timestamp.before.max.ms",
     ),
     ("message.timestamp.type", "log.message.timestamp.type"),
-    ("min.cleanable.dirty.ratio", "log.cleaner.min.cleanable.ratio"),
+    (
+        "min.cleanable.dirty.ratio",
+        "log.cleaner.min.cleanable.ratio",
+    ),
     ("min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms"),
     ("min.insync.replicas", "min.insync.replicas"),
     ("preallocate", "log.preallocate"),
@@ -154,7 +171,10 @@ const TOPIC: &[(&str, &str)] = &[
     ("segment.index.bytes", "log.index.size.max.bytes"),
     ("segment.jitter.ms", "log.roll.jitter.ms"),
     ("segment.ms", "log.roll.ms"),
-    ("unclean.leader.election.enable", "unclean.leader.election.enable"),
+    (
+        "unclean.leader.election.enable",
+        "unclean.leader.election.enable",
+    ),
 ];
 
 #[cfg(test)]
@@ -207,7 +227,11 @@ mod tests {
         );
         assert_eq!(
             broker_synonyms("log.retention.hours"),
-            ["log.retention.ms", "log.retention.minutes", "log.retention.hours"]
+            [
+                "log.retention.ms",
+                "log.retention.minutes",
+                "log.retention.hours"
+            ]
         );
         assert_eq!(
             broker_synonyms("log.flush.scheduler.interval.ms"),

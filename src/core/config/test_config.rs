@@ -2,8 +2,8 @@
 
 use super::broker::{BrokerConfig, Source};
 
-/// Loads a configuration from `own` and `properties` without a file. Values in `properties` take precedence. `java` is
-/// the value of `KAFKA_OPTS`.
+/// Loads a configuration from `own` and `properties` without a file. Values in `properties` take
+/// precedence. `java` is the value of `KAFKA_OPTS`.
 pub fn load(
     own: &[(&str, &str)],
     properties: &[(&str, &str)],

@@ -1,7 +1,8 @@
 //! Settings of tiered storage (KIP-405).
 //!
-//! Ottla reads the settings of Aiven's `RemoteStorageManager` (prefix `rsm.config.`) and of Kafka's topic-based metadata manager (prefix
-//! `rlmm.config.`). `ottla.tiered.url` replaces the keys that select the plugin, the backend and the bucket.
+//! Ottla reads the settings of Aiven's `RemoteStorageManager` (prefix `rsm.config.`) and of Kafka's
+//! topic-based metadata manager (prefix `rlmm.config.`). `ottla.tiered.url` replaces the keys that
+//! select the plugin, the backend and the bucket.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -23,23 +24,28 @@ const CHUNK_BYTES_MAX: i64 = (1 << 30) - 1;
 /// Value of `local.retention.ms` and `local.retention.bytes` that refers to the total retention.
 pub(crate) const SAME_AS_TOTAL_RETENTION: i64 = -2;
 
-/// An entry in the configs of a CreateTopics request that sets the first leader epoch, for `ottla tier restore`. It is not stored.
+/// An entry in the configs of a CreateTopics request that sets the first leader epoch, for
+/// `ottla tier restore`. It is not stored.
 pub const INITIAL_LEADER_EPOCH: &str = "ottla.initial.leader.epoch";
 
-/// The keys of the plugin, without their prefix. A final dot stands for all keys that start with it.
+/// The keys of the plugin, without their prefix. A final dot stands for all keys that start with
+/// it.
 const PLUGIN_KEYS: &str = "\
-    chunk.size compression.enabled compression.heuristic.enabled custom.metadata.fields.include encryption.enabled encryption.key.pair.id \
-    encryption.key.pairs encryption.key.pairs. fetch. key.prefix key.prefix.mask metrics. segment.format upload.rate.limit.bytes.per.second \
-    storage.backend.class storage.overwrite.enabled storage.root \
-    storage.aws.access.key.id storage.aws.certificate.check.enabled storage.aws.checksum.check.enabled storage.aws.credentials.file \
-    storage.aws.credentials.provider.class storage.aws.secret.access.key storage.aws.session.token \
-    storage.s3.api.call.attempt.timeout storage.s3.api.call.timeout storage.s3.bucket.name storage.s3.endpoint.url \
-    storage.s3.legacy.md5.plugin.enabled storage.s3.multipart.upload.part.size storage.s3.path.style.access.enabled storage.s3.region \
-    storage.s3.storage.class \
-    storage.gcs.bucket.name storage.gcs.credentials.default storage.gcs.credentials.json storage.gcs.credentials.path \
-    storage.gcs.endpoint.url storage.gcs.resumable.upload.chunk.size \
-    storage.azure.account.key storage.azure.account.name storage.azure.connection.string storage.azure.container.name \
-    storage.azure.endpoint.url storage.azure.sas.token storage.azure.upload.block.size";
+    chunk.size compression.enabled compression.heuristic.enabled custom.metadata.fields.include \
+     encryption.enabled encryption.key.pair.id encryption.key.pairs encryption.key.pairs. fetch. \
+     key.prefix key.prefix.mask metrics. segment.format upload.rate.limit.bytes.per.second \
+     storage.backend.class storage.overwrite.enabled storage.root storage.aws.access.key.id \
+     storage.aws.certificate.check.enabled storage.aws.checksum.check.enabled \
+     storage.aws.credentials.file storage.aws.credentials.provider.class \
+     storage.aws.secret.access.key storage.aws.session.token storage.s3.api.call.attempt.timeout \
+     storage.s3.api.call.timeout storage.s3.bucket.name storage.s3.endpoint.url \
+     storage.s3.legacy.md5.plugin.enabled storage.s3.multipart.upload.part.size \
+     storage.s3.path.style.access.enabled storage.s3.region storage.s3.storage.class \
+     storage.gcs.bucket.name storage.gcs.credentials.default storage.gcs.credentials.json \
+     storage.gcs.credentials.path storage.gcs.endpoint.url \
+     storage.gcs.resumable.upload.chunk.size storage.azure.account.key storage.azure.account.name \
+     storage.azure.connection.string storage.azure.container.name storage.azure.endpoint.url \
+     storage.azure.sas.token storage.azure.upload.block.size";
 
 /// Returns whether the plugin defines the key, which has no prefix.
 pub(crate) fn is_plugin_key(key: &str) -> bool {
@@ -129,7 +135,8 @@ impl<'a> PluginSettings<'a> {
 
     /// Returns the settings of the metadata manager, below `remote.log.metadata.`.
     pub fn of_metadata(config: &'a BrokerConfig) -> Self {
-        let prefix = config.get(keys::REMOTE_LOG_METADATA_MANAGER_IMPL_PREFIX) + "remote.log.metadata.";
+        let prefix =
+            config.get(keys::REMOTE_LOG_METADATA_MANAGER_IMPL_PREFIX) + "remote.log.metadata.";
         Self { config, prefix }
     }
 
@@ -151,7 +158,11 @@ impl<'a> PluginSettings<'a> {
             .map_err(|_| self.error(key, "must be true or false"))
     }
 
-    pub fn number(&self, key: &str, range: RangeInclusive<i64>) -> Result<Option<i64>, SettingError> {
+    pub fn number(
+        &self,
+        key: &str,
+        range: RangeInclusive<i64>,
+    ) -> Result<Option<i64>, SettingError> {
         let why = || format!("must be a number from {} to {}", range.start(), range.end());
         let parse = |text: &str| text.parse().ok().filter(|number| range.contains(number));
         let parsed = self
@@ -186,13 +197,15 @@ impl TieredSettings {
         let key_pairs = key_pairs.map(|id| key_pair(id, &storage));
         let key_pairs = key_pairs.collect::<Result<Vec<_>, _>>()?;
         let chunk_bytes = storage.number("chunk.size", 1..=CHUNK_BYTES_MAX)?;
-        let upload_rate = storage.number("upload.rate.limit.bytes.per.second", 1 << 20..=i64::MAX)?;
+        let upload_rate =
+            storage.number("upload.rate.limit.bytes.per.second", 1 << 20..=i64::MAX)?;
         Ok(Some(Self {
             backend,
             key_prefix: url_prefix + storage.get("key.prefix").unwrap_or_default(),
             chunk_bytes: chunk_bytes.unwrap_or(DEFAULT_CHUNK_BYTES) as u32,
             compresses: storage.flag("compression.enabled")? == Some(true),
-            uses_compression_heuristic: storage.flag("compression.heuristic.enabled")? == Some(true),
+            uses_compression_heuristic: storage.flag("compression.heuristic.enabled")?
+                == Some(true),
             encryption_key_id: encryption_key_id(&storage, &key_pairs)?,
             key_pairs,
             custom_fields: custom_fields(&storage)?,
@@ -203,11 +216,14 @@ impl TieredSettings {
 }
 
 /// Rejects plugins and formats whose remote segments Ottla would not find.
-fn check_supported(config: &BrokerConfig, storage: &PluginSettings<'_>) -> Result<(), SettingError> {
+fn check_supported(
+    config: &BrokerConfig,
+    storage: &PluginSettings<'_>,
+) -> Result<(), SettingError> {
     let other_class = |key: &'static str, class: &str, supported: &str| {
         let why = format!(
-            "Ottla cannot read the data of the class {class}, only that of {supported}. Keep this node on Apache Kafka while it has \
-             replicas of tiered topics"
+            "Ottla cannot read the data of the class {class}, only that of {supported}. Keep this \
+             node on Apache Kafka while it has replicas of tiered topics"
         );
         Err(SettingError::new(key, why))
     };
@@ -218,7 +234,8 @@ fn check_supported(config: &BrokerConfig, storage: &PluginSettings<'_>) -> Resul
     match config.get(storage_key) {
         Some(class) if class != PLUGIN => return other_class(storage_key.name(), &class, PLUGIN),
         None if config.get(keys::OTTLA_TIERED_URL).is_none() => {
-            let why = "is required for tiered storage, for example s3://bucket/prefix or file:///path";
+            let why =
+                "is required for tiered storage, for example s3://bucket/prefix or file:///path";
             return Err(SettingError::new(keys::OTTLA_TIERED_URL.name(), why));
         }
         _ => {}
@@ -245,7 +262,10 @@ fn check_supported(config: &BrokerConfig, storage: &PluginSettings<'_>) -> Resul
 }
 
 /// Returns the backend and the key prefix.
-fn backend_of_url(url: &str, storage: &PluginSettings<'_>) -> Result<(Backend, String), SettingError> {
+fn backend_of_url(
+    url: &str,
+    storage: &PluginSettings<'_>,
+) -> Result<(Backend, String), SettingError> {
     let invalid = |why: &str| SettingError::new(keys::OTTLA_TIERED_URL.name(), why);
     if storage.get("storage.backend.class").is_some() {
         return Err(storage.error(
@@ -260,7 +280,8 @@ fn backend_of_url(url: &str, storage: &PluginSettings<'_>) -> Result<(Backend, S
     // They would become a part of the bucket name or of each object key, which messages contain.
     if scheme != "file" && (name.contains(['@', ':']) || rest.contains('?')) {
         return Err(invalid(
-            "must be a URL without credentials or a query. Put them into the rsm.config.storage settings",
+            "must be a URL without credentials or a query. Put them into the rsm.config.storage \
+             settings",
         ));
     }
 
@@ -274,7 +295,8 @@ fn backend_of_url(url: &str, storage: &PluginSettings<'_>) -> Result<(Backend, S
         ("az", false) => Backend::Azure { container: name },
         _ => {
             return Err(invalid(
-                "must be s3://bucket/prefix, gs://bucket/prefix, az://container/prefix or file:///path",
+                "must be s3://bucket/prefix, gs://bucket/prefix, az://container/prefix or \
+                 file:///path",
             ));
         }
     };
@@ -311,10 +333,16 @@ fn backend_of_plugin(storage: &PluginSettings<'_>) -> Result<Backend, SettingErr
 fn key_pair(id: String, storage: &PluginSettings<'_>) -> Result<KeyPairFiles, SettingError> {
     let file = |kind| {
         let key = format!("encryption.key.pairs.{id}.{kind}.key.file");
-        storage.required(&key).map(|path| (key.clone(), path.into()))
+        storage
+            .required(&key)
+            .map(|path| (key.clone(), path.into()))
     };
     let (public, private) = (file("public")?, file("private")?);
-    Ok(KeyPairFiles { id, public, private })
+    Ok(KeyPairFiles {
+        id,
+        public,
+        private,
+    })
 }
 
 fn encryption_key_id(
@@ -337,12 +365,18 @@ fn encryption_key_id(
 
 fn custom_fields(storage: &PluginSettings<'_>) -> Result<Vec<CustomField>, SettingError> {
     const KEY: &str = "custom.metadata.fields.include";
-    let fields = storage.list(KEY).into_iter().map(|name| match name.as_str() {
-        "REMOTE_SIZE" => Ok(CustomField::RemoteSize),
-        "OBJECT_PREFIX" => Ok(CustomField::ObjectPrefix),
-        "OBJECT_KEY" => Ok(CustomField::ObjectKey),
-        _ => Err(storage.error(KEY, "must be a list of REMOTE_SIZE, OBJECT_PREFIX and OBJECT_KEY")),
-    });
+    let fields = storage
+        .list(KEY)
+        .into_iter()
+        .map(|name| match name.as_str() {
+            "REMOTE_SIZE" => Ok(CustomField::RemoteSize),
+            "OBJECT_PREFIX" => Ok(CustomField::ObjectPrefix),
+            "OBJECT_KEY" => Ok(CustomField::ObjectKey),
+            _ => Err(storage.error(
+                KEY,
+                "must be a list of REMOTE_SIZE, OBJECT_PREFIX and OBJECT_KEY",
+            )),
+        });
     let fields: std::collections::BTreeSet<_> = fields.collect::<Result<_, _>>()?;
     Ok(fields.into_iter().collect())
 }
@@ -360,14 +394,16 @@ fn metadata_topic(config: &BrokerConfig) -> Result<MetadataTopicSettings, Settin
     Ok(MetadataTopicSettings {
         partitions: positive("topic.num.partitions", 100_000)?.unwrap_or(50) as i32,
         replication_factor,
-        min_insync_replicas: positive("topic.min.isr", i32::MAX)?.unwrap_or(replication_factor.min(2).into()),
+        min_insync_replicas: positive("topic.min.isr", i32::MAX)?
+            .unwrap_or(replication_factor.min(2).into()),
         retention_ms: metadata
             .number("topic.retention.ms", -1..=i64::MAX)?
             .unwrap_or(-1),
     })
 }
 
-/// The limits of a tiered topic, either in milliseconds or in bytes. References to other settings are resolved, and −1 means no limit.
+/// The limits of a tiered topic, either in milliseconds or in bytes. References to other settings
+/// are resolved, and −1 means no limit.
 #[derive(Clone, Copy, Debug)]
 pub struct TierLimits {
     pub retention: i64,
@@ -427,8 +463,9 @@ mod tests {
 
     #[test]
     fn a_url_is_sufficient() {
-        let of_url =
-            |url| settings(&[("ottla.tiered.url", url)]).map(|found| (found.backend, found.key_prefix));
+        let of_url = |url| {
+            settings(&[("ottla.tiered.url", url)]).map(|found| (found.backend, found.key_prefix))
+        };
         let bucket = || "b".to_owned();
         assert_eq!(
             of_url("s3://b/x/y/"),
@@ -454,7 +491,9 @@ mod tests {
             "az://b/x?sig=hush",
         ] {
             assert!(
-                of_url(url).unwrap_err().contains("ottla.tiered.url: must be"),
+                of_url(url)
+                    .unwrap_err()
+                    .contains("ottla.tiered.url: must be"),
                 "{url}"
             );
         }
@@ -468,7 +507,9 @@ mod tests {
             ("rsm.config.storage.s3.region", true),
             ("rsm.config.fetch.chunk.cache.size", true),
         ] {
-            let config = test_config::load(&[], &[("ottla.tiered.url", "s3://b"), (key, "x")], None).unwrap();
+            let config =
+                test_config::load(&[], &[("ottla.tiered.url", "s3://b"), (key, "x")], None)
+                    .unwrap();
             let warns = config.notices().iter().any(|warning| warning.contains(key));
             assert_eq!(warns, !is_known, "{key}");
         }
@@ -477,7 +518,10 @@ mod tests {
     #[test]
     fn settings_with_a_custom_prefix_cause_no_warning() {
         let key = "own.storage.s3.region";
-        let settings = [("remote.log.storage.manager.impl.prefix", "own."), (key, "x")];
+        let settings = [
+            ("remote.log.storage.manager.impl.prefix", "own."),
+            (key, "x"),
+        ];
         let config = test_config::load(&[], &settings, None).unwrap();
         assert!(!config.notices().iter().any(|warning| warning.contains(key)));
     }
@@ -485,8 +529,14 @@ mod tests {
     #[test]
     fn unsupported_settings_are_refused() {
         for (key, value) in [
-            ("remote.log.storage.manager.class.name", "com.example.Manager"),
-            ("remote.log.metadata.manager.class.name", "com.example.Manager"),
+            (
+                "remote.log.storage.manager.class.name",
+                "com.example.Manager",
+            ),
+            (
+                "remote.log.metadata.manager.class.name",
+                "com.example.Manager",
+            ),
             ("rsm.config.segment.format", "iceberg"),
             (
                 "rsm.config.storage.aws.credentials.provider.class",

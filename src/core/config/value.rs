@@ -1,7 +1,8 @@
 //! Parsing, validation and formatting of configuration values.
 //!
-//! Error messages are identical to Kafka's, so that scripts that search for them continue to work. Numbers are trimmed
-//! as in Java. Lists are split at commas, and white space around the items is removed.
+//! Error messages are identical to Kafka's, so that scripts that search for them continue to work.
+//! Numbers are trimmed as in Java. Lists are split at commas, and white space around the items is
+//! removed.
 
 use std::collections::HashSet;
 use std::str::FromStr;
@@ -66,7 +67,10 @@ const fn is_set(valid: Valid) -> bool {
 
 /// Returns the unit of a number, from the suffix of its key.
 pub(super) fn unit(def: &ConfigDef) -> Option<&'static str> {
-    let is_number = matches!(def.kind, Kind::Int | Kind::Short | Kind::Long | Kind::Double);
+    let is_number = matches!(
+        def.kind,
+        Kind::Int | Kind::Short | Kind::Long | Kind::Double
+    );
     let (_, last) = def.name.rsplit_once('.').filter(|_| is_number)?;
     match last {
         "ms" => Some("milliseconds"),
@@ -111,7 +115,13 @@ fn parse_kind(name: &str, kind: Kind, text: &str) -> Result<Value, ConfigError> 
 }
 
 fn check(def: &ConfigDef, value: &Value) -> Result<(), ConfigError> {
-    let fail = |why: &str| Err(ConfigError::invalid_value(def.name, &value.for_message(), why));
+    let fail = |why: &str| {
+        Err(ConfigError::invalid_value(
+            def.name,
+            &value.for_message(),
+            why,
+        ))
+    };
     match (def.valid, value) {
         (Valid::AtLeast(low), _) => check_range(def, value, Some(low), None),
         (Valid::Between(low, high), _) => check_range(def, value, Some(low), Some(high)),
@@ -144,7 +154,9 @@ fn check(def: &ConfigDef, value: &Value) -> Result<(), ConfigError> {
         (Valid::GzipLevel, Value::Int(level)) if *level != -1 && !(1..=9).contains(level) => {
             fail("Value must be between 1 and 9 or equal to -1")
         }
-        (Valid::ThrottledReplicas, Value::List(items)) if !compound_values::is_throttled_replicas(items) => {
+        (Valid::ThrottledReplicas, Value::List(items))
+            if !compound_values::is_throttled_replicas(items) =>
+        {
             fail(&format!(
                 "{} must be the literal '*' or a list of replicas in the following format: {}",
                 def.name,
@@ -155,13 +167,15 @@ fn check(def: &ConfigDef, value: &Value) -> Result<(), ConfigError> {
             if compound_values::ShareOffsetReset::parse(text).is_none() =>
         {
             fail(&format!(
-                "Invalid value `{text}` for configuration {}. The value must be either 'earliest', 'latest' or of the \
-             format 'by_duration:<PnDTnHnMn.nS>'.",
+                "Invalid value `{text}` for configuration {}. The value must be either \
+                 'earliest', 'latest' or of the format 'by_duration:<PnDTnHnMn.nS>'.",
                 def.name
             ))
         }
         (Valid::Voters, Value::List(items)) => compound_values::check_voters(def.name, items),
-        (Valid::HostPorts, Value::List(items)) => compound_values::check_host_ports(def.name, items),
+        (Valid::HostPorts, Value::List(items)) => {
+            compound_values::check_host_ports(def.name, items)
+        }
         _ => Ok(()),
     }
 }
@@ -178,7 +192,13 @@ fn check_range(
         Value::Long(number) => *number,
         _ => return Ok(()),
     };
-    let fail = |why: String| Err(ConfigError::invalid_value(def.name, &value.for_message(), &why));
+    let fail = |why: String| {
+        Err(ConfigError::invalid_value(
+            def.name,
+            &value.for_message(),
+            &why,
+        ))
+    };
     match (low, high) {
         (Some(low), _) if number < low => fail(format!("Value must be at least {low}")),
         (_, Some(high)) if number > high => fail(format!("Value must be no more than {high}")),
@@ -186,7 +206,12 @@ fn check_range(
     }
 }
 
-fn check_list(name: &str, items: &[String], allowed: &[&str], may_be_empty: bool) -> Result<(), ConfigError> {
+fn check_list(
+    name: &str,
+    items: &[String],
+    allowed: &[&str],
+    may_be_empty: bool,
+) -> Result<(), ConfigError> {
     if items.is_empty() && !may_be_empty {
         let valid = if allowed.is_empty() {
             "any non-empty value".to_owned()
@@ -211,8 +236,8 @@ fn check_list(name: &str, items: &[String], allowed: &[&str], may_be_empty: bool
     Ok(())
 }
 
-/// Java's `String.trim`: removes all characters up to and including the space character (U+0020). Rust's `trim` also
-/// removes Unicode spaces, which would give two users the same principal.
+/// Java's `String.trim`: removes all characters up to and including the space character (U+0020).
+/// Rust's `trim` also removes Unicode spaces, which would give two users the same principal.
 pub fn java_trim(text: &str) -> &str {
     text.trim_matches(|c: char| c <= ' ')
 }
@@ -227,8 +252,8 @@ fn parse_integer<T: FromStr>(text: &str) -> Option<T> {
     parsed.or_else(|| text.chars().map(ascii).collect::<String>().parse().ok())
 }
 
-/// Java's `Double.parseDouble`, without hexadecimal numbers. Unlike in Rust, the number can have the suffix `f` or `d`,
-/// and `NaN` and `Infinity` are only accepted in this spelling.
+/// Java's `Double.parseDouble`, without hexadecimal numbers. Unlike in Rust, the number can have
+/// the suffix `f` or `d`, and `NaN` and `Infinity` are only accepted in this spelling.
 fn parse_double(text: &str) -> Option<f64> {
     let unsigned = text.trim_start_matches(['+', '-']);
     if !unsigned.starts_with(|c: char| c.is_ascii_digit() || c == '.') {
@@ -241,7 +266,8 @@ fn parse_double(text: &str) -> Option<f64> {
     digits.unwrap_or(text).parse().ok()
 }
 
-/// Java's `Double.toString`: at least one decimal place, and an exponent for values below 1e-3 and from 1e7.
+/// Java's `Double.toString`: at least one decimal place, and an exponent for values below 1e-3 and
+/// from 1e7.
 fn java_double(value: f64) -> String {
     let size = value.abs();
     if value == 0.0 || (1e-3..1e7).contains(&size) || !value.is_finite() {
@@ -266,7 +292,10 @@ mod tests {
     use super::*;
 
     fn message(scope: &[ConfigDef], name: &str, text: &str) -> String {
-        let def = scope.iter().find(|def| def.name == name).expect("a known key");
+        let def = scope
+            .iter()
+            .find(|def| def.name == name)
+            .expect("a known key");
         parse_value(def, text).expect_err("a refusal").message
     }
 
@@ -284,23 +313,28 @@ mod tests {
         );
         assert_eq!(
             topic("min.cleanable.dirty.ratio", "1.5"),
-            "Invalid value 1.5 for configuration min.cleanable.dirty.ratio: Value must be no more than 1"
+            "Invalid value 1.5 for configuration min.cleanable.dirty.ratio: Value must be no more \
+             than 1"
         );
         assert_eq!(
             topic("cleanup.policy", "shred"),
-            "Invalid value shred for configuration cleanup.policy: String must be one of: compact, delete"
+            "Invalid value shred for configuration cleanup.policy: String must be one of: \
+             compact, delete"
         );
         assert_eq!(
             topic("compression.gzip.level", "0"),
-            "Invalid value 0 for configuration compression.gzip.level: Value must be between 1 and 9 or equal to -1"
+            "Invalid value 0 for configuration compression.gzip.level: Value must be between 1 \
+             and 9 or equal to -1"
         );
         assert_eq!(
             topic("preallocate", "yes"),
-            "Invalid value yes for configuration preallocate: Expected value to be either true or false"
+            "Invalid value yes for configuration preallocate: Expected value to be either true or \
+             false"
         );
         assert_eq!(
             broker("process.roles", ""),
-            "Configuration 'process.roles' must not be empty. Valid values include: [broker, controller]"
+            "Configuration 'process.roles' must not be empty. Valid values include: [broker, \
+             controller]"
         );
     }
 

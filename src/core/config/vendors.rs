@@ -1,13 +1,16 @@
-//! Settings of other distributions of Apache Kafka that hold data or enforce a rule. Ottla refuses them, and ignores their other settings.
+//! Settings of other distributions of Apache Kafka that hold data or enforce a rule. Ottla refuses
+//! them, and ignores their other settings.
 //!
-//! A rule matches words of a key, so that it covers the variants for brokers, listeners and topics, and those of other vendors.
+//! A rule matches words of a key, so that it covers the variants for brokers, listeners and topics,
+//! and those of other vendors.
 
 use super::defs::{self, Scope};
 
-const HOLDS_DATA: &str = "Ottla cannot read the records that it has stored, even after it is disabled. Keep this distribution until \
-                          these records have expired, or copy the topics with MirrorMaker 2";
-const ENFORCES_RULE: &str =
-    "Ottla would not enforce its rule. Keep this distribution until the cluster no longer needs that rule";
+const HOLDS_DATA: &str = "Ottla cannot read the records that it has stored, even after it is \
+                          disabled. Keep this distribution until these records have expired, or \
+                          copy the topics with MirrorMaker 2";
+const ENFORCES_RULE: &str = "Ottla would not enforce its rule. Keep this distribution until the \
+                             cluster no longer needs that rule";
 
 /// The values with which a setting has an effect.
 #[derive(Clone, Copy)]
@@ -23,7 +26,11 @@ const RULES: &[(&str, Active, &str)] = &[
     // Confluent Server
     ("tier", Active::IfTrue, HOLDS_DATA),
     ("schema.validation", Active::IfTrue, ENFORCES_RULE),
-    ("placement.constraints", Active::Unless(&["{}"]), ENFORCES_RULE),
+    (
+        "placement.constraints",
+        Active::Unless(&["{}"]),
+        ENFORCES_RULE,
+    ),
     (
         "broker.interceptor.class",
         Active::Unless(&[".DefaultBrokerInterceptor"]),
@@ -55,10 +62,15 @@ const RULES: &[(&str, Active, &str)] = &[
     // Any distribution
     ("tiered", Active::IfTrue, HOLDS_DATA),
     ("encryption", Active::IfTrue, HOLDS_DATA),
-    ("compaction.strategy", Active::Unless(&["offset"]), ENFORCES_RULE),
+    (
+        "compaction.strategy",
+        Active::Unless(&["offset"]),
+        ENFORCES_RULE,
+    ),
 ];
 
-/// Prefixes of the settings that Apache Kafka passes to plugins. The class of the plugin decides whether Ottla supports them.
+/// Prefixes of the settings that Apache Kafka passes to plugins. The class of the plugin decides
+/// whether Ottla supports them.
 const PLUGIN_PREFIXES: [&str; 3] = ["rsm.config.", "rlmm.config.", "config.providers."];
 
 /// Returns why Ottla cannot run with this setting of a broker or a topic.

@@ -1,4 +1,5 @@
-//! The connection of a ZooKeeper-based broker to ZooKeeper, from its `server.properties` and `KAFKA_OPTS`.
+//! The connection of a ZooKeeper-based broker to ZooKeeper, from its `server.properties` and
+//! `KAFKA_OPTS`.
 
 use super::client::ClientConfig;
 use super::compound_values::split_host_port;
@@ -23,13 +24,16 @@ impl ZooKeeperSettings {
         let invalid = |why: &str| broker.locate(SettingError::new(CONNECT, why));
         let connect = broker
             .get(CONNECT)
-            .ok_or_else(|| invalid("not set; use the configuration of a broker that uses ZooKeeper"))?
+            .ok_or_else(|| {
+                invalid("not set; use the configuration of a broker that uses ZooKeeper")
+            })?
             .trim();
         if broker
             .get(AUTHORIZER_URL)
             .is_some_and(|url| url.trim() != connect)
         {
-            let why = "the ACLs are in another ZooKeeper. Add them to that of zookeeper.connect with kafka-acls.sh, and remove this setting";
+            let why = "the ACLs are in another ZooKeeper. Add them to that of zookeeper.connect \
+                       with kafka-acls.sh, and remove this setting";
             return Err(broker.locate(SettingError::new(AUTHORIZER_URL, why)).into());
         }
         let (servers, chroot) = connect.split_at(connect.find('/').unwrap_or(connect.len()));
@@ -65,7 +69,8 @@ impl ZooKeeperSettings {
     }
 }
 
-/// Translates the TLS settings (KIP-515), or else the system properties of ZooKeeper's client. Returns whether TLS is enabled.
+/// Translates the TLS settings (KIP-515), or else the system properties of ZooKeeper's client.
+/// Returns whether TLS is enabled.
 fn set_tls(broker: &ClientConfig, client: &mut ClientConfig) -> Result<bool, SettingError> {
     let java = &broker.java;
     for store in ["key", "trust"] {
@@ -81,7 +86,8 @@ fn set_tls(broker: &ClientConfig, client: &mut ClientConfig) -> Result<bool, Set
             }
         }
     }
-    let disabled = (java.property("zookeeper.ssl.hostnameVerification") == Some("false")).then_some("");
+    let disabled =
+        (java.property("zookeeper.ssl.hostnameVerification") == Some("false")).then_some("");
     if let Some(value) = broker
         .get("zookeeper.ssl.endpoint.identification.algorithm")
         .or(disabled)
@@ -100,7 +106,10 @@ fn set_login(client: &mut ClientConfig) -> Result<bool, SettingError> {
     if java.property("zookeeper.sasl.client") == Some("false") {
         return Ok(false);
     }
-    match java.first_login_module(java.property("zookeeper.sasl.clientconfig").unwrap_or("Client"))? {
+    match java.first_login_module(
+        java.property("zookeeper.sasl.clientconfig")
+            .unwrap_or("Client"),
+    )? {
         None => return Ok(false),
         Some((LoginModule::Kerberos, options)) => {
             let options: String = options
@@ -121,7 +130,10 @@ fn set_login(client: &mut ClientConfig) -> Result<bool, SettingError> {
         Some((_, options)) => {
             client.set("sasl.mechanism", "PLAIN");
             for name in ["username", "password"] {
-                client.set(&format!("sasl.{name}"), options.exact(name).unwrap_or_default());
+                client.set(
+                    &format!("sasl.{name}"),
+                    options.exact(name).unwrap_or_default(),
+                );
             }
         }
     }

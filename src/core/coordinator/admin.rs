@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use ottla_base::ErrorCode;
 
 use crate::classic::State;
-use crate::command::{DescribedGroup, Descriptions, HeartbeatError, ListGroups, ListedGroup, Response};
+use crate::command::{
+    DescribedGroup, Descriptions, HeartbeatError, ListGroups, ListedGroup, Response,
+};
 use crate::machine::{Outcome, Token};
 use crate::records::{GroupKey, Record};
 use crate::shard::GroupShard;
@@ -30,7 +32,8 @@ impl GroupShard {
         ids.into_iter().map(describe).collect()
     }
 
-    /// Describes consumer, share or streams groups. `describe` returns `None` if no group of that type has the id.
+    /// Describes consumer, share or streams groups. `describe` returns `None` if no group of that
+    /// type has the id.
     pub(crate) fn describe_each<T>(
         &self,
         group_type: &str,
@@ -83,7 +86,9 @@ impl GroupShard {
         let share = self.share.groups.values().map(|group| group.listed());
         let listed = classic.chain(consumer).chain(streams).chain(share);
         listed
-            .filter(|group| passes(&filter.states, group.state) && passes(&filter.types, group.group_type))
+            .filter(|group| {
+                passes(&filter.states, group.state) && passes(&filter.types, group.group_type)
+            })
             .collect()
     }
 

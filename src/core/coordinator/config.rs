@@ -18,8 +18,9 @@ pub struct GroupConfig {
     pub max_size: usize,
     /// Time that a new member may take to complete its first join; not configurable in Kafka.
     pub new_member_join_timeout_ms: i32,
-    /// Maximum size of the member metadata of a classic group. The metadata stays in memory until the session timeout,
-    /// even if the connections are closed. Kafka has no such limit, but a group this large does not fit into a record.
+    /// Maximum size of the member metadata of a classic group. The metadata stays in memory until
+    /// the session timeout, even if the connections are closed. Kafka has no such limit, but a
+    /// group this large does not fit into a record.
     pub size_bytes_max: usize,
     /// `offset.metadata.max.bytes`, which counts characters despite its name.
     pub offset_metadata_max_chars: usize,
@@ -27,7 +28,8 @@ pub struct GroupConfig {
     pub offsets_retention_ms: i64,
     /// `group.consumer.migration.policy`
     pub consumer_migration: MigrationPolicy,
-    /// Settings for groups without their own settings. Heartbeats write the reference count, so each shard has its own copy.
+    /// Settings for groups without their own settings. Heartbeats write the reference count, so
+    /// each shard has its own copy.
     pub managed: Arc<ManagedConfig>,
     /// Runs the assignors of large groups.
     pub executor: AssignorExecutor,
@@ -41,7 +43,8 @@ pub struct ManagedConfig {
     pub share: ShareGroupConfig,
 }
 
-/// `group.consumer.*`; the settings of a single group have the same names without the `group.` prefix.
+/// `group.consumer.*`; the settings of a single group have the same names without the `group.`
+/// prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerGroupConfig {
     /// `group.consumer.session.timeout.ms`
@@ -50,8 +53,8 @@ pub struct ConsumerGroupConfig {
     pub heartbeat_interval_ms: i32,
     /// `group.consumer.assignment.interval.ms`
     pub assignment_interval_ms: i32,
-    /// The first entry of `group.consumer.assignors`, for members that do not request an assignor. Cannot be set per
-    /// group.
+    /// The first entry of `group.consumer.assignors`, for members that do not request an assignor.
+    /// Cannot be set per group.
     pub default_assignor: Assignor,
     /// `group.consumer.regex.refresh.interval.ms`; cannot be set per group.
     pub regex_refresh_interval_ms: i32,
@@ -59,7 +62,8 @@ pub struct ConsumerGroupConfig {
     pub max_size: usize,
 }
 
-/// `group.streams.*`; the settings of a single group have the same names without the `group.` prefix.
+/// `group.streams.*`; the settings of a single group have the same names without the `group.`
+/// prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamsGroupConfig {
     /// `group.streams.session.timeout.ms`

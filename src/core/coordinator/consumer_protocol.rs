@@ -1,8 +1,8 @@
-//! Consumer protocol metadata of classic groups: subscriptions and assignments, which clients exchange through the
-//! broker.
+//! Consumer protocol metadata of classic groups: subscriptions and assignments, which clients
+//! exchange through the broker.
 //!
-//! The coordinator of a classic group ignores most of this data. It is parsed for groups with members of both
-//! protocols, and by tools.
+//! The coordinator of a classic group ignores most of this data. It is parsed for groups with
+//! members of both protocols, and by tools.
 
 use std::collections::BTreeSet;
 
@@ -41,8 +41,8 @@ pub fn version(bytes: &[u8]) -> Result<i16, SchemaError> {
     Reader::new(bytes).i16()
 }
 
-/// Decodes a version and its message. Newer versions are decoded as the newest known one, because versions only add
-/// fields.
+/// Decodes a version and its message. Newer versions are decoded as the newest known one, because
+/// versions only add fields.
 pub fn decode<T: Schema>(bytes: &[u8]) -> Result<(i16, T), SchemaError> {
     let mut reader = Reader::new(bytes);
     let version = reader.i16()?.min(T::VERSION_MAX);

@@ -1,9 +1,9 @@
 //! Common interface of the coordinators: a state machine on top of a log.
 //!
-//! A machine receives a command and the time, and returns the records to append, the responses that are ready, and the
-//! action after the records are committed. It performs no I/O, does not block and does not read the clock. This is the
-//! task of the coordinator loop, which exists once per partition. To load a partition, the loop calls
-//! [`Machine::replay`] for the whole log.
+//! A machine receives a command and the time, and returns the records to append, the responses that
+//! are ready, and the action after the records are committed. It performs no I/O, does not block
+//! and does not read the clock. This is the task of the coordinator loop, which exists once per
+//! partition. To load a partition, the loop calls [`Machine::replay`] for the whole log.
 //!
 //! ```text
 //! command ─► handle ─► Outcome { records ──► appended by the loop ──► committed ─► Replay: replay, delayed responses
@@ -11,9 +11,10 @@
 //!                                delayed_responses, then }       └──► failed ────► error responses; Resume: undo
 //! ```
 //!
-//! State that is derived from records only changes when the records are committed, so a failed append has no effect on
-//! it. State that is kept in memory only (pending requests, sessions) may change immediately. If it must be undone
-//! after a failed write, the step returns [`AfterCommit::Resume`].
+//! State that is derived from records only changes when the records are committed, so a failed
+//! append has no effect on it. State that is kept in memory only (pending requests, sessions) may
+//! change immediately. If it must be undone after a failed write, the step returns
+//! [`AfterCommit::Resume`].
 
 use std::collections::VecDeque;
 
@@ -25,8 +26,8 @@ use crate::records::{Encoded, RecordError};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Token(pub u64);
 
-/// Wall clock time and uptime. Records use the wall clock. Timeouts use the uptime, which does not jump when the clock
-/// is adjusted.
+/// Wall clock time and uptime. Records use the wall clock. Timeouts use the uptime, which does not
+/// jump when the clock is adjusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
     pub wall_ms: i64,
@@ -67,18 +68,20 @@ pub trait Machine: Sized + Send + 'static {
     /// Returns the response to a command that failed.
     fn failure(error: ErrorCode) -> Self::Response;
 
-    /// Returns whether the command is exclusive: all earlier records must be committed before it starts, and later
-    /// commands wait until its own records are committed. Deletions need this, because they must see the complete
-    /// state.
+    /// Returns whether the command is exclusive: all earlier records must be committed before it
+    /// starts, and later commands wait until its own records are committed. Deletions need this,
+    /// because they must see the complete state.
     fn is_exclusive(command: &Self::Command) -> bool;
 
-    /// Returns whether the command only lists the stored keys, and needs no cluster metadata. It can then be answered
-    /// from the committed records while the end of a newly loaded log is not committed.
+    /// Returns whether the command only lists the stored keys, and needs no cluster metadata. It
+    /// can then be answered from the committed records while the end of a newly loaded log is not
+    /// committed.
     fn is_listing(_command: &Self::Command) -> bool {
         false
     }
 
-    /// Returns whether the command takes a long time, for example because its response contains many offsets.
+    /// Returns whether the command takes a long time, for example because its response contains
+    /// many offsets.
     fn is_long_running(&self, _command: &Self::Command) -> bool {
         false
     }
@@ -90,8 +93,8 @@ pub trait Machine: Sized + Send + 'static {
     /// Handles one expired timer, if any.
     fn expire(&mut self, now: Now) -> Option<Outcome<Self>>;
 
-    /// Returns whether this value replaces all earlier values of its key, so loading can skip them. Tombstones are
-    /// always replayed.
+    /// Returns whether this value replaces all earlier values of its key, so loading can skip them.
+    /// Tombstones are always replayed.
     fn replaces_earlier(key: &[u8], value: &[u8]) -> bool;
 
     /// Applies a committed record; `producer_id` is -1 outside of transactions.
@@ -99,27 +102,34 @@ pub trait Machine: Sized + Send + 'static {
     /// Applies a committed transaction marker of the producer.
     fn end_transaction(&mut self, producer_id: i64, committed: bool);
 
-    /// Returns whether a commit timeout counts as a failed write for this step. The records may still be committed
-    /// later, so this is only valid for steps that do not depend on the result. All other steps wait for the result.
+    /// Returns whether a commit timeout counts as a failed write for this step. The records may
+    /// still be committed later, so this is only valid for steps that do not depend on the result.
+    /// All other steps wait for the result.
     fn continues_after_timeout(resume: &Self::Resume) -> bool;
 
     /// Continues after an append. `appended` is the offset of the first record, or the error.
-    fn resume(&mut self, resume: Self::Resume, appended: Result<i64, ErrorCode>, now: Now) -> Outcome<Self>;
+    fn resume(
+        &mut self,
+        resume: Self::Resume,
+        appended: Result<i64, ErrorCode>,
+        now: Now,
+    ) -> Outcome<Self>;
 
     /// Returns whether the request may wait without a time limit, for example for other members.
     fn may_wait_indefinitely(_: &Self::Command) -> bool {
         false
     }
 
-    /// Returns the requests with a time limit that have been queued behind the record of another request since before
-    /// this uptime.
+    /// Returns the requests with a time limit that have been queued behind the record of another
+    /// request since before this uptime.
     fn deferred_before(&self, _uptime_ms: i64) -> Vec<Token> {
         Vec::new()
     }
 
     /// Called after the whole log was replayed. Starts the timers.
     fn loaded(&mut self, now: Now) -> Outcome<Self>;
-    /// Called when another broker becomes the coordinator. Returns the responses to all pending requests.
+    /// Called when another broker becomes the coordinator. Returns the responses to all pending
+    /// requests.
     fn unloaded(&mut self) -> Vec<(Token, Self::Response)>;
 }
 
@@ -131,7 +141,8 @@ pub struct Outcome<M: Machine> {
     pub splittable: bool,
     /// Responses that do not depend on a record.
     pub responses: Vec<(Token, M::Response)>,
-    /// Responses that are sent after the records are committed. If the write fails, the error is sent instead.
+    /// Responses that are sent after the records are committed. If the write fails, the error is
+    /// sent instead.
     pub delayed_responses: Vec<(Token, M::Response)>,
     pub then: AfterCommit<M>,
 }
@@ -167,8 +178,8 @@ impl<M: Machine> Outcome<M> {
         }
     }
 
-    /// Returns an outcome with records to replay after the commit, followed by the response. Without records, the response is
-    /// sent immediately.
+    /// Returns an outcome with records to replay after the commit, followed by the response.
+    /// Without records, the response is sent immediately.
     pub fn write(records: Vec<M::Record>, token: Token, response: M::Response) -> Self {
         if records.is_empty() {
             return Self::respond(token, response);

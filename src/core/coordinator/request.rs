@@ -1,7 +1,8 @@
 //! The response type of each command that a request handler submits.
 //!
-//! A state machine has one enum of commands and one of responses, because it queues and defers all of them alike. The
-//! tables below pair their variants, so that callers never match the response enum.
+//! A state machine has one enum of commands and one of responses, because it queues and defers all
+//! of them alike. The tables below pair their variants, so that callers never match the response
+//! enum.
 
 use std::sync::Arc;
 
@@ -9,7 +10,9 @@ use ottla_activity::Rebalance;
 use ottla_base::ErrorCode;
 
 use crate::command::*;
-use crate::share_state::command::{self as state, StateChange, StateOperation, StateRead, StateSummary};
+use crate::share_state::command::{
+    self as state, StateChange, StateOperation, StateRead, StateSummary,
+};
 use crate::transaction::command as txn;
 
 /// A command of the enum `C` whose response is one particular variant of the enum `R`.
@@ -22,8 +25,8 @@ pub trait Request<C, R>: Send + 'static {
     fn response(response: R) -> Result<Self::Response, ErrorCode>;
 }
 
-/// Implements [`Request`]. Each row has the request and response types, the conversion to the command, and the
-/// conversions from the response.
+/// Implements [`Request`]. Each row has the request and response types, the conversion to the
+/// command, and the conversions from the response.
 macro_rules! requests {
     ($commands:ty, $responses:ident; $(
         $request:ty => $response:ty { $fields:pat => $command:expr; $($variant:pat => $value:expr;)+ }
@@ -64,7 +67,8 @@ pub struct ListShareStates(pub String);
 pub struct AlterShareStates(pub String, pub Vec<AlterTopic>);
 /// [`ShareStatesStep::BeginDeletion`] for a group.
 pub struct BeginShareStateDeletion(pub String, pub Vec<String>);
-/// [`ShareStatesStep::BeginGroupDeletion`]. Returns the states to delete; groups of other types have none.
+/// [`ShareStatesStep::BeginGroupDeletion`]. Returns the states to delete; groups of other types
+/// have none.
 pub struct BeginShareGroupDeletion(pub String);
 
 fn share_step(group_id: String, step: ShareStatesStep) -> Command {
@@ -141,8 +145,8 @@ requests! {
 /// Describes the transaction with this transactional id.
 pub struct DescribeTransaction(pub String);
 
-/// Adds partitions to a transaction, or verifies that it contains them. Only a verification returns a result for each
-/// partition.
+/// Adds partitions to a transaction, or verifies that it contains them. Only a verification returns
+/// a result for each partition.
 pub struct AddOrVerifyPartitions {
     pub add: txn::AddPartitions,
     pub verify_only: bool,

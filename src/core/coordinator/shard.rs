@@ -1,4 +1,5 @@
-//! Group coordinator for one partition of `__consumer_offsets`: its groups and their committed offsets.
+//! Group coordinator for one partition of `__consumer_offsets`: its groups and their committed
+//! offsets.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -54,8 +55,8 @@ pub struct GroupShard {
     pub(crate) group_configs: HashMap<String, Arc<ManagedConfig>>,
     /// Modern groups whose records are being written, with the requests that wait for each.
     pub(crate) writing: HashMap<Arc<str>, VecDeque<DeferredRequest<Command>>>,
-    /// Groups whose last target assignment was too large for a batch, and the uptime before which no new one is
-    /// computed.
+    /// Groups whose last target assignment was too large for a batch, and the uptime before which
+    /// no new one is computed.
     pub(crate) oversized: HashMap<Arc<str>, i64>,
     pub(crate) resolutions: Resolutions,
     /// Queued commands that can be executed now.
@@ -112,7 +113,8 @@ impl GroupShard {
     }
 
     fn join(&mut self, mut request: JoinGroup, token: Token, now: Now) -> Outcome<Self> {
-        let fail = |id: &str, error| Outcome::respond(token, Response::Joined(Joined::error(id, error)));
+        let fail =
+            |id: &str, error| Outcome::respond(token, Response::Joined(Joined::error(id, error)));
         let timeouts = self.config.min_session_timeout_ms..=self.config.max_session_timeout_ms;
         if !timeouts.contains(&request.session_timeout_ms) {
             return fail(&request.member_id, ErrorCode::InvalidSessionTimeout);
@@ -139,7 +141,8 @@ impl GroupShard {
         let id = std::mem::take(&mut request.group_id);
         if is_new_group {
             let id: Arc<str> = id.as_str().into();
-            self.groups.insert(id.clone(), ClassicGroup::new(id, now.wall_ms));
+            self.groups
+                .insert(id.clone(), ClassicGroup::new(id, now.wall_ms));
         }
         let step = |transition: &mut GroupTransition<'_>| {
             transition.join(request, token);
@@ -158,7 +161,10 @@ impl GroupShard {
         let id = request.group_id.clone();
         let outcome = self.with_group(&id, now, |transition| transition.sync(request, token));
         outcome.unwrap_or_else(|| {
-            Outcome::respond(token, Response::Synced(Synced::error(ErrorCode::UnknownMemberId)))
+            Outcome::respond(
+                token,
+                Response::Synced(Synced::error(ErrorCode::UnknownMemberId)),
+            )
         })
     }
 
@@ -202,7 +208,8 @@ impl GroupShard {
                 transition.out.delayed_responses.push((token, response))
             }
         };
-        self.with_group(&request.group_id, now, step).unwrap_or_default()
+        self.with_group(&request.group_id, now, step)
+            .unwrap_or_default()
     }
 
     fn execute(&mut self, command: Command, token: Token, now: Now) -> Outcome<Self> {
@@ -211,10 +218,16 @@ impl GroupShard {
             Command::Sync(request) => self.sync(request, token, now),
             Command::Leave(request) => self.leave(request, token, now),
             Command::Heartbeat(request) => self.heartbeat(&request, token, now),
-            Command::Describe(ids) => Outcome::respond(token, Response::Described(self.describe(ids))),
+            Command::Describe(ids) => {
+                Outcome::respond(token, Response::Described(self.describe(ids)))
+            }
             Command::List(filter) => Outcome::respond(token, Response::Listed(self.list(&filter))),
-            Command::CountOffsets => Outcome::respond(token, Response::OffsetCount(self.offsets.count())),
-            Command::TakeRebalances => Outcome::respond(token, Response::Rebalances(self.rebalances.take())),
+            Command::CountOffsets => {
+                Outcome::respond(token, Response::OffsetCount(self.offsets.count()))
+            }
+            Command::TakeRebalances => {
+                Outcome::respond(token, Response::Rebalances(self.rebalances.take()))
+            }
             Command::DeleteGroups(ids) => self.delete_groups(ids, token),
             Command::CommitOffsets(request) => self.commit_offsets(request, token, now),
             Command::FetchOffsets(request) => Outcome::respond(token, self.fetch_offsets(request)),
@@ -236,7 +249,8 @@ impl GroupShard {
             }
             Command::ShareHeartbeat(request) => self.share_heartbeat(&request, token, now),
             Command::DescribeShareGroups(ids) => {
-                let described = self.describe_each("share", ids, |id| self.share.describe(id, &self.topics));
+                let described =
+                    self.describe_each("share", ids, |id| self.share.describe(id, &self.topics));
                 Outcome::respond(token, Response::DescribedShareGroups(described))
             }
             Command::ShareStates(request) => self.share_states(request, token),
@@ -260,8 +274,8 @@ impl GroupShard {
         }
     }
 
-    /// Removes a group whose first record could not be written. Only the clients that are waiting to join know about
-    /// it.
+    /// Removes a group whose first record could not be written. Only the clients that are waiting
+    /// to join know about it.
     fn uncreate(&mut self, id: &str, error: ErrorCode) -> Outcome<Self> {
         let mut outcome = Outcome::default();
         let Some(mut group) = self.groups.remove(id) else {
@@ -278,7 +292,8 @@ impl GroupShard {
         outcome
     }
 
-    /// Removes a classic group that was deleted or replaced by a group of another type, including its timers.
+    /// Removes a classic group that was deleted or replaced by a group of another type, including
+    /// its timers.
     pub(crate) fn remove_classic(&mut self, id: &str) {
         if let Some(group) = self.groups.remove(id) {
             for key in TimerKey::all_of(&group) {
@@ -287,12 +302,19 @@ impl GroupShard {
         }
     }
 
-    pub(crate) fn replay_group(&mut self, key: GroupKey, value: Option<GroupMetadataValue>, now: Now) {
+    pub(crate) fn replay_group(
+        &mut self,
+        key: GroupKey,
+        value: Option<GroupMetadataValue>,
+        now: Now,
+    ) {
         let id: Arc<str> = key.group.into();
         match value {
             Some(value) => {
-                self.groups
-                    .insert(id.clone(), ClassicGroup::from_record(id, value, now.wall_ms));
+                self.groups.insert(
+                    id.clone(),
+                    ClassicGroup::from_record(id, value, now.wall_ms),
+                );
             }
             None => self.remove_classic(&id),
         }
@@ -379,7 +401,8 @@ impl Machine for GroupShard {
         };
         let id = key.group().clone();
         if self.is_writing(&id) {
-            self.timers.schedule(key, now.uptime_ms + TIMER_RETRY_MS, action);
+            self.timers
+                .schedule(key, now.uptime_ms + TIMER_RETRY_MS, action);
             return Some(Outcome::default());
         }
         Some(
@@ -390,7 +413,9 @@ impl Machine for GroupShard {
 
     fn replay(&mut self, offset: i64, producer_id: i64, record: Record, now: Now) {
         match record {
-            Record::OffsetCommit(key, value) => self.replay_offset(offset, producer_id, key, value, now),
+            Record::OffsetCommit(key, value) => {
+                self.replay_offset(offset, producer_id, key, value, now)
+            }
             Record::LegacyOffsetCommit(key, value) => {
                 self.replay_offset(offset, producer_id, key, value.map(Into::into), now);
             }
@@ -403,29 +428,34 @@ impl Machine for GroupShard {
         self.offsets.end_transaction(producer_id, committed);
     }
 
-    /// Members of a classic group wait for these records. If replication exceeds the commit timeout, their requests
-    /// fail and they retry, as in Kafka.
+    /// Members of a classic group wait for these records. If replication exceeds the commit
+    /// timeout, their requests fail and they retry, as in Kafka.
     fn continues_after_timeout(resume: &Resume) -> bool {
         matches!(resume, Resume::Assigned(..) | Resume::Replaced(..))
     }
 
-    fn resume(&mut self, resume: Resume, appended: Result<i64, ErrorCode>, now: Now) -> Outcome<Self> {
+    fn resume(
+        &mut self,
+        resume: Resume,
+        appended: Result<i64, ErrorCode>,
+        now: Now,
+    ) -> Outcome<Self> {
         let appended = appended.map(|_| ());
         let outcome = match resume {
             Resume::Modern(id, written) => Some(self.write_completed(&id, *written, appended, now)),
             Resume::Created(id) => appended.err().map(|error| self.uncreate(&id, error)),
-            Resume::Assigned(id, assignment) => {
-                self.with_group(&id, now, |transition| transition.assigned(assignment, appended))
-            }
-            Resume::Replaced(id, replacement) => {
-                self.with_group(&id, now, |transition| transition.replaced(replacement, appended))
-            }
+            Resume::Assigned(id, assignment) => self.with_group(&id, now, |transition| {
+                transition.assigned(assignment, appended)
+            }),
+            Resume::Replaced(id, replacement) => self.with_group(&id, now, |transition| {
+                transition.replaced(replacement, appended)
+            }),
         };
         outcome.unwrap_or_default()
     }
 
-    /// Queued joins must not time out: they would still be executed and create members without a client. The runtime
-    /// waits for regex resolutions without a time limit.
+    /// Queued joins must not time out: they would still be executed and create members without a
+    /// client. The runtime waits for regex resolutions without a time limit.
     fn may_wait_indefinitely(command: &Command) -> bool {
         matches!(
             command,
@@ -439,8 +469,8 @@ impl Machine for GroupShard {
         late.map(|deferred| deferred.token).collect()
     }
 
-    /// Restarts all sessions with the full timeout, because heartbeats could not be received while there was no
-    /// coordinator.
+    /// Restarts all sessions with the full timeout, because heartbeats could not be received while
+    /// there was no coordinator.
     fn loaded(&mut self, now: Now) -> Outcome<Self> {
         let ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
         let max_size = self.config.max_size;
@@ -456,9 +486,12 @@ impl Machine for GroupShard {
                     .members()
                     .map(|member| member.id.clone())
                     .collect();
-                members.iter().for_each(|member| transition.reset_session(member));
+                members
+                    .iter()
+                    .for_each(|member| transition.reset_session(member));
                 if std::mem::take(&mut transition.group.is_unassigned) {
-                    transition.prepare_rebalance("the group was downgraded to the classic protocol");
+                    transition
+                        .prepare_rebalance("the group was downgraded to the classic protocol");
                 } else if members.len() > max_size && transition.group.is_in(State::Stable) {
                     transition.prepare_rebalance("the group exceeds group.max.size");
                 }

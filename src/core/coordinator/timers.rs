@@ -1,7 +1,8 @@
 //! Timers as data, with one deadline per key. Scheduling a key again replaces its deadline.
 //!
-//! Nearly every member request extends a session, and very few sessions expire. An extended deadline is therefore only
-//! noted in the timer. The sorted queue is updated when the previous deadline is reached.
+//! Nearly every member request extends a session, and very few sessions expire. An extended
+//! deadline is therefore only noted in the timer. The sorted queue is updated when the previous
+//! deadline is reached.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
@@ -64,7 +65,8 @@ impl<K: Clone + Eq + Hash, A> Timers<K, A> {
         self.timers.contains_key(key)
     }
 
-    /// Returns a lower bound for the next deadline. It is possible that no timer expires at that time.
+    /// Returns a lower bound for the next deadline. It is possible that no timer expires at that
+    /// time.
     pub fn next_deadline_ms(&self) -> Option<i64> {
         self.order.first_key_value().map(|((at_ms, _), _)| *at_ms)
     }
@@ -72,7 +74,10 @@ impl<K: Clone + Eq + Hash, A> Timers<K, A> {
     /// Removes and returns the expired timer with the earliest deadline.
     pub fn pop_due(&mut self, now_ms: i64) -> Option<(K, A)> {
         loop {
-            let first = self.order.first_entry().filter(|entry| entry.key().0 <= now_ms)?;
+            let first = self
+                .order
+                .first_entry()
+                .filter(|entry| entry.key().0 <= now_ms)?;
             let (queued_at, key) = first.remove_entry();
             match self.timers.get_mut(&key) {
                 Some(timer) if timer.deadline != queued_at => {

@@ -1,7 +1,7 @@
 //! Changes that committed batches made to the metadata image, for the modules that react to them.
 //!
-//! A delta lists the changed entries, but not the new values, which are in the new image. Deltas of several batches can be
-//! accumulated, because listing an item twice has no effect.
+//! A delta lists the changed entries, but not the new values, which are in the new image. Deltas of
+//! several batches can be accumulated, because listing an item twice has no effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,7 +44,13 @@ impl Delta {
         let topics = image.topics.iter().map(|topic| {
             let partitions = topic.partitions.keys().copied().collect();
             let created = true;
-            (topic.id, TopicDelta { created, partitions })
+            (
+                topic.id,
+                TopicDelta {
+                    created,
+                    partitions,
+                },
+            )
         });
         Self {
             topics: topics.collect(),
@@ -63,8 +69,8 @@ impl Delta {
         }
     }
 
-    /// Returns the delta between two images if the records between them are unknown because the new image was loaded
-    /// from a snapshot.
+    /// Returns the delta between two images if the records between them are unknown because the new
+    /// image was loaded from a snapshot.
     pub fn between(before: &crate::Image, after: &crate::Image) -> Self {
         let mut delta = Self::from_empty(after);
         let gone = before.topics.iter();
@@ -83,7 +89,11 @@ impl Delta {
     }
 
     pub(crate) fn partition_changed(&mut self, id: Uuid, partition: i32) {
-        self.topics.entry(id).or_default().partitions.insert(partition);
+        self.topics
+            .entry(id)
+            .or_default()
+            .partitions
+            .insert(partition);
     }
 
     pub(crate) fn topic_deleted(&mut self, topic: Arc<Topic>) {

@@ -1,8 +1,8 @@
-//! Feature levels of the cluster: the features that exist, the levels supported by this build, and the capabilities of
-//! each metadata version.
+//! Feature levels of the cluster: the features that exist, the levels supported by this build, and
+//! the capabilities of each metadata version.
 //!
-//! `metadata.version` determines the versions of the records, so that nodes with older software can still read the log.
-//! A level that this build does not support must never be finalized.
+//! `metadata.version` determines the versions of the records, so that nodes with older software can
+//! still read the log. A level that this build does not support must never be finalized.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -21,7 +21,8 @@ pub struct SupportedFeature {
     pub name: &'static str,
     pub min: i16,
     pub max: i16,
-    /// Pairs of a metadata version and the level that a new cluster gets from that version on, in ascending order.
+    /// Pairs of a metadata version and the level that a new cluster gets from that version on, in
+    /// ascending order.
     defaults: &'static [(i16, i16)],
 }
 
@@ -48,8 +49,8 @@ impl SupportedFeature {
     }
 }
 
-/// Features of Apache Kafka 4.4, in the order in which it writes the levels. `kraft.version` is stored in control
-/// records.
+/// Features of Apache Kafka 4.4, in the order in which it writes the levels. `kraft.version` is
+/// stored in control records.
 pub const SUPPORTED: &[SupportedFeature] = &[
     supported(
         METADATA_VERSION,
@@ -98,13 +99,14 @@ impl MetadataVersion {
     pub const RANGE: RangeInclusive<i16> = Self::MIN.0..=Self::LATEST.0;
 
     const NAMES: &[&str] = &[
-        "3.3-IV3", "3.4-IV0", "3.5-IV0", "3.5-IV1", "3.5-IV2", "3.6-IV0", "3.6-IV1", "3.6-IV2", "3.7-IV0",
-        "3.7-IV1", "3.7-IV2", "3.7-IV3", "3.7-IV4", "3.8-IV0", "3.9-IV0", "4.0-IV0", "4.0-IV1", "4.0-IV2",
-        "4.0-IV3", "4.1-IV0", "4.1-IV1", "4.2-IV0", "4.2-IV1", "4.3-IV0", "4.4-IV0", "4.4-IV1", "4.4-IV2",
+        "3.3-IV3", "3.4-IV0", "3.5-IV0", "3.5-IV1", "3.5-IV2", "3.6-IV0", "3.6-IV1", "3.6-IV2",
+        "3.7-IV0", "3.7-IV1", "3.7-IV2", "3.7-IV3", "3.7-IV4", "3.8-IV0", "3.9-IV0", "4.0-IV0",
+        "4.0-IV1", "4.0-IV2", "4.0-IV3", "4.1-IV0", "4.1-IV1", "4.2-IV0", "4.2-IV1", "4.3-IV0",
+        "4.4-IV0", "4.4-IV1", "4.4-IV2",
     ];
 
-    /// Parses a version: Kafka's name (`4.3-IV0`), a release (`4.3`, `4.3.1`: the latest version of that release), or a
-    /// level.
+    /// Parses a version: Kafka's name (`4.3-IV0`), a release (`4.3`, `4.3.1`: the latest version of
+    /// that release), or a level.
     pub fn parse(text: &str) -> Option<Self> {
         if let Ok(level) = text.parse::<i16>() {
             return Self::RANGE.contains(&level).then_some(Self(level));
@@ -127,7 +129,8 @@ impl MetadataVersion {
         self.to_string().split('-').take(1).collect()
     }
 
-    /// Nodes may run Apache Kafka 3, which has the migration from ZooKeeper and the topic settings that 4.0 has removed.
+    /// Nodes may run Apache Kafka 3, which has the migration from ZooKeeper and the topic settings
+    /// that 4.0 has removed.
     pub fn is_of_release_3(self) -> bool {
         self.0 < 22
     }
@@ -171,8 +174,8 @@ impl MetadataVersion {
         }
     }
 
-    /// Returns whether a downgrade from `self` to `to` loses metadata, because `to` does not support some of the
-    /// records in the log.
+    /// Returns whether a downgrade from `self` to `to` loses metadata, because `to` does not
+    /// support some of the records in the log.
     pub fn downgrade_loses_metadata(self, to: Self) -> bool {
         const CHANGED_METADATA: &[i16] = &[8, 11, 13, 14, 15, 17, 23, 30, 32, 33];
         CHANGED_METADATA
@@ -262,8 +265,11 @@ mod tests {
 
     #[test]
     fn the_default_share_version_depends_on_the_metadata_version() {
-        let levels = [27, 28, 30, 31, 33]
-            .map(|level| find(SHARE_VERSION).unwrap().default_level(MetadataVersion(level)));
+        let levels = [27, 28, 30, 31, 33].map(|level| {
+            find(SHARE_VERSION)
+                .unwrap()
+                .default_level(MetadataVersion(level))
+        });
         assert_eq!(levels, [0, 1, 1, 2, 2]);
     }
 }

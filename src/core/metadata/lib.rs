@@ -1,10 +1,13 @@
-//! Cluster metadata: the records of `__cluster_metadata`, the image built from them, and the state machines of the controller.
+//! Cluster metadata: the records of `__cluster_metadata`, the image built from them, and the state
+//! machines of the controller.
 //!
-//! Reading order: [`features`] (feature levels), [`records`], [`image`] (the state), `delta` (changes of the image), `replay` (log
-//! to image), `snapshot` (image to records), [`controller`] (requests to records), [`raft`] (consensus).
+//! Reading order: [`features`] (feature levels), [`records`], [`image`] (the state), `delta`
+//! (changes of the image), `replay` (log to image), `snapshot` (image to records), [`controller`]
+//! (requests to records), [`raft`] (consensus).
 //!
-//! The crate has no threads, files or clock. The controller receives a request, an image and the time, and returns records. The
-//! runtime appends them; a change takes effect when the records are replayed from the log.
+//! The crate has no threads, files or clock. The controller receives a request, an image and the
+//! time, and returns records. The runtime appends them; a change takes effect when the records are
+//! replayed from the log.
 
 pub mod controller;
 mod delta;

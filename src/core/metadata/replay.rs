@@ -1,7 +1,8 @@
 //! Replays the metadata log into an image, including transactions that span several batches.
 //!
-//! Records between BeginTransaction and EndTransaction are applied to a copy of the image, which is cheap. The copy
-//! replaces the image at the end of the transaction, or is discarded if it is aborted.
+//! Records between BeginTransaction and EndTransaction are applied to a copy of the image, which is
+//! cheap. The copy replaces the image at the end of the transaction, or is discarded if it is
+//! aborted.
 
 use crate::delta::Delta;
 use crate::image::{Image, ImageError};
@@ -42,7 +43,8 @@ impl Replay {
         std::mem::take(&mut self.delta)
     }
 
-    /// Returns the end of the applied records, without the NoOpRecords that follow the last other record.
+    /// Returns the end of the applied records, without the NoOpRecords that follow the last other
+    /// record.
     pub fn changes_end(&self) -> LogPosition {
         self.changes_end
     }

@@ -3,13 +3,13 @@
 use crate::features::METADATA_VERSION;
 use crate::image::Image;
 use crate::records::{
-    ConfigRecord, FeatureLevelRecord, ProducerIdsRecord, Record, TopicRecord, UserScramCredentialRecord,
-    ZkMigrationStateRecord,
+    ConfigRecord, FeatureLevelRecord, ProducerIdsRecord, Record, TopicRecord,
+    UserScramCredentialRecord, ZkMigrationStateRecord,
 };
 
 impl Image {
-    /// Returns the records of a snapshot. The iterator is lazy, so that the records of a million partitions are never
-    /// in memory together.
+    /// Returns the records of a snapshot. The iterator is lazy, so that the records of a million
+    /// partitions are never in memory together.
     pub fn records(&self) -> impl Iterator<Item = Record> {
         self.feature_records()
             .chain(self.migration_record())
@@ -25,10 +25,17 @@ impl Image {
             .features
             .iter()
             .partition(|(name, _)| *name == METADATA_VERSION);
-        version.into_iter().chain(others).map(|(name, feature_level)| {
-            let name = name.to_owned();
-            FeatureLevelRecord { name, feature_level }.into()
-        })
+        version
+            .into_iter()
+            .chain(others)
+            .map(|(name, feature_level)| {
+                let name = name.to_owned();
+                FeatureLevelRecord {
+                    name,
+                    feature_level,
+                }
+                .into()
+            })
     }
 
     fn migration_record(&self) -> Option<Record> {
@@ -39,7 +46,10 @@ impl Image {
 
     fn node_records(&self) -> impl Iterator<Item = Record> {
         let version = self.features.metadata_version();
-        let brokers = self.brokers.values().map(move |b| b.to_record(version).into());
+        let brokers = self
+            .brokers
+            .values()
+            .map(move |b| b.to_record(version).into());
         let controllers = self
             .controllers
             .values()
@@ -55,10 +65,9 @@ impl Image {
                 name,
                 topic_id: topic.id,
             });
-            let partitions = topic
-                .partitions
-                .iter()
-                .map(move |(index, partition)| partition.to_record(topic.id, *index, version).into());
+            let partitions = topic.partitions.iter().map(move |(index, partition)| {
+                partition.to_record(topic.id, *index, version).into()
+            });
             std::iter::once(head).chain(partitions)
         })
     }
@@ -98,7 +107,8 @@ impl Image {
         configs.chain(quotas).chain(producer_ids)
     }
 
-    /// Omits data that the metadata version does not support, because older nodes could not read the snapshot.
+    /// Omits data that the metadata version does not support, because older nodes could not read
+    /// the snapshot.
     fn security_records(&self) -> impl Iterator<Item = Record> {
         let version = self.features.metadata_version();
         let acls = self.acls.iter().map(|(id, acl)| acl.to_record(*id).into());
@@ -297,7 +307,9 @@ mod tests {
             );
             assert_eq!(image.check_for_controller().is_err(), is_release_3);
             assert_eq!(
-                image.features.has_configs_of(crate::image::ConfigKind::Group),
+                image
+                    .features
+                    .has_configs_of(crate::image::ConfigKind::Group),
                 !is_release_3
             );
         }

@@ -1,7 +1,7 @@
 //! Expressions of `java.util.regex`, which operators write in settings and on the command line.
 //!
-//! Look-around, backreferences, atomic groups and possessive quantifiers need backtracking, which has a limit. All other
-//! expressions match in linear time.
+//! Look-around, backreferences, atomic groups and possessive quantifiers need backtracking, which
+//! has a limit. All other expressions match in linear time.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,8 +11,8 @@ use fancy_regex::{CompileError, Error, Regex, RegexBuilder};
 use crate::translate::{Dialect, Extent, translate};
 use crate::{MatchError, PatternError};
 
-/// Share of [`Limits::program_bytes`] for each instruction of the backtracking engine. An instruction may contain an
-/// automaton, so their number is limited, too.
+/// Share of [`Limits::program_bytes`] for each instruction of the backtracking engine. An
+/// instruction may contain an automaton, so their number is limited, too.
 const INSTRUCTION_BYTES: usize = 1 << 10;
 
 /// Limits for the memory of an expression and for the work of one match.
@@ -20,12 +20,14 @@ const INSTRUCTION_BYTES: usize = 1 << 10;
 pub struct Limits {
     /// Maximum size of a compiled automaton.
     pub program_bytes: usize,
-    /// Maximum number of backtracking steps. A search takes at least one for each position in the text.
+    /// Maximum number of backtracking steps. A search takes at least one for each position in the
+    /// text.
     pub backtracks: usize,
 }
 
 impl Limits {
-    /// For names of topics and principals: thousands of alternatives, and a few milliseconds of backtracking.
+    /// For names of topics and principals: thousands of alternatives, and a few milliseconds of
+    /// backtracking.
     pub const NAMES: Self = Self {
         program_bytes: 10 << 20,
         backtracks: 100_000,
@@ -49,7 +51,8 @@ pub struct JavaPattern {
 pub struct Match {
     /// Range of the whole match.
     pub range: Range<usize>,
-    /// Ranges by group number; 0 is the whole match. `None` for a group that is not part of the match.
+    /// Ranges by group number; 0 is the whole match. `None` for a group that is not part of the
+    /// match.
     pub groups: Vec<Option<Range<usize>>>,
 }
 
@@ -82,8 +85,8 @@ impl JavaPattern {
         self.regex.is_match(text).map_err(|_| MatchError)
     }
 
-    /// Returns the first `count_max` matches. As in Java, an empty match may directly follow another match, so `.*`
-    /// matches twice.
+    /// Returns the first `count_max` matches. As in Java, an empty match may directly follow
+    /// another match, so `.*` matches twice.
     pub fn find_all(&self, text: &str, count_max: usize) -> Result<Vec<Match>, MatchError> {
         let (mut matches, mut from) = (Vec::new(), 0);
         while matches.len() < count_max && text.is_char_boundary(from) {
@@ -91,7 +94,9 @@ impl JavaPattern {
             let Some(captures) = captures.map_err(|_| MatchError)? else {
                 break;
             };
-            let groups = captures.iter().map(|group| group.map(|group| group.range()));
+            let groups = captures
+                .iter()
+                .map(|group| group.map(|group| group.range()));
             let groups: Vec<_> = groups.collect();
             let range = groups.first().cloned().flatten().ok_or(MatchError)?;
             let next = text.get(range.end..).and_then(|rest| rest.chars().next());
@@ -120,7 +125,9 @@ impl JavaPattern {
 fn compile_error(error: Error) -> PatternError {
     match &error {
         Error::CompileError(error) => match &**error {
-            CompileError::InnerError(inner) if inner.size_limit().is_some() => PatternError::TooLarge,
+            CompileError::InnerError(inner) if inner.size_limit().is_some() => {
+                PatternError::TooLarge
+            }
             CompileError::InnerError(_) => {
                 PatternError::Unsupported("a Unicode class of this name".to_owned())
             }

@@ -1,8 +1,9 @@
-//! Regular expressions with the syntax and the semantics that they have in Apache Kafka, and with bounded work.
+//! Regular expressions with the syntax and the semantics that they have in Apache Kafka, and with
+//! bounded work.
 //!
-//! Apache Kafka uses two libraries: RE2/J ([`Re2Pattern`]) for the expressions in ConsumerGroupHeartbeat and
-//! ListTransactions requests, and `java.util.regex` ([`JavaPattern`]) everywhere else. The module `translate` rewrites
-//! both dialects for the Rust libraries.
+//! Apache Kafka uses two libraries: RE2/J ([`Re2Pattern`]) for the expressions in
+//! ConsumerGroupHeartbeat and ListTransactions requests, and `java.util.regex` ([`JavaPattern`])
+//! everywhere else. The module `translate` rewrites both dialects for the Rust libraries.
 
 mod java;
 mod re2;
@@ -16,7 +17,8 @@ pub use template::{MissingGroup, Template};
 /// Reason why an expression cannot be compiled.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PatternError {
-    /// The expression is invalid. The reasons are those that `kafka-consumer-groups --validate-regex` prints.
+    /// The expression is invalid. The reasons are those that
+    /// `kafka-consumer-groups --validate-regex` prints.
     #[error("{0}")]
     Syntax(&'static str),
     /// The expression may be valid in Java, but has no translation.

@@ -1,14 +1,17 @@
-//! Expressions of RE2/J, which clients send to the broker. They have no look-around and no backreferences.
+//! Expressions of RE2/J, which clients send to the broker. They have no look-around and no
+//! backreferences.
 //!
-//! Matching takes time linear in the length of the name, but also in the size of the compiled program, so a single name
-//! may take milliseconds. Run it outside the reactor threads, and check the time limit between names.
+//! Matching takes time linear in the length of the name, but also in the size of the compiled
+//! program, so a single name may take milliseconds. Run it outside the reactor threads, and check
+//! the time limit between names.
 
 use regex::bytes::{Regex, RegexBuilder};
 
 use crate::PatternError;
 use crate::translate::{BAD_RANGE, Dialect, Extent, translate};
 
-/// Maximum size of a compiled expression. This is sufficient for about 300 topic names as alternatives.
+/// Maximum size of a compiled expression. This is sufficient for about 300 topic names as
+/// alternatives.
 pub const RE2_PROGRAM_BYTES_MAX: usize = 256 << 10;
 
 /// A compiled expression that matches whole names only.
@@ -16,8 +19,8 @@ pub const RE2_PROGRAM_BYTES_MAX: usize = 256 << 10;
 pub struct Re2Pattern(Regex);
 
 impl Re2Pattern {
-    /// Compiles an expression for topic names. They are ASCII, which allows a smaller program, unless the expression
-    /// contains a Unicode class.
+    /// Compiles an expression for topic names. They are ASCII, which allows a smaller program,
+    /// unless the expression contains a Unicode class.
     pub fn for_topics(text: &str) -> Result<Self, PatternError> {
         match Self::compile(text, false) {
             Err(PatternError::Syntax(_)) => Self::compile(text, true),

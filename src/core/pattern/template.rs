@@ -15,15 +15,17 @@ enum Part {
 /// Treatment of a reference to a group that the pattern does not have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MissingGroup {
-    /// The reference is literal text if the pattern has any group, as in `ssl.principal.mapping.rules`.
+    /// The reference is literal text if the pattern has any group, as in
+    /// `ssl.principal.mapping.rules`.
     Literal,
     /// The replacement is invalid.
     Invalid,
 }
 
 impl Template {
-    /// Parses a replacement. `${name}` and `$1` refer to a group; further digits belong to the group number as long as a group
-    /// with that number exists. The error describes the expected syntax.
+    /// Parses a replacement. `${name}` and `$1` refer to a group; further digits belong to the
+    /// group number as long as a group with that number exists. The error describes the expected
+    /// syntax.
     pub fn parse(
         replacement: &str,
         pattern: &JavaPattern,
@@ -33,11 +35,13 @@ impl Template {
         let mut parts = Vec::new();
         let mut chars = replacement.chars().peekable();
         while let Some(c) = chars.next() {
-            let digit = |c: Option<&char>| c.and_then(|c| c.to_digit(10)).map(|digit| digit as usize);
+            let digit =
+                |c: Option<&char>| c.and_then(|c| c.to_digit(10)).map(|digit| digit as usize);
             parts.push(match c {
                 '\\' => Part::Text(chars.next().ok_or("a character after \\")?),
                 '$' if chars.next_if_eq(&'{').is_some() => {
-                    let name: String = std::iter::from_fn(|| chars.next_if(|c| *c != '}')).collect();
+                    let name: String =
+                        std::iter::from_fn(|| chars.next_if(|c| *c != '}')).collect();
                     let group = chars.next().and_then(|_| pattern.group_number(&name));
                     Part::Group(group.ok_or("the name of a group in ${...}")?)
                 }

@@ -4,7 +4,8 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Returns the results for one line of `testdata/results.txt`, in the form of its last three columns.
+/// Returns the results for one line of `testdata/results.txt`, in the form of its last three
+/// columns.
 fn results(expression: &str, text: &str) -> [String; 3] {
     let invalid = |_| "invalid".to_owned();
     let whole = JavaPattern::whole(expression, Limits::NAMES);
@@ -27,7 +28,9 @@ fn results(expression: &str, text: &str) -> [String; 3] {
         assert_eq!(for_topics, re2, "{expression}");
     }
     [
-        whole.map_or_else(invalid, |pattern| pattern.is_match(text).unwrap().to_string()),
+        whole.map_or_else(invalid, |pattern| {
+            pattern.is_match(text).unwrap().to_string()
+        }),
         found.unwrap_or_else(invalid),
         re2.map_or_else(invalid, |is_match| is_match.to_string()),
     ]
@@ -86,8 +89,14 @@ fn a_program_has_a_bounded_size() {
         ..Limits::NAMES
     };
     for large in ["((a{100}){100}){100}", "(?:(?:.?){1000}){5}x"] {
-        assert_eq!(Re2Pattern::for_topics(large).err(), Some(PatternError::TooLarge));
-        assert_eq!(Re2Pattern::for_text(large).err(), Some(PatternError::TooLarge));
+        assert_eq!(
+            Re2Pattern::for_topics(large).err(),
+            Some(PatternError::TooLarge)
+        );
+        assert_eq!(
+            Re2Pattern::for_text(large).err(),
+            Some(PatternError::TooLarge)
+        );
         assert_eq!(
             JavaPattern::whole(large, small).err(),
             Some(PatternError::TooLarge)
@@ -120,5 +129,8 @@ proptest! {
 #[test]
 fn case_folding_has_bounded_work() {
     let pattern = format!("(?i)[{}]", " -\u{10ffff}".repeat(5_000));
-    assert_eq!(Re2Pattern::for_text(&pattern).err(), Some(PatternError::TooLarge));
+    assert_eq!(
+        Re2Pattern::for_text(&pattern).err(),
+        Some(PatternError::TooLarge)
+    );
 }

@@ -1,11 +1,12 @@
-//! Token bucket for partition changes (KIP-599). A topic may have a thousand partitions that are created at once, and
-//! with a simple rate limit the client would have to wait for minutes. While tokens are available, a client may take
-//! more than the bucket contains, and must then wait until the debt is repaid.
+//! Token bucket for partition changes (KIP-599). A topic may have a thousand partitions that are
+//! created at once, and with a simple rate limit the client would have to wait for minutes. While
+//! tokens are available, a client may take more than the bucket contains, and must then wait until
+//! the debt is repaid.
 
 use super::windows::{Meter, Windows};
 
-/// Tokens are added at the rate of the quota. The capacity is the amount that the quota permits in all windows
-/// together.
+/// Tokens are added at the rate of the quota. The capacity is the amount that the quota permits in
+/// all windows together.
 #[derive(Debug, Default)]
 pub struct TokenBucket(Option<Level>);
 

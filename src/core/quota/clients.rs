@@ -1,7 +1,7 @@
 //! Client quotas: produced and fetched bytes, request time, and partition changes.
 //!
-//! Without quotas, a request only checks one flag. Otherwise it looks up the limit without a lock, and then briefly
-//! locks one of sixteen shards of the clients' meters.
+//! Without quotas, a request only checks one flag. Otherwise it looks up the limit without a lock,
+//! and then briefly locks one of sixteen shards of the clients' meters.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -72,9 +72,15 @@ impl ClientQuotas {
     /// Replaces the limits. The measured values are kept.
     pub fn set(&self, limits: AllLimits) {
         let is_any_set = limits != AllLimits::default();
-        self.produced_bytes.limits.store(Arc::new(limits.produced_bytes));
-        self.fetched_bytes.limits.store(Arc::new(limits.fetched_bytes));
-        self.request_time.limits.store(Arc::new(limits.request_time));
+        self.produced_bytes
+            .limits
+            .store(Arc::new(limits.produced_bytes));
+        self.fetched_bytes
+            .limits
+            .store(Arc::new(limits.fetched_bytes));
+        self.request_time
+            .limits
+            .store(Arc::new(limits.request_time));
         self.partition_changes
             .limits
             .store(Arc::new(limits.partition_changes));
@@ -93,7 +99,8 @@ impl ClientQuotas {
     pub fn record(&self, measured: Measured, client: Client<'_>, amount: f64, now_ms: i64) -> i64 {
         let quota = self.rate(measured);
         let wait_ms_max = match measured {
-            // Throttling by request time is limited to one window, because the client may have to send heartbeats.
+            // Throttling by request time is limited to one window, because the client may have to
+            // send heartbeats.
             Measured::RequestTime => quota.windows.length_ms(),
             Measured::ProducedBytes | Measured::FetchedBytes => i64::MAX,
         };
@@ -106,17 +113,26 @@ impl ClientQuotas {
     }
 
     /// Adds a throttle time to the metrics of the quota that has determined it.
-    pub fn record_throttle(&self, measured: Measured, client: Client<'_>, wait_ms: i64, now_ms: i64) {
+    pub fn record_throttle(
+        &self,
+        measured: Measured,
+        client: Client<'_>,
+        wait_ms: i64,
+        now_ms: i64,
+    ) {
         let quota = self.rate(measured);
         quota.with(client, now_ms, |meter, _| {
-            meter.throttled_requests.record(throttle_windows(), 1.0, now_ms);
+            meter
+                .throttled_requests
+                .record(throttle_windows(), 1.0, now_ms);
             meter
                 .throttle_ms
                 .record(throttle_windows(), wait_ms as f64, now_ms);
         });
     }
 
-    /// Records the time of a request that no quota applies to, in the unit of [`Measured::RequestTime`].
+    /// Records the time of a request that no quota applies to, in the unit of
+    /// [`Measured::RequestTime`].
     pub fn record_exempt_time(&self, amount: f64, now_ms: i64) {
         self.exempt_time
             .local()
@@ -132,9 +148,10 @@ impl ClientQuotas {
             .sum()
     }
 
-    /// Returns the usage of the entities that have a quota and were active in the last windows, by user and client id.
-    /// A name is empty if the quota does not depend on it. Clients choose their ids, so the result has at most 500
-    /// entities: the throttled ones, and then those with the highest rates.
+    /// Returns the usage of the entities that have a quota and were active in the last windows, by
+    /// user and client id. A name is empty if the quota does not depend on it. Clients choose their
+    /// ids, so the result has at most 500 entities: the throttled ones, and then those with the
+    /// highest rates.
     pub fn usage(&self, measured: Measured, now_ms: i64) -> BTreeMap<(String, String), QuotaUsage> {
         let quota = self.rate(measured);
         let mut all = Vec::new();
@@ -143,9 +160,9 @@ impl ClientQuotas {
             let active = meters
                 .unshared()
                 .filter(|meter| !meter.is_idle(quota.windows, now_ms));
-            all.extend(
-                active.filter_map(|meter| Some((meter.entity.clone()?, meter.usage(quota.windows, now_ms)))),
-            );
+            all.extend(active.filter_map(|meter| {
+                Some((meter.entity.clone()?, meter.usage(quota.windows, now_ms)))
+            }));
         }
         all.sort_unstable_by(|(_, a), (_, b)| {
             let throttled_first = a.throttle_ms.is_nan().cmp(&b.throttle_ms.is_nan());
@@ -162,33 +179,45 @@ impl ClientQuotas {
         });
     }
 
-    /// Returns the maximum amount that an idle client may take at once without being throttled, or `None` if there is
-    /// no limit.
+    /// Returns the maximum amount that an idle client may take at once without being throttled, or
+    /// `None` if there is no limit.
     pub fn burst_max(&self, measured: Measured, client: Client<'_>) -> Option<f64> {
         let quota = self.rate(measured);
         let applicable = quota.limits.load().find(client.user, client.client_id)?;
         Some(applicable.limit * quota.windows.full_ms() as f64 / 1000.0)
     }
 
-    /// Records partition changes, or returns the time in milliseconds for which the client must wait before making any.
-    pub fn change_partitions(&self, client: Client<'_>, partitions: usize, now_ms: i64) -> Result<(), i64> {
+    /// Records partition changes, or returns the time in milliseconds for which the client must
+    /// wait before making any.
+    pub fn change_partitions(
+        &self,
+        client: Client<'_>,
+        partitions: usize,
+        now_ms: i64,
+    ) -> Result<(), i64> {
         let quota = &self.partition_changes;
-        let changed = quota.with(
-            client,
-            now_ms,
-            |bucket, ApplicableQuota { limit, .. }| match bucket.wait_ms(quota.windows, limit, now_ms) {
-                0 => {
-                    bucket.consume(quota.windows, limit, partitions as f64, now_ms);
-                    Ok(())
-                }
-                wait_ms => Err(wait_ms),
-            },
-        );
+        let changed =
+            quota.with(
+                client,
+                now_ms,
+                |bucket, ApplicableQuota { limit, .. }| match bucket.wait_ms(
+                    quota.windows,
+                    limit,
+                    now_ms,
+                ) {
+                    0 => {
+                        bucket.consume(quota.windows, limit, partitions as f64, now_ms);
+                        Ok(())
+                    }
+                    wait_ms => Err(wait_ms),
+                },
+            );
         changed.unwrap_or(Ok(()))
     }
 
-    /// Like [`Self::change_partitions`], for clients that do not support THROTTLING_QUOTA_EXCEEDED. Always records the
-    /// changes, and returns for how many milliseconds the client must be throttled.
+    /// Like [`Self::change_partitions`], for clients that do not support THROTTLING_QUOTA_EXCEEDED.
+    /// Always records the changes, and returns for how many milliseconds the client must be
+    /// throttled.
     pub fn changed_partitions(&self, client: Client<'_>, partitions: usize, now_ms: i64) -> i64 {
         let quota = &self.partition_changes;
         let wait_ms = quota.with(client, now_ms, |bucket, ApplicableQuota { limit, .. }| {
@@ -211,7 +240,8 @@ const REPORTED_ENTITIES_MAX: usize = 500;
 /// Entities with longer names have no metrics. This bounds the memory of a meter.
 const ENTITY_BYTES_MAX: usize = 512;
 
-/// The default windows of Kafka's metrics. A throttle time can be longer than the windows of its quota.
+/// The default windows of Kafka's metrics. A throttle time can be longer than the windows of its
+/// quota.
 fn throttle_windows() -> Windows {
     Windows::new(2, 30)
 }
@@ -238,7 +268,9 @@ impl ClientRate {
         QuotaUsage {
             per_second: self.rate.per_second(windows, now_ms),
             throttle_ms: self.throttle_ms.per_second(throttle_windows(), now_ms)
-                / self.throttled_requests.per_second(throttle_windows(), now_ms),
+                / self
+                    .throttled_requests
+                    .per_second(throttle_windows(), now_ms),
         }
     }
 }
@@ -269,8 +301,8 @@ impl<M: Meter> Quota<M> {
         }
     }
 
-    /// Calls `f` with the client's meter and quota. Returns `None` if the client has no quota; then nothing is
-    /// measured.
+    /// Calls `f` with the client's meter and quota. Returns `None` if the client has no quota; then
+    /// nothing is measured.
     fn with<R>(
         &self,
         client: Client<'_>,
@@ -310,7 +342,11 @@ mod tests {
     #[test]
     fn quotas_apply_to_their_entity_until_removed() {
         use Measured::{FetchedBytes, ProducedBytes};
-        let quotas = quotas(|limits| limits.produced_bytes.set(Entity::User(Some("alice")), 100.0));
+        let quotas = quotas(|limits| {
+            limits
+                .produced_bytes
+                .set(Entity::User(Some("alice")), 100.0)
+        });
         assert!(quotas.is_any_set());
         assert_eq!(quotas.record(ProducedBytes, ALICE, 1500.0, 0), 5000);
         let other_app = Client {
@@ -354,7 +390,10 @@ mod tests {
             user: "alice",
             client_id,
         };
-        assert_eq!(quotas.record(Measured::FetchedBytes, of("a"), 1500.0, 0), 5000);
+        assert_eq!(
+            quotas.record(Measured::FetchedBytes, of("a"), 1500.0, 0),
+            5000
+        );
         assert_eq!(quotas.record(Measured::FetchedBytes, of("b"), 900.0, 0), 0);
         // The quota applies to the client id, regardless of the user.
         let a = Client {

@@ -1,8 +1,9 @@
-//! Client quotas: measures usage and returns throttle times. Pure code without a clock, requests or sockets.
+//! Client quotas: measures usage and returns throttle times. Pure code without a clock, requests or
+//! sockets.
 //!
-//! `windows` measures a rate over the last sample windows, as Apache Kafka does; `bucket` is the token bucket for partition
-//! mutations (KIP-599). `limits` finds the most specific quota of a client. `clients` combines them. `net` uses the same rates to
-//! limit new connections.
+//! `windows` measures a rate over the last sample windows, as Apache Kafka does; `bucket` is the
+//! token bucket for partition mutations (KIP-599). `limits` finds the most specific quota of a
+//! client. `clients` combines them. `net` uses the same rates to limit new connections.
 
 mod bucket;
 mod clients;

@@ -6,8 +6,9 @@
 //! the user                            the default user
 //! ```
 //!
-//! The order is column by column, each from top to bottom. Quotas that include a client id are measured separately for
-//! each client id or pair of user and client id. Quotas of a user are measured for all clients of the user together.
+//! The order is column by column, each from top to bottom. Quotas that include a client id are
+//! measured separately for each client id or pair of user and client id. Quotas of a user are
+//! measured for all clients of the user together.
 
 use std::collections::HashMap;
 
@@ -107,7 +108,9 @@ impl OfClientIds {
     /// Clients without a client id have no client id quota, not even the default.
     fn find(&self, client_id: &str) -> Option<f64> {
         let named = || self.named.get(client_id).copied();
-        (!client_id.is_empty()).then(|| named().or(self.others)).flatten()
+        (!client_id.is_empty())
+            .then(|| named().or(self.others))
+            .flatten()
     }
 }
 

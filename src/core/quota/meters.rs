@@ -1,5 +1,5 @@
-//! Meters of all clients. Their memory is bounded, because clients choose their client ids and could use a new one for
-//! every request.
+//! Meters of all clients. Their memory is bounded, because clients choose their client ids and
+//! could use a new one for every request.
 
 use std::collections::HashMap;
 
@@ -11,8 +11,8 @@ const SHARED: u64 = 0;
 /// Minimum time between searches for idle meters.
 const SWEEP_INTERVAL_MS: i64 = 1000;
 
-/// Meters by the hash of their entity. The hash must have a random key, so that clients cannot cause collisions on
-/// purpose. Accidental collisions are then practically impossible.
+/// Meters by the hash of their entity. The hash must have a random key, so that clients cannot
+/// cause collisions on purpose. Accidental collisions are then practically impossible.
 #[derive(Debug)]
 pub struct Meters<M> {
     by_hash: HashMap<u64, M>,
@@ -49,7 +49,8 @@ impl<M: Meter> Meters<M> {
 
     fn sweep(&mut self, windows: Windows, now_ms: i64) {
         if now_ms.saturating_sub(self.swept_ms) >= SWEEP_INTERVAL_MS || now_ms < self.swept_ms {
-            self.by_hash.retain(|_, meter| !meter.is_idle(windows, now_ms));
+            self.by_hash
+                .retain(|_, meter| !meter.is_idle(windows, now_ms));
             self.swept_ms = now_ms;
         }
     }

@@ -1,8 +1,10 @@
-//! Rate over the last few windows, calculated as in Apache Kafka, so that clients get the same throttle times.
+//! Rate over the last few windows, calculated as in Apache Kafka, so that clients get the same
+//! throttle times.
 //!
-//! A window starts with its first value and has a fixed length. The sum of all windows that have not expired is divided
-//! by the time since the start of the oldest one, but at least by the length of all windows except one. Therefore an
-//! idle client may use the quota of that whole period in a single burst.
+//! A window starts with its first value and has a fixed length. The sum of all windows that have
+//! not expired is divided by the time since the start of the oldest one, but at least by the length
+//! of all windows except one. Therefore an idle client may use the quota of that whole period in a
+//! single burst.
 
 use std::collections::VecDeque;
 
@@ -35,7 +37,8 @@ impl Windows {
         self.count * self.length_ms
     }
 
-    /// Length of all windows except the current one. This is the minimum time over which a rate is measured.
+    /// Length of all windows except the current one. This is the minimum time over which a rate is
+    /// measured.
     pub const fn full_ms(self) -> i64 {
         (self.count - 1) * self.length_ms
     }
@@ -74,7 +77,10 @@ impl WindowedRate {
 
     pub fn per_second(&mut self, windows: Windows, now_ms: i64) -> f64 {
         self.expire_old(windows, now_ms);
-        let amount = self.windows.iter().fold(0.0, |sum, window| sum + window.amount);
+        let amount = self
+            .windows
+            .iter()
+            .fold(0.0, |sum, window| sum + window.amount);
         amount / (self.measured_ms(windows, now_ms) as f64 / 1000.0)
     }
 
@@ -98,8 +104,8 @@ impl WindowedRate {
     }
 
     fn expire_old(&mut self, windows: Windows, now_ms: i64) {
-        // Detects windows that are in the future because the clock was set back. Otherwise they would not expire until
-        // the clock has caught up.
+        // Detects windows that are in the future because the clock was set back. Otherwise they
+        // would not expire until the clock has caught up.
         let is_later = |window: &Window| window.last_ms > now_ms + windows.length_ms;
         if self.windows.back().is_some_and(is_later) {
             self.windows.clear();

@@ -1,8 +1,10 @@
-//! Authentication and authorization: SCRAM credentials ([`scram`]), SASL mechanisms ([`sasl`]), TLS certificates ([`tls`]), delegation
-//! tokens ([`tokens`]), OAuth tokens ([`oauth`]), Kerberos ([`kerberos`]) and ACLs ([`acls`]).
+//! Authentication and authorization: SCRAM credentials ([`scram`]), SASL mechanisms ([`sasl`]), TLS
+//! certificates ([`tls`]), delegation tokens ([`tokens`]), OAuth tokens ([`oauth`]), Kerberos
+//! ([`kerberos`]) and ACLs ([`acls`]).
 //!
-//! The crate does not access sockets, files, the clock or a source of randomness; the caller provides salts, nonces and
-//! the time. The exception is [`tls`], because rustls reads the clock and random numbers itself.
+//! The crate does not access sockets, files, the clock or a source of randomness; the caller
+//! provides salts, nonces and the time. The exception is [`tls`], because rustls reads the clock
+//! and random numbers itself.
 
 pub mod acls;
 mod file_error;

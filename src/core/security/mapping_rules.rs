@@ -68,14 +68,19 @@ pub fn compile_full_match(pattern: &str) -> Result<JavaPattern, RuleProblem> {
 }
 
 impl Replacement {
-    pub fn new(pattern: &str, replacement: &str, missing: MissingGroup) -> Result<Self, RuleProblem> {
+    pub fn new(
+        pattern: &str,
+        replacement: &str,
+        missing: MissingGroup,
+    ) -> Result<Self, RuleProblem> {
         let pattern = JavaPattern::anywhere(pattern, Limits::NAMES)?;
-        let template = Template::parse(replacement, &pattern, missing).map_err(RuleProblem::Syntax)?;
+        let template =
+            Template::parse(replacement, &pattern, missing).map_err(RuleProblem::Syntax)?;
         Ok(Self { pattern, template })
     }
 
-    /// Behaves like Java's `replaceAll`, which also matches the empty string after a match, so `.*` is replaced twice.
-    /// With a limit of one it behaves like `replaceFirst`.
+    /// Behaves like Java's `replaceAll`, which also matches the empty string after a match, so `.*`
+    /// is replaced twice. With a limit of one it behaves like `replaceFirst`.
     pub fn replace(&self, name: &str, replacements_max: usize) -> Result<String, MatchError> {
         let mut out = String::with_capacity(name.len());
         let mut copied = 0;

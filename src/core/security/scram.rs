@@ -9,8 +9,8 @@ use ottla_config::java_trim;
 use sha2::{Digest, Sha256, Sha512};
 use thiserror::Error;
 
-/// Kafka's minimum and default number of iterations. With fewer, passwords could easily be guessed from stolen
-/// credentials.
+/// Kafka's minimum and default number of iterations. With fewer, passwords could easily be guessed
+/// from stolen credentials.
 pub const ITERATIONS_MIN: u32 = 4096;
 /// Maximum number of iterations. With more, clients could overload the server with authentications.
 pub const ITERATIONS_MAX: u32 = 16_384;
@@ -48,8 +48,8 @@ pub enum ScramError {
     #[error("the SCRAM credential lacks {0}")]
     Missing(&'static str),
     #[error(
-        "unknown key in the SCRAM credential; expected name, password, saltedpassword, salt or iterations, without spaces. A password \
-         cannot contain a comma"
+        "unknown key in the SCRAM credential; expected name, password, saltedpassword, salt or \
+         iterations, without spaces. A password cannot contain a comma"
     )]
     UnknownKey,
     #[error("{0} is not base64")]
@@ -96,8 +96,12 @@ impl Mechanism {
     /// `Hi` of RFC 5802: hashes the salted password `iterations` times.
     pub fn salted_password(self, password: &[u8], salt: &[u8], iterations: u32) -> Vec<u8> {
         match self {
-            Self::Sha256 => pbkdf2::pbkdf2_hmac_array::<Sha256, 32>(password, salt, iterations).to_vec(),
-            Self::Sha512 => pbkdf2::pbkdf2_hmac_array::<Sha512, 64>(password, salt, iterations).to_vec(),
+            Self::Sha256 => {
+                pbkdf2::pbkdf2_hmac_array::<Sha256, 32>(password, salt, iterations).to_vec()
+            }
+            Self::Sha512 => {
+                pbkdf2::pbkdf2_hmac_array::<Sha512, 64>(password, salt, iterations).to_vec()
+            }
         }
     }
 
@@ -124,7 +128,8 @@ impl Mechanism {
 }
 
 fn mac<M: Mac + KeyInit>(key: &[u8], data: &[u8]) -> Vec<u8> {
-    // HMAC accepts keys of any length. The error exists only because the trait also covers other algorithms.
+    // HMAC accepts keys of any length. The error exists only because the trait also covers other
+    // algorithms.
     let Ok(mut mac) = <M as KeyInit>::new_from_slice(key) else {
         return Vec::new();
     };
@@ -152,7 +157,8 @@ impl Credential {
         }
     }
 
-    /// Returns whether the credential was derived from this password. Takes milliseconds of CPU time.
+    /// Returns whether the credential was derived from this password. Takes milliseconds of CPU
+    /// time.
     pub fn matches(&self, password: &[u8]) -> bool {
         let mechanism = self.mechanism;
         let salted = mechanism.salted_password(password, &self.salt, self.iterations);
@@ -160,12 +166,16 @@ impl Credential {
         subtle::ConstantTimeEq::ct_eq(stored_key.as_slice(), self.stored_key.as_slice()).into()
     }
 
-    /// Parses `SCRAM-SHA-256=[name=alice,iterations=8192,salt="..",password=..]`, the form of `format --add-scram`.
-    /// `fresh_salt` is used if the text contains no salt. As in Apache Kafka, white space inside the text belongs to a key or a value.
+    /// Parses
+    /// `SCRAM-SHA-256=[name=alice,iterations=8192,salt="..",password=..]`, the form of `format
+    /// --add-scram`. `fresh_salt` is used if the text contains no salt. As in Apache Kafka, white
+    /// space inside the text belongs to a key or a value.
     pub fn parse(text: &str, fresh_salt: &[u8]) -> Result<Self, ScramError> {
         let (mechanism, rest) = java_trim(text).split_once('=').ok_or(ScramError::Form)?;
         let mechanism = Mechanism::parse(mechanism).ok_or(ScramError::Mechanism)?;
-        let inner = rest.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+        let inner = rest
+            .strip_prefix('[')
+            .and_then(|rest| rest.strip_suffix(']'));
         Parts::read(inner.ok_or(ScramError::Form)?)?.credential(mechanism, fresh_salt)
     }
 }
@@ -212,9 +222,11 @@ impl Parts {
         if !(ITERATIONS_MIN..=ITERATIONS_MAX).contains(&iterations) {
             return Err(ScramError::Iterations);
         }
-        let salt = self
-            .salt
-            .map(|text| BASE64.decode(text).map_err(|_| ScramError::NotBase64("salt")));
+        let salt = self.salt.map(|text| {
+            BASE64
+                .decode(text)
+                .map_err(|_| ScramError::NotBase64("salt"))
+        });
         let salt = salt.transpose()?;
         let (salted_password, salt) = match (self.password, self.salted_password) {
             (None, None) => return Err(ScramError::Missing("password or saltedpassword")),
@@ -226,7 +238,8 @@ impl Parts {
                 )
             }
             (None, Some(salted)) => {
-                let salt = salt.ok_or(ScramError::Missing("salt, since saltedpassword is given"))?;
+                let salt =
+                    salt.ok_or(ScramError::Missing("salt, since saltedpassword is given"))?;
                 (
                     BASE64
                         .decode(salted)
@@ -276,15 +289,22 @@ mod tests {
 
     #[test]
     fn the_text_form_is_read() {
-        let text =
-            "SCRAM-SHA-256=[name=alice,salt=\"MTdwMjBvNzM1cnVhaWtiZ2E=\",iterations=8192,password=secret]";
+        let text = "SCRAM-SHA-256=[name=alice,salt=\"MTdwMjBvNzM1cnVhaWtiZ2E=\",iterations=8192,\
+                    password=secret]";
         let credential = Credential::parse(text, b"").unwrap();
-        assert_eq!((credential.user.as_str(), credential.iterations), ("alice", 8192));
+        assert_eq!(
+            (credential.user.as_str(), credential.iterations),
+            ("alice", 8192)
+        );
         assert_eq!(credential.salt, b"17p20o735ruaikbga");
         assert_eq!(credential.stored_key.len(), 32);
         let fresh = Credential::parse("SCRAM-SHA-512=[name=bob,password=\"x\"]", b"fresh").unwrap();
         assert_eq!(
-            (fresh.salt.as_slice(), fresh.iterations, fresh.stored_key.len()),
+            (
+                fresh.salt.as_slice(),
+                fresh.iterations,
+                fresh.stored_key.len()
+            ),
             (&b"fresh"[..], 4096, 64)
         );
     }
@@ -326,13 +346,18 @@ mod tests {
 
     #[test]
     fn the_text_form_is_read_as_by_apache_kafka() {
-        let parse = |parts: &str| Credential::parse(&format!("\x01 SCRAM-SHA-256=[{parts}]\n"), b"salt");
+        let parse =
+            |parts: &str| Credential::parse(&format!("\x01 SCRAM-SHA-256=[{parts}]\n"), b"salt");
 
         let spaced = parse("name=admin\u{a0},password= a b ,salt=aGk,,").unwrap();
         assert_eq!(spaced.user, "admin\u{a0}");
         assert_eq!(spaced.salt, b"hi");
         assert!(spaced.matches(b" a b "));
-        assert!(parse("name=a,password=b,saltedpassword=c").unwrap().matches(b"b"));
+        assert!(
+            parse("name=a,password=b,saltedpassword=c")
+                .unwrap()
+                .matches(b"b")
+        );
 
         for invalid in ["name=a, password=b", "name=a,,password=b"] {
             assert!(parse(invalid).is_err(), "{invalid}");

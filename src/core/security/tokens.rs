@@ -1,7 +1,7 @@
 //! Delegation tokens (KIP-48): secrets with a limited lifetime that authenticate as their owner.
 //!
-//! The secret is derived from the token id and a key that all nodes share, so it is not stored. Clients authenticate
-//! with SCRAM, using the token id as user name and the secret as password.
+//! The secret is derived from the token id and a key that all nodes share, so it is not stored.
+//! Clients authenticate with SCRAM, using the token id as user name and the secret as password.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;

@@ -1,4 +1,5 @@
-//! Iterator over the batches of a segment file: headers, or complete batches with verified checksums.
+//! Iterator over the batches of a segment file: headers, or complete batches with verified
+//! checksums.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -10,12 +11,13 @@ use crc_fast::{CrcAlgorithm, Digest};
 use crate::batch::{AnyBatch, BatchError, HEADER_BYTES, header};
 use crate::reads::{Blocking, read_around_bad_sectors, read_up_to};
 
-/// Read-ahead for headers: enough for a few dozen small batches. Of a large batch, only the header is needed.
+/// Read-ahead for headers: enough for a few dozen small batches. Of a large batch, only the header
+/// is needed.
 pub(crate) const HEADER_CHUNK_BYTES: usize = 8 << 10;
 /// Read-ahead for complete batches.
 const BATCH_CHUNK_BYTES: usize = 256 << 10;
-/// Maximum size of a batch that is read into memory before its checksum is verified. A damaged length may announce the
-/// rest of the segment.
+/// Maximum size of a batch that is read into memory before its checksum is verified. A damaged
+/// length may announce the rest of the segment.
 const UNVERIFIED_BYTES_MAX: usize = 8 << 20;
 
 /// A batch header and the position of the batch in the segment file.
@@ -30,8 +32,8 @@ impl PositionedBatch {
         self.position + self.batch.size_bytes() as u64
     }
 
-    /// Returns the offset field of the batch. For compressed messages of magic 0 and 1, it is the offset of the last
-    /// record.
+    /// Returns the offset field of the batch. For compressed messages of magic 0 and 1, it is the
+    /// offset of the last record.
     pub fn first_offset(&self) -> i64 {
         match &self.batch {
             AnyBatch::Current(header) => header.base_offset,
@@ -49,8 +51,8 @@ pub struct DamagedRange {
     /// First damaged offset. `next_offset` is the first valid one after it.
     pub first_offset: i64,
     pub next_offset: i64,
-    /// First offset of the oldest transaction whose abort marker may be in this range without an entry in the transaction
-    /// index. Equals `first_offset` if there is none.
+    /// First offset of the oldest transaction whose abort marker may be in this range without an
+    /// entry in the transaction index. Equals `first_offset` if there is none.
     pub first_undecided_offset: i64,
 }
 
@@ -66,12 +68,15 @@ pub enum BatchIterError {
     Batch { position: u64, source: BatchError },
 }
 
-/// Returns the headers of the batches in memory, without verifying their checksums. An error ends the iteration.
+/// Returns the headers of the batches in memory, without verifying their checksums. An error ends
+/// the iteration.
 pub fn headers_in(batches: &[u8]) -> impl Iterator<Item = Result<PositionedBatch, BatchIterError>> {
     let mut next = Some(0);
     std::iter::from_fn(move || {
         let position = next.take()?;
-        let rest = batches.get(position as usize..).filter(|rest| !rest.is_empty())?;
+        let rest = batches
+            .get(position as usize..)
+            .filter(|rest| !rest.is_empty())?;
         let found = AnyBatch::parse(rest).and_then(|batch| {
             let is_complete = batch.size_bytes() <= rest.len();
             is_complete
@@ -149,7 +154,8 @@ impl<'a> BatchIter<'a> {
         self
     }
 
-    /// Moves to `position`, which must not be before the previous one, and returns up to `len` bytes from there.
+    /// Moves to `position`, which must not be before the previous one, and returns up to `len`
+    /// bytes from there.
     pub(crate) fn bytes_at(&mut self, position: u64, len: usize) -> Result<&[u8], BatchIterError> {
         self.position = position;
         self.fill(len)?;
@@ -173,15 +179,17 @@ impl<'a> BatchIter<'a> {
         }
     }
 
-    /// Returns whether the bytes end inside the next batch, which must start with `offset` if its header is complete. A complete
-    /// batch whose length is damaged does not count.
+    /// Returns whether the bytes end inside the next batch, which must start with `offset` if its
+    /// header is complete. A complete batch whose length is damaged does not count.
     pub(crate) fn ends_inside_batch(&mut self, offset: i64) -> Result<bool, BatchIterError> {
         if self.end.saturating_sub(self.position) < HEADER_BYTES as u64 {
             return Ok(true);
         }
 
         let next = self.parse()?;
-        Ok(next.first_offset() == offset && next.end() > self.end && !self.crc_is_valid_in_file(&next)?)
+        Ok(next.first_offset() == offset
+            && next.end() > self.end
+            && !self.crc_is_valid_in_file(&next)?)
     }
 
     /// Returns the next header. The complete batch ends at or before `end`.
@@ -203,9 +211,13 @@ impl<'a> BatchIter<'a> {
         (self.position < self.end).then(|| self.read_complete())
     }
 
-    /// Returns the first `len` bytes of the last returned batch, without verifying the checksum. Bytes that were read
-    /// with the header are reused.
-    pub(crate) fn front(&mut self, last: &PositionedBatch, len: usize) -> Result<&[u8], BatchIterError> {
+    /// Returns the first `len` bytes of the last returned batch, without verifying the checksum.
+    /// Bytes that were read with the header are reused.
+    pub(crate) fn front(
+        &mut self,
+        last: &PositionedBatch,
+        len: usize,
+    ) -> Result<&[u8], BatchIterError> {
         let len = len.min(last.batch.size_bytes());
         self.bytes_at(last.position, len)?;
         let start = self.offset_in_chunk();
@@ -218,10 +230,13 @@ impl<'a> BatchIter<'a> {
         if positioned.end() > self.end {
             return Err(self.error(BatchError::Truncated));
         }
-        if positioned.batch.size_bytes() > UNVERIFIED_BYTES_MAX && !self.crc_is_valid_in_file(&positioned)? {
+        if positioned.batch.size_bytes() > UNVERIFIED_BYTES_MAX
+            && !self.crc_is_valid_in_file(&positioned)?
+        {
             return Err(self.error(BatchError::BadCrc));
         }
-        // Read at most as many bytes as the file contains, even if the header claims a larger batch.
+        // Read at most as many bytes as the file contains, even if the header claims a larger
+        // batch.
         self.fill(positioned.batch.size_bytes())?;
         let start = self.offset_in_chunk();
         let is_valid = self
@@ -236,11 +251,14 @@ impl<'a> BatchIter<'a> {
         Ok((positioned, bytes.unwrap_or_default()))
     }
 
-    /// Verifies the checksum of a batch one chunk at a time. Ignores the part of its length that exceeds the end of the iteration.
+    /// Verifies the checksum of a batch one chunk at a time. Ignores the part of its length that
+    /// exceeds the end of the iteration.
     fn crc_is_valid_in_file(&self, positioned: &PositionedBatch) -> Result<bool, BatchIterError> {
         let (algorithm, from, crc) = match positioned.batch {
             AnyBatch::Current(batch) => (CrcAlgorithm::Crc32Iscsi, header::CRC_FROM, batch.crc),
-            AnyBatch::Legacy(message) => (CrcAlgorithm::Crc32IsoHdlc, header::MAGIC_AT, message.crc),
+            AnyBatch::Legacy(message) => {
+                (CrcAlgorithm::Crc32IsoHdlc, header::MAGIC_AT, message.crc)
+            }
         };
         let mut digest = Digest::new(algorithm);
         let end = positioned.end().min(self.end);
@@ -273,7 +291,8 @@ impl<'a> BatchIter<'a> {
         })
     }
 
-    /// Ensures that `len` bytes from the current position are in the buffer, if the file contains them.
+    /// Ensures that `len` bytes from the current position are in the buffer, if the file contains
+    /// them.
     fn fill(&mut self, len: usize) -> Result<(), BatchIterError> {
         let have = (self.chunk_position + self.chunk.len() as u64).saturating_sub(self.position);
         let left = self.end - self.position;
@@ -290,7 +309,8 @@ impl<'a> BatchIter<'a> {
                 if error.raw_os_error() != Some(nix::libc::EIO) {
                     return Err(error);
                 }
-                // The unreadable sector may be in the read-ahead, for example in a damaged range that the walk skips.
+                // The unreadable sector may be in the read-ahead, for example in a damaged range
+                // that the walk skips.
                 self.chunk.truncate(len);
                 read_up_to(self.file, &mut self.chunk, self.position, self.blocking)
             })

@@ -1,4 +1,5 @@
-//! Kafka's checkpoint files: version, number of entries, and one line per entry. They are replaced atomically.
+//! Kafka's checkpoint files: version, number of entries, and one line per entry. They are replaced
+//! atomically.
 //!
 //! ```text
 //! 0
@@ -6,8 +7,8 @@
 //! topic-a 0 42
 //! topic-b 3 7
 //! ```
-//! Each log directory has one such file per purpose. `leader-epoch-checkpoint` of a partition has the same format with
-//! two fields per line.
+//! Each log directory has one such file per purpose. `leader-epoch-checkpoint` of a partition has
+//! the same format with two fields per line.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -26,7 +27,8 @@ use crate::reads::read_text;
 pub const RECOVERY_POINT: &str = "recovery-point-offset-checkpoint";
 /// High watermarks.
 pub const HIGH_WATERMARK: &str = "replication-offset-checkpoint";
-/// Log start offsets that are greater than the base offset of the first segment, and those of tiered topics.
+/// Log start offsets that are greater than the base offset of the first segment, and those of
+/// tiered topics.
 pub const LOG_START: &str = "log-start-offset-checkpoint";
 /// For each log, the first offset that is not compacted yet.
 pub const CLEANER: &str = "cleaner-offset-checkpoint";
@@ -54,9 +56,9 @@ pub fn read_offsets(path: &Path) -> Result<Offsets> {
 }
 
 pub fn write_offsets(disk: &Disk, path: &Path, offsets: &Offsets) -> Result<()> {
-    let lines = offsets
-        .iter()
-        .map(|(tp, offset)| fmt::from_fn(move |f| write!(f, "{} {} {offset}", tp.topic, tp.partition)));
+    let lines = offsets.iter().map(|(tp, offset)| {
+        fmt::from_fn(move |f| write!(f, "{} {} {offset}", tp.topic, tp.partition))
+    });
     disk.replace(path, render(lines).as_bytes())
 }
 
@@ -69,8 +71,8 @@ pub(crate) fn render(lines: impl ExactSizeIterator<Item = impl Display>) -> Stri
     text
 }
 
-/// Reads the entries, which have `N` fields each. A file with fewer or more entries than its header states is rejected
-/// as damaged.
+/// Reads the entries, which have `N` fields each. A file with fewer or more entries than its header
+/// states is rejected as damaged.
 pub(crate) fn parse_lines<const N: usize, T>(
     path: &Path,
     mut parse: impl FnMut([&str; N]) -> Option<T>,
@@ -116,7 +118,10 @@ mod tests {
             (TopicPartition::new("a", 0), 42),
         ]);
         write_offsets(&Disk::new(dir.path()), &path, &offsets).unwrap();
-        assert_eq!(std::fs::read_to_string(&path).unwrap(), "0\n2\na 0 42\nb 3 7\n");
+        assert_eq!(
+            std::fs::read_to_string(&path).unwrap(),
+            "0\n2\na 0 42\nb 3 7\n"
+        );
         assert_eq!(read_offsets(&path).unwrap(), offsets);
     }
 

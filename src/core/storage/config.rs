@@ -18,8 +18,8 @@ pub struct LogConfig {
     pub flush_ms: i64,
     pub file_delete_delay_ms: i64,
     pub max_message_bytes: i32,
-    /// Applies only to produced batches. Compaction and ListOffsets ignore it, so that a lower limit cannot make existing
-    /// records unreadable.
+    /// Applies only to produced batches. Compaction and ListOffsets ignore it, so that a lower
+    /// limit cannot make existing records unreadable.
     pub max_decompressed_message_bytes: i32,
     pub preallocate: bool,
     pub min_compaction_lag_ms: i64,
@@ -39,7 +39,8 @@ pub struct LogConfig {
     pub remote: Option<RemoteConfig>,
 }
 
-/// Topic settings of tiered storage. Values that refer to other settings are resolved, and −1 means no limit.
+/// Topic settings of tiered storage. Values that refer to other settings are resolved, and −1 means
+/// no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RemoteConfig {
     pub local_retention_ms: i64,
@@ -88,7 +89,8 @@ impl LogConfig {
     pub(crate) fn client_rules(&self) -> ValidationRules {
         ValidationRules {
             max_message_bytes: usize::try_from(self.max_message_bytes).unwrap_or(0),
-            max_decompressed_message_bytes: usize::try_from(self.max_decompressed_message_bytes).unwrap_or(0),
+            max_decompressed_message_bytes: usize::try_from(self.max_decompressed_message_bytes)
+                .unwrap_or(0),
             compact: self.cleanup_compact,
             compression: self.compression,
             timestamp_type: self.timestamp_type,

@@ -1,8 +1,8 @@
-//! Deferred blocking I/O of logs: syncing new directories and rolled segments, deleting files, and rewriting
-//! checkpoints after a truncation.
+//! Deferred blocking I/O of logs: syncing new directories and rolled segments, deleting files, and
+//! rewriting checkpoints after a truncation.
 //!
-//! `replica/log_maintenance/log_manager.rs` is notified of new entries and processes them per disk, so a disk that
-//! hangs does not delay the others.
+//! `replica/log_maintenance/log_manager.rs` is notified of new entries and processes them per disk,
+//! so a disk that hangs does not delay the others.
 
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -14,7 +14,8 @@ use crate::disk::{Disk, SYNC_ALL_FROM};
 use crate::error::Result;
 use crate::log::Log;
 
-/// Delay before a deletion is repeated. Deleting a directory fails if there are no file descriptors.
+/// Delay before a deletion is repeated. Deleting a directory fails if there are no file
+/// descriptors.
 const UNLINK_RETRY_MS: i64 = 2_000;
 
 /// Callback for new deferred work.
@@ -55,8 +56,9 @@ impl DeferredIo {
         self.lists.lock().dirs_to_sync.push(Arc::downgrade(log));
     }
 
-    /// Starts a round if there are new directories. Call it after all logs of a metadata change are created, so that they share one
-    /// sync. Continuous syncs of the file system would delay those of the metadata log.
+    /// Starts a round if there are new directories. Call it after all logs of a metadata change are
+    /// created, so that they share one sync. Continuous syncs of the file system would delay those
+    /// of the metadata log.
     pub fn start_dir_syncs(&self) {
         if !self.lists.lock().dirs_to_sync.is_empty() {
             self.add(|_| {});
@@ -72,7 +74,13 @@ impl DeferredIo {
     }
 
     /// Schedules files for deletion `delay_ms` after `now_ms`.
-    pub(crate) fn unlink_later(&self, disk: &Arc<Disk>, paths: Vec<PathBuf>, now_ms: i64, delay_ms: i64) {
+    pub(crate) fn unlink_later(
+        &self,
+        disk: &Arc<Disk>,
+        paths: Vec<PathBuf>,
+        now_ms: i64,
+        delay_ms: i64,
+    ) {
         if paths.is_empty() {
             return;
         }
@@ -87,8 +95,8 @@ impl DeferredIo {
         });
     }
 
-    /// Like [`Self::unlink_later`], for the directory of a closed log. Its files are closed then, so that their space is
-    /// free even if a task still refers to the log.
+    /// Like [`Self::unlink_later`], for the directory of a closed log. Its files are closed then,
+    /// so that their space is free even if a task still refers to the log.
     pub(crate) fn unlink_log_later(&self, log: &Arc<Log>, now_ms: i64, delay_ms: i64) {
         self.add(|lists| {
             lists.unlinks.push(Unlink {
@@ -125,7 +133,8 @@ impl DeferredIo {
                 dirs_to_sync.iter().for_each(|log| self.sync_dir_later(log));
             }
         }
-        // A flush covers all rolled segments of its log. Repeating it for each roll would delay the other logs.
+        // A flush covers all rolled segments of its log. Repeating it for each roll would delay the
+        // other logs.
         let mut seen = HashSet::new();
         flushes.retain(|log| seen.insert(Arc::as_ptr(log)));
         for log in flushes {
@@ -144,7 +153,8 @@ impl DeferredIo {
     /// Deletes the files of a disk whose delay has expired. Blocks.
     pub fn run_unlinks(&self, disk: &Arc<Disk>, now_ms: i64) {
         let is_due = |unlink: &mut Unlink| {
-            // If the clock was set back, deletion times may be far in the future. Limit them to the normal delay from now on.
+            // If the clock was set back, deletion times may be far in the future. Limit them to the
+            // normal delay from now on.
             unlink.due_ms = unlink.due_ms.min(now_ms.saturating_add(unlink.delay_ms));
             unlink.due_ms <= now_ms && Arc::ptr_eq(&unlink.disk, disk)
         };
@@ -190,13 +200,15 @@ fn take_for_disk(list: &mut Vec<Weak<Log>>, disk: &Arc<Disk>) -> Vec<Arc<Log>> {
     taken
 }
 
-/// Syncs new partition directories of a disk: individually, or with one sync of the file system if there are many.
+/// Syncs new partition directories of a disk: individually, or with one sync of the file system if
+/// there are many.
 fn sync_dirs(mut logs: Vec<Arc<Log>>) -> Result<()> {
     logs.retain(|log| !log.partition_dir().is_synced());
     match &*logs {
         [first, ..] if logs.len() >= SYNC_ALL_FROM => {
             first.partition_dir().disk.sync_all()?;
-            logs.iter().for_each(|log| log.partition_dir().mark_synced());
+            logs.iter()
+                .for_each(|log| log.partition_dir().mark_synced());
         }
         _ => {
             for log in &logs {

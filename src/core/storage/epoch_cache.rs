@@ -1,12 +1,13 @@
 //! `leader-epoch-checkpoint`: start offset of each leader epoch of a partition.
 //!
-//! Followers and consumers use it to find where their log diverges from the leader (KIP-101, KIP-320). Epochs and
-//! offsets are strictly increasing.
+//! Followers and consumers use it to find where their log diverges from the leader (KIP-101,
+//! KIP-320). Epochs and offsets are strictly increasing.
 //!
-//! Each batch contains its leader epoch, so recovery finds all epochs after the recovery point in the batches. The file
-//! therefore needs an epoch only when the recovery point advances past its first record ([`EpochCache::persist`]). This
-//! way, a broker can become leader of thousands of partitions without writing files. Because batches can be damaged, the
-//! checkpoint of the high watermarks also writes the epochs of committed records.
+//! Each batch contains its leader epoch, so recovery finds all epochs after the recovery point in
+//! the batches. The file therefore needs an epoch only when the recovery point advances past its
+//! first record ([`EpochCache::persist`]). This way, a broker can become leader of thousands of
+//! partitions without writing files. Because batches can be damaged, the checkpoint of the high
+//! watermarks also writes the epochs of committed records.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -31,8 +32,8 @@ pub(crate) struct EpochCache {
     dir: Arc<PartitionDir>,
     /// Readers share this list, so they do not wait while a change is written to the disk.
     entries: Arc<Vec<EpochStart>>,
-    /// Number of entries, from the first one on, that the file contains. After them, the file may contain outdated
-    /// entries.
+    /// Number of entries, from the first one on, that the file contains. After them, the file may
+    /// contain outdated entries.
     persisted: usize,
 }
 
@@ -52,12 +53,16 @@ impl EpochCache {
         let parse = |[epoch, offset]: [&str; 2]| epoch.parse().ok().zip(offset.parse().ok());
         let lines: Vec<(i32, i64)> = checkpoints::parse_lines(&cache.path(), parse)?;
 
-        // An epoch reset removes the earlier entries, so a lower epoch in the file is damaged. It must not pass for a reset.
+        // An epoch reset removes the earlier entries, so a lower epoch in the file is damaged. It
+        // must not pass for a reset.
         if !lines.is_sorted_by_key(|(epoch, _)| *epoch) {
             return Err(StorageError::corrupt(&cache.path(), "its epochs decrease"));
         }
         for (epoch, start_offset) in lines {
-            cache.insert(EpochStart { epoch, start_offset });
+            cache.insert(EpochStart {
+                epoch,
+                start_offset,
+            });
         }
         cache.persisted = cache.entries.len();
         Ok(cache)
@@ -71,7 +76,8 @@ impl EpochCache {
         &self.entries
     }
 
-    /// Returns whether a batch that ends at `last_offset` starts an epoch. Batches before the first entry may precede an epoch reset.
+    /// Returns whether a batch that ends at `last_offset` starts an epoch. Batches before the first
+    /// entry may precede an epoch reset.
     pub fn is_new(&self, epoch: i32, last_offset: i64) -> bool {
         let ends = self.entries.first().zip(self.entries.last());
         ends.is_none_or(|(first, latest)| epoch > latest.epoch && last_offset >= first.start_offset)
@@ -79,7 +85,10 @@ impl EpochCache {
 
     /// Records that `epoch` starts at `start_offset`, and removes conflicting entries.
     pub fn assign(&mut self, epoch: i32, start_offset: i64) {
-        self.insert(EpochStart { epoch, start_offset });
+        self.insert(EpochStart {
+            epoch,
+            start_offset,
+        });
     }
 
     /// Returns whether the file contains all epochs that started before `offset`.
@@ -88,7 +97,8 @@ impl EpochCache {
         next.is_none_or(|entry| entry.start_offset >= offset)
     }
 
-    /// Writes the epochs that started before `offset`. They may be unsynced if the caller syncs the complete disk afterwards.
+    /// Writes the epochs that started before `offset`. They may be unsynced if the caller syncs the
+    /// complete disk afterwards.
     pub fn persist(&mut self, offset: i64, durability: Durability) -> Result<()> {
         if self.is_persisted(offset) {
             Ok(())
@@ -106,7 +116,8 @@ impl EpochCache {
         }
     }
 
-    /// Removes the epochs that ended before `offset`. The epoch that contains `offset` then starts there.
+    /// Removes the epochs that ended before `offset`. The epoch that contains `offset` then starts
+    /// there.
     pub fn truncate_from_start(&mut self, offset: i64) -> Result<()> {
         if self.drop_to_start(offset) {
             // If the write fails, the next flush repeats it.
@@ -117,22 +128,33 @@ impl EpochCache {
         }
     }
 
-    /// Replaces the epochs of the log with these `offsets`, and writes the file. On a full disk, the next flush writes it.
+    /// Replaces the epochs of the log with these `offsets`, and writes the file. On a full disk,
+    /// the next flush writes it.
     pub fn replace(&mut self, offsets: std::ops::Range<i64>, found: Vec<EpochStart>) -> Result<()> {
         let old = std::mem::take(&mut self.entries);
         let later = old.iter().filter(|entry| entry.start_offset >= offsets.end);
-        found.iter().chain(later).for_each(|entry| self.insert(*entry));
+        found
+            .iter()
+            .chain(later)
+            .for_each(|entry| self.insert(*entry));
         self.drop_to_start(offsets.start);
         self.persisted = 0;
-        self.write()
-            .or_else(|error| if error.is_disk_full() { Ok(()) } else { Err(error) })
+        self.write().or_else(|error| {
+            if error.is_disk_full() {
+                Ok(())
+            } else {
+                Err(error)
+            }
+        })
     }
 
-    /// Removes epochs outside the log, in memory only, so that a start with many logs does not sync a file for each.
-    /// The file is corrected when it is next written; until then, each load must call this again.
+    /// Removes epochs outside the log, in memory only, so that a start with many logs does not sync
+    /// a file for each. The file is corrected when it is next written; until then, each load must
+    /// call this again.
     ///
-    /// Returns the largest epoch that was removed from the end. The file must be written before records of an earlier epoch are
-    /// appended, because the next load would assign them to the removed one.
+    /// Returns the largest epoch that was removed from the end. The file must be written before
+    /// records of an earlier epoch are appended, because the next load would assign them to the
+    /// removed one.
     pub fn confine(&mut self, log_start: i64, log_end: i64) -> Option<i32> {
         let latest = self.latest();
         let is_removed = self.drop_from_end(log_end);
@@ -140,7 +162,8 @@ impl EpochCache {
         latest.filter(|_| is_removed).map(|entry| entry.epoch)
     }
 
-    /// Replaces the entries for `offsets` by `starts`, the epochs of the batches there. Does nothing if the epochs would not increase.
+    /// Replaces the entries for `offsets` by `starts`, the epochs of the batches there. Does
+    /// nothing if the epochs would not increase.
     pub fn correct(&mut self, offsets: std::ops::Range<i64>, starts: &[EpochStart]) -> Result<()> {
         let before = self
             .entries
@@ -163,7 +186,9 @@ impl EpochCache {
             .copied()
             .collect();
         entries.dedup_by_key(|entry| entry.epoch);
-        if !entries.is_sorted_by_key(|entry| entry.epoch) || entries.iter().any(|entry| entry.epoch < 0) {
+        if !entries.is_sorted_by_key(|entry| entry.epoch)
+            || entries.iter().any(|entry| entry.epoch < 0)
+        {
             return Ok(());
         }
         self.entries = Arc::new(entries);
@@ -235,9 +260,13 @@ impl EpochCache {
     }
 }
 
-/// Returns the largest known epoch that is not greater than `epoch`, and its end offset. Returns `None` if there is
-/// none.
-pub(crate) fn end_offset_for(entries: &[EpochStart], epoch: i32, log_end_offset: i64) -> Option<(i32, i64)> {
+/// Returns the largest known epoch that is not greater than `epoch`, and its end offset. Returns
+/// `None` if there is none.
+pub(crate) fn end_offset_for(
+    entries: &[EpochStart],
+    epoch: i32,
+    log_end_offset: i64,
+) -> Option<(i32, i64)> {
     let latest = entries.last()?;
     if epoch == latest.epoch {
         return Some((epoch, log_end_offset));
@@ -249,7 +278,10 @@ pub(crate) fn end_offset_for(entries: &[EpochStart], epoch: i32, log_end_offset:
 
 /// Returns the leader epoch of the record at `offset`.
 pub(crate) fn epoch_of(entries: &[EpochStart], offset: i64) -> Option<i32> {
-    let entry = entries.iter().rev().find(|entry| entry.start_offset <= offset);
+    let entry = entries
+        .iter()
+        .rev()
+        .find(|entry| entry.start_offset <= offset);
     entry.map(|entry| entry.epoch)
 }
 
@@ -272,7 +304,11 @@ mod tests {
     }
 
     fn pairs(cache: &EpochCache) -> Vec<(i32, i64)> {
-        cache.entries.iter().map(|e| (e.epoch, e.start_offset)).collect()
+        cache
+            .entries
+            .iter()
+            .map(|e| (e.epoch, e.start_offset))
+            .collect()
     }
 
     #[test]
@@ -294,7 +330,8 @@ mod tests {
         assert!(cache.is_persisted(10) && !cache.is_persisted(11));
         cache.persist(11, Durability::Synced).unwrap();
         assert_eq!(text_of_file(dir.path()), "0\n2\n0 0\n3 10\n");
-        // Epoch 4 replaces epoch 3, which is already in the file, so the file must be written again.
+        // Epoch 4 replaces epoch 3, which is already in the file, so the file must be written
+        // again.
         cache.assign(4, 10);
         assert!(!cache.is_persisted(11));
         cache.persist(11, Durability::Synced).unwrap();

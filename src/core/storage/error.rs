@@ -12,8 +12,9 @@ pub enum StorageError {
         path: PathBuf,
         source: io::Error,
     },
-    /// The directory went offline after a failed write or sync. The kernel may report success for a repeated fsync
-    /// although it has discarded the modified pages, so nothing is written to the directory until the process restarts.
+    /// The directory went offline after a failed write or sync. The kernel may report success for a
+    /// repeated fsync although it has discarded the modified pages, so nothing is written to the
+    /// directory until the process restarts.
     #[error("log directory {0} is offline after a disk failure")]
     Offline(PathBuf),
     #[error("{path} is damaged: {what}")]
@@ -21,8 +22,8 @@ pub enum StorageError {
     /// An invalid log directory, which Kafka would refuse as well.
     #[error("{0}")]
     Directory(String),
-    /// A look-up without blocking needs data that is not in memory. This is not a failure of the disk: the caller repeats
-    /// the look-up on a thread that may block.
+    /// A look-up without blocking needs data that is not in memory. This is not a failure of the
+    /// disk: the caller repeats the look-up on a thread that may block.
     #[error("the look-up would block")]
     WouldBlock,
     #[error("a transaction index is damaged and not rebuilt yet")]
@@ -54,15 +55,15 @@ impl StorageError {
         }
     }
 
-    /// Returns whether the disk is full. The log directory remains online in this case, because space can become
-    /// available without a restart.
+    /// Returns whether the disk is full. The log directory remains online in this case, because
+    /// space can become available without a restart.
     pub fn is_disk_full(&self) -> bool {
         matches!(self, Self::Io { source, .. }
             if matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded))
     }
 
-    /// Returns whether disk space, file descriptors or memory are exhausted. The operation may succeed later, unless the
-    /// error has taken the log directory offline.
+    /// Returns whether disk space, file descriptors or memory are exhausted. The operation may
+    /// succeed later, unless the error has taken the log directory offline.
     pub fn is_transient(&self) -> bool {
         matches!(self, Self::Io { source, .. } if ottla_base::retry::is_transient(source))
     }
@@ -79,8 +80,8 @@ impl StorageError {
         }
     }
 
-    /// Returns whether a directory was not removed because a file was created in it meanwhile. A sync that began before its log
-    /// was deleted can do that.
+    /// Returns whether a directory was not removed because a file was created in it meanwhile. A
+    /// sync that began before its log was deleted can do that.
     pub(crate) fn is_removal_interrupted(&self) -> bool {
         matches!(self, Self::Io { action: "remove", source, .. } if source.kind() == io::ErrorKind::DirectoryNotEmpty)
     }

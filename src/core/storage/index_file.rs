@@ -1,17 +1,19 @@
 //! File of fixed-size, ascending entries: the common part of the offset index and the time index.
 //!
-//! The file is not preallocated, so its length always determines the number of entries, as Apache Kafka expects after a
-//! clean shutdown. Entries are appended under the lock of the log and read without it, through a memory map that is
-//! created on first use.
+//! The file is not preallocated, so its length always determines the number of entries, as Apache
+//! Kafka expects after a clean shutdown. Entries are appended under the lock of the log and read
+//! without it, through a memory map that is created on first use.
 //!
-//! The last entries of the active segment are buffered in memory, to avoid a system call for every batch. They are
-//! written when [`GATHERED_MAX`] is reached, when the segment is completed, and when it is idle; lookups include them.
-//! After a crash, recovery rebuilds the index of that segment. (Writing through the memory map would not need a buffer,
-//! but the kernel kills the process if the disk is full.)
+//! The last entries of the active segment are buffered in memory, to avoid a system call for every
+//! batch. They are written when [`GATHERED_MAX`] is reached, when the segment is completed, and
+//! when it is idle; lookups include them. After a crash, recovery rebuilds the index of that
+//! segment. (Writing through the memory map would not need a buffer, but the kernel kills the
+//! process if the disk is full.)
 //!
-//! Accessing a mapped page that is unreadable or beyond the end of the file kills the process with SIGBUS. Lookups
-//! therefore use the map only for pages in memory, and read the others from the file. Truncation writes the remaining
-//! entries to a new file, renames it over the old one, and starts a new [`Generation`]; readers continue with the old one.
+//! Accessing a mapped page that is unreadable or beyond the end of the file kills the process with
+//! SIGBUS. Lookups therefore use the map only for pages in memory, and read the others from the
+//! file. Truncation writes the remaining entries to a new file, renames it over the old one, and
+//! starts a new [`Generation`]; readers continue with the old one.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -35,7 +37,8 @@ use crate::reads::{self, Blocking, ResidentPages};
 /// Minimum size of the memory map. It doubles as the file grows.
 const MAP_BYTES_MIN: usize = 64 << 10;
 
-/// Maximum number of buffered entries: enough to make writes cheap, and few enough for thousands of active partitions.
+/// Maximum number of buffered entries: enough to make writes cheap, and few enough for thousands of
+/// active partitions.
 const GATHERED_MAX: usize = 32;
 
 /// Value of `count` before the entries have been counted.
@@ -63,20 +66,22 @@ pub(crate) struct Index<E, const N: usize> {
 
 /// One version of the index file, with its entries, file descriptor and memory map.
 struct Generation<const N: usize> {
-    /// Number of entries in the file and in the buffer. Once the entries have been counted, it only changes while
-    /// `buffered` is locked.
+    /// Number of entries in the file and in the buffer. Once the entries have been counted, it only
+    /// changes while `buffered` is locked.
     count: AtomicUsize,
-    /// The last entries, which are not in the file yet. The lock is never held while waiting for a disk.
+    /// The last entries, which are not in the file yet. The lock is never held while waiting for a
+    /// disk.
     buffered: Mutex<Vec<[u8; N]>>,
-    /// Whether recovery is rebuilding the index. All entries are then buffered, and compared with the file at the end.
+    /// Whether recovery is rebuilding the index. All entries are then buffered, and compared with
+    /// the file at the end.
     is_draft: bool,
     file: OnceLock<Arc<File>>,
     map: ArcSwapOption<Mmap>,
 }
 
 impl<E: Entry<N>, const N: usize> Index<E, N> {
-    /// Opens an index file, which may be missing. Its entries are counted on first use: most segments are never read,
-    /// and a start with thousands of logs should not access their files.
+    /// Opens an index file, which may be missing. Its entries are counted on first use: most
+    /// segments are never read, and a start with thousands of logs should not access their files.
     pub fn new(dir: &Arc<PartitionDir>, base_offset: i64, bytes_max: usize, exists: bool) -> Self {
         let count = if exists { NOT_COUNTED } else { 0 };
         Self {
@@ -97,7 +102,8 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
         self.count_of(&self.generation.load())
     }
 
-    /// Returns the number of entries, and counts them on first use. A partial entry at the end of the file is ignored.
+    /// Returns the number of entries, and counts them on first use. A partial entry at the end of
+    /// the file is ignored.
     fn count_of(&self, generation: &Generation<N>) -> usize {
         match generation.count.load(Ordering::Acquire) {
             NOT_COUNTED => {
@@ -142,7 +148,8 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
         self.exists() && self.generation.load().buffered.lock().is_empty()
     }
 
-    /// Writes buffered entries and creates a missing file, even without entries. Requires the lock of the log.
+    /// Writes buffered entries and creates a missing file, even without entries. Requires the lock
+    /// of the log.
     pub fn complete(&self) -> Result<()> {
         if self.is_complete() {
             return Ok(());
@@ -161,8 +168,8 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
         let generation = self.generation.load();
         let count = self.count_of(&generation);
         if !generation.is_draft {
-            // Create the file together with the first entry: if the file descriptor limit is reached, this append must
-            // fail, not a later one.
+            // Create the file together with the first entry: if the file descriptor limit is
+            // reached, this append must fail, not a later one.
             self.file(&generation, true)?;
         }
         let mut gathered = generation.buffered.lock();
@@ -174,8 +181,8 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
             return Ok(());
         }
         match self.flush_buffer() {
-            // The entries stay in the buffer. Reverting the append could require a new copy of the other index, which
-            // fails on a full disk.
+            // The entries stay in the buffer. Reverting the append could require a new copy of the
+            // other index, which fails on a full disk.
             Err(error) if error.is_disk_full() => Ok(()),
             flushed => flushed,
         }
@@ -192,8 +199,8 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
         let file = self.file(&generation, true)?;
         let (disk, parts) = (&self.dir.disk, &mut [IoSlice::new(entries.as_flattened())]);
         if let Err(error) = disk.write_at(file, &|| self.path(), (written * N) as u64, parts) {
-            // If the disk is full, part of the entries may have been written. Truncating the file is safe, because no
-            // reader accesses this part.
+            // If the disk is full, part of the entries may have been written. Truncating the file
+            // is safe, because no reader accesses this part.
             if error.is_disk_full() {
                 disk.truncate(file, &self.path(), (written * N) as u64)?;
             }
@@ -213,11 +220,12 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
         Ok(last.unwrap_or(E::start(self.base_offset)))
     }
 
-    /// Returns the last entry for which `is_before` returns true and the first for which it returns false. All entries
-    /// with true must precede those with false.
+    /// Returns the last entry for which `is_before` returns true and the first for which it returns
+    /// false. All entries with true must precede those with false.
     pub fn split_at(&self, blocking: Blocking, is_before: impl Fn(&E) -> bool) -> Result<Split<E>> {
         let reader = self.reader(blocking)?;
-        let get = |index| -> Result<_> { Ok(reader.get(index, self)?.map(|bytes| self.decode(bytes))) };
+        let get =
+            |index| -> Result<_> { Ok(reader.get(index, self)?.map(|bytes| self.decode(bytes))) };
         let holds = |index| get(index).map(|entry| entry.is_some_and(|entry| is_before(&entry)));
         let (mut low, mut high) = (0, reader.count);
         // Most lookups are at the end of the index, so compare with the last entry first.
@@ -243,8 +251,8 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
         E::decode(bytes, self.base_offset)
     }
 
-    /// Removes the entries from `offset` on. Writes the remaining ones to a new file, unless only buffered
-    /// entries are removed. Requires the lock of the log.
+    /// Removes the entries from `offset` on. Writes the remaining ones to a new file, unless only
+    /// buffered entries are removed. Requires the lock of the log.
     pub fn truncate_to(&self, offset: i64) -> Result<()> {
         let count = self
             .split_at(Blocking::Allowed, |entry| entry.offset() < offset)?
@@ -273,8 +281,8 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
         Ok(())
     }
 
-    /// Starts rebuilding the index from an empty list. The file does not change before [`Index::finish_rebuild`], so
-    /// recovery can be interrupted and repeated.
+    /// Starts rebuilding the index from an empty list. The file does not change before
+    /// [`Index::finish_rebuild`], so recovery can be interrupted and repeated.
     pub fn start_rebuild(&self) {
         let draft = Generation {
             is_draft: true,
@@ -283,12 +291,14 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
         self.generation.store(Arc::new(draft));
     }
 
-    /// Updates the file if it differs from the rebuilt entries. After most crashes it is correct, so thousands of logs
-    /// can be recovered without writing their indexes.
+    /// Updates the file if it differs from the rebuilt entries. After most crashes it is correct,
+    /// so thousands of logs can be recovered without writing their indexes.
     pub fn finish_rebuild(&self, durability: Durability) -> Result<()> {
         let (_, entries) = self.generation.load().parts();
-        // If the file only lacks entries at its end, they are appended. A durable rebuild replaces the file instead.
-        let is_kept = |written: &usize| *written == entries.len() || durability == Durability::Unsynced;
+        // If the file only lacks entries at its end, they are appended. A durable rebuild replaces
+        // the file instead.
+        let is_kept =
+            |written: &usize| *written == entries.len() || durability == Durability::Unsynced;
         let Some(written) = self.matching_entries(&entries)?.filter(is_kept) else {
             return self.replace(&entries, durability);
         };
@@ -298,7 +308,8 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
         self.flush_buffer()
     }
 
-    /// Returns the number of entries in the file if they equal the first ones of `entries`, otherwise `None`.
+    /// Returns the number of entries in the file if they equal the first ones of `entries`,
+    /// otherwise `None`.
     fn matching_entries(&self, entries: &[[u8; N]]) -> Result<Option<usize>> {
         if !self.exists() {
             return Ok(Some(0));
@@ -314,7 +325,8 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
         else {
             return Ok(None);
         };
-        let is_right = len == 0 || std::fs::read(&path).map_err(StorageError::io("read", &path))? == expected;
+        let is_right =
+            len == 0 || std::fs::read(&path).map_err(StorageError::io("read", &path))? == expected;
         Ok(is_right.then_some(len / N))
     }
 
@@ -324,11 +336,14 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
             return Ok(());
         }
         let generation = self.generation.load();
-        self.dir.disk.sync(self.file(&generation, false)?, &self.path())
+        self.dir
+            .disk
+            .sync(self.file(&generation, false)?, &self.path())
     }
 
-    /// Closes the file and the memory map. Buffered entries are not written but remain in memory, because this is
-    /// called to free file descriptors and must not wait for a disk. Requires the lock of the log.
+    /// Closes the file and the memory map. Buffered entries are not written but remain in memory,
+    /// because this is called to free file descriptors and must not wait for a disk. Requires the
+    /// lock of the log.
     pub fn release(&self) {
         let generation = self.generation.load();
         if generation.file.get().is_none() {
@@ -336,7 +351,8 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
         }
         let gathered = generation.buffered.lock().clone();
         let count = generation.count.load(Ordering::Acquire);
-        self.generation.store(Arc::new(Generation::new(count, gathered)));
+        self.generation
+            .store(Arc::new(Generation::new(count, gathered)));
     }
 
     fn file<'a>(&self, generation: &'a Generation<N>, create: bool) -> Result<&'a Arc<File>> {
@@ -374,16 +390,24 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
                     resident: ResidentPages::default(),
                 });
             }
-            // The file can be shorter than expected if a truncation replaced it before it was opened here. In this case
-            // there is a newer generation, so try again.
+            // The file can be shorter than expected if a truncation replaced it before it was
+            // opened here. In this case there is a newer generation, so try again.
             if Arc::ptr_eq(&generation, &self.generation.load_full()) {
-                return Err(StorageError::corrupt(&self.path(), "it is shorter than it was"));
+                return Err(StorageError::corrupt(
+                    &self.path(),
+                    "it is shorter than it was",
+                ));
             }
         }
     }
 
     /// Returns `None` if the file is shorter than the generation requires.
-    fn source(&self, generation: &Generation<N>, bytes: usize, blocking: Blocking) -> Result<Option<Source>> {
+    fn source(
+        &self,
+        generation: &Generation<N>,
+        bytes: usize,
+        blocking: Blocking,
+    ) -> Result<Option<Source>> {
         if let Some(map) = generation.map.load_full()
             && map.len() >= bytes
         {
@@ -405,13 +429,15 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
                 generation.map.store(Some(Arc::clone(&map)));
                 Source::Map(map)
             }
-            // The memory map can fail, because the kernel limits their number. Read the file instead.
+            // The memory map can fail, because the kernel limits their number. Read the file
+            // instead.
             Err(_) => Source::File,
         }))
     }
 }
 
-/// Result of [`Index::split_at`]: the entries before and after the position at which the condition changes.
+/// Result of [`Index::split_at`]: the entries before and after the position at which the condition
+/// changes.
 pub(crate) struct Split<E> {
     pub count: usize,
     pub before: Option<E>,
@@ -429,17 +455,17 @@ impl<const N: usize> Generation<N> {
         }
     }
 
-    /// Stores the number of entries, unless another thread has already stored it. The log may have grown since then, so
-    /// the stored number is returned.
+    /// Stores the number of entries, unless another thread has already stored it. The log may have
+    /// grown since then, so the stored number is returned.
     fn counted(&self, count: usize) -> usize {
-        let set = self
-            .count
-            .compare_exchange(NOT_COUNTED, count, Ordering::AcqRel, Ordering::Acquire);
+        let set =
+            self.count
+                .compare_exchange(NOT_COUNTED, count, Ordering::AcqRel, Ordering::Acquire);
         set.map_or_else(|counted| counted, |_| count)
     }
 
-    /// Returns the number of entries in the file and a copy of the buffered entries. Requires that the total count is
-    /// already known (`count_of`).
+    /// Returns the number of entries in the file and a copy of the buffered entries. Requires that
+    /// the total count is already known (`count_of`).
     fn parts(&self) -> (usize, Vec<[u8; N]>) {
         let gathered = self.buffered.lock();
         let count = self.count.load(Ordering::Acquire);
@@ -451,7 +477,8 @@ impl<const N: usize> Generation<N> {
         let mut gathered = self.buffered.lock();
         let written = self.count.load(Ordering::Acquire) - gathered.len();
         gathered.truncate(kept);
-        self.count.store(written + gathered.len(), Ordering::Release);
+        self.count
+            .store(written + gathered.len(), Ordering::Release);
     }
 }
 
@@ -482,7 +509,10 @@ impl<const N: usize> Reader<N> {
             let written = map.get(..self.written * N).unwrap_or_default();
             let is_resident = |byte| self.resident.contains(written, byte);
             if [at, at + N - 1].into_iter().all(is_resident) {
-                return Ok(written.get(at..).and_then(|rest| rest.first_chunk()).copied());
+                return Ok(written
+                    .get(at..)
+                    .and_then(|rest| rest.first_chunk())
+                    .copied());
             }
         }
         let mut entry = [0; N];
@@ -493,13 +523,14 @@ impl<const N: usize> Reader<N> {
     }
 }
 
-/// Maps the first `bytes` of the file and additional space, so that a growing file rarely needs a new map. Pages beyond
-/// the end of the file are mapped but not accessed, because readers stop after the written entries.
+/// Maps the first `bytes` of the file and additional space, so that a growing file rarely needs a
+/// new map. Pages beyond the end of the file are mapped but not accessed, because readers stop
+/// after the written entries.
 #[allow(unsafe_code)]
 fn map(file: &File, bytes: usize) -> std::io::Result<Mmap> {
     let len = bytes.next_power_of_two().max(MAP_BYTES_MIN);
-    // SAFETY: the map is shared and read-only. Entries are written once, before readers can access them, and this
-    // process never shrinks the file (see the module documentation).
+    // SAFETY: the map is shared and read-only. Entries are written once, before readers can access
+    // them, and this process never shrinks the file (see the module documentation).
     unsafe { MmapOptions::new().len(len).map(file) }
 }
 
@@ -649,7 +680,8 @@ mod tests {
                         seen = split.count;
                         // The writer runs concurrently, so the index may still be empty.
                         if seen > 0 {
-                            let middle = entries.around(seen as i64 / 2, Blocking::Allowed).unwrap();
+                            let middle =
+                                entries.around(seen as i64 / 2, Blocking::Allowed).unwrap();
                             assert_eq!(middle.before, Some(entry(seen / 2)));
                         }
                     }
@@ -668,8 +700,8 @@ mod tests {
         assert_holds(&entries, 1000);
     }
 
-    /// Rebuilds an index of five entries. Each case contains the previous content of the file, and whether the file can
-    /// remain unchanged.
+    /// Rebuilds an index of five entries. Each case contains the previous content of the file, and
+    /// whether the file can remain unchanged.
     #[test]
     fn a_rebuild_replaces_only_a_file_that_is_wrong() {
         let cases = [
@@ -683,7 +715,8 @@ mod tests {
         ];
         for (found, is_right) in cases {
             let dir = tempfile::tempdir().unwrap();
-            let entries = OffsetIndex::new(&partition_dir(Disk::new(dir.path())), 0, 8 * 1000, true);
+            let entries =
+                OffsetIndex::new(&partition_dir(Disk::new(dir.path())), 0, 8 * 1000, true);
             std::fs::write(entries.path(), &found).unwrap();
             let inode = || std::os::unix::fs::MetadataExt::ino(&entries.path().metadata().unwrap());
             let before = inode();

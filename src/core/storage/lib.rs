@@ -1,7 +1,8 @@
-//! Kafka's log on disk: record batches, segments, indexes, producer state, checkpoints and log directories.
+//! Kafka's log on disk: record batches, segments, indexes, producer state, checkpoints and log
+//! directories.
 //!
-//! The crate has no async runtime, no clock (the caller passes the time) and no protocol types. All bytes from disk or clients are
-//! untrusted input: invalid data is an error, never a panic.
+//! The crate has no async runtime, no clock (the caller passes the time) and no protocol types. All
+//! bytes from disk or clients are untrusted input: invalid data is an error, never a panic.
 //!
 //! ```text
 //! dirs            log directories: locks, identity, checkpoints, parallel loading, creation and deletion of logs
@@ -49,8 +50,8 @@ pub use dirs::LogDirs;
 pub use epoch_cache::EpochStart;
 pub use error::StorageError;
 pub use log::{
-    AbortedRange, AppendError, AppendInfo, FoundTimestamp, Log, LogPrefix, ProducerSummary, ReadBound,
-    ReadError, ReadOptions, ReadResult, SealedSegment,
+    AbortedRange, AppendError, AppendInfo, FoundTimestamp, Log, LogPrefix, ProducerSummary,
+    ReadBound, ReadError, ReadOptions, ReadResult, SealedSegment,
 };
 pub use partition_metadata::read as read_topic_id;
 pub use producer_state::{AppendOrigin, TransactionStart, VerificationGuard};

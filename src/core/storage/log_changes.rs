@@ -1,4 +1,5 @@
-//! Change tracking for the logs of a directory. Frequent periodic jobs use it to avoid a scan of all logs.
+//! Change tracking for the logs of a directory. Frequent periodic jobs use it to avoid a scan of
+//! all logs.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -9,7 +10,8 @@ pub(crate) struct LogChanges {
 }
 
 impl LogChanges {
-    /// Must be called after a log was added or removed, or its configuration or its damaged ranges have changed.
+    /// Must be called after a log was added or removed, or its configuration or its damaged ranges
+    /// have changed.
     pub fn increment_revision(&self) {
         self.revision.fetch_add(1, Ordering::Release);
     }
@@ -18,11 +20,13 @@ impl LogChanges {
         self.revision.load(Ordering::Acquire)
     }
 
-    /// Records that the checkpoint of the high watermarks is outdated. A call that races with [`Self::take_new_high_watermarks`] may
-    /// have no effect. The next complete checkpoint then writes the file.
+    /// Records that the checkpoint of the high watermarks is outdated. A call that races with
+    /// [`Self::take_new_high_watermarks`] may have no effect. The next complete checkpoint then
+    /// writes the file.
     #[inline]
     pub fn set_new_high_watermarks(&self) {
-        // Write only if the value changes, because all appends to the directory share this cache line.
+        // Write only if the value changes, because all appends to the directory share this cache
+        // line.
         if !self.has_new_high_watermarks.load(Ordering::Relaxed) {
             self.has_new_high_watermarks.store(true, Ordering::Release);
         }

@@ -1,7 +1,7 @@
 //! File names of segments and directory names of partitions.
 //!
-//! The rules follow Kafka. A log directory with an unknown subdirectory is a fatal error, because Apache Kafka would
-//! also refuse to start with it.
+//! The rules follow Kafka. A log directory with an unknown subdirectory is a fatal error, because
+//! Apache Kafka would also refuse to start with it.
 
 use std::path::Path;
 
@@ -69,8 +69,8 @@ pub enum PartitionDirName {
     Future(TopicPartition),
     /// A deleted partition whose files are not removed yet.
     Deleted(TopicPartition),
-    /// A stray partition, which was not in the cluster metadata when the log directory was loaded. Its files are
-    /// retained, but not served.
+    /// A stray partition, which was not in the cluster metadata when the log directory was loaded.
+    /// Its files are retained, but not served.
     Stray(TopicPartition),
     /// A permitted directory that is not a partition: see `is_foreign_but_allowed`.
     Other,
@@ -107,13 +107,18 @@ impl PartitionDirName {
 pub fn suffixed_dir_name(partition: &TopicPartition, unique: Uuid, suffix: &str) -> String {
     let tail = format!("-{}.{}-{suffix}", partition.partition, unique.simple());
     let topic_bytes_max = NAME_BYTES_MAX.saturating_sub(tail.len());
-    let topic = partition.topic.get(..topic_bytes_max).unwrap_or(&partition.topic);
+    let topic = partition
+        .topic
+        .get(..topic_bytes_max)
+        .unwrap_or(&partition.topic);
     format!("{topic}{tail}")
 }
 
 /// Last component of the path, or an empty string if it is not UTF-8.
 pub fn file_name(path: &Path) -> &str {
-    path.file_name().and_then(|name| name.to_str()).unwrap_or("")
+    path.file_name()
+        .and_then(|name| name.to_str())
+        .unwrap_or("")
 }
 
 fn parse_topic_partition(name: &str) -> Option<TopicPartition> {
@@ -157,13 +162,19 @@ mod tests {
     fn directory_types_are_distinguished_by_suffix() {
         let tp = TopicPartition::new("a-b.c", 7);
         let parse = PartitionDirName::parse;
-        assert_eq!(parse("a-b.c-7"), Some(PartitionDirName::Current(tp.clone())));
+        assert_eq!(
+            parse("a-b.c-7"),
+            Some(PartitionDirName::Current(tp.clone()))
+        );
         let name = |suffix| suffixed_dir_name(&tp, Uuid::from_u128(5), suffix);
         assert_eq!(
             parse(&name("delete")),
             Some(PartitionDirName::Deleted(tp.clone()))
         );
-        assert_eq!(parse(&name("future")), Some(PartitionDirName::Future(tp.clone())));
+        assert_eq!(
+            parse(&name("future")),
+            Some(PartitionDirName::Future(tp.clone()))
+        );
         assert_eq!(parse(&name("stray")), Some(PartitionDirName::Stray(tp)));
         for fatal in [
             "kraft-combined-logs",

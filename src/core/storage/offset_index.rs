@@ -3,7 +3,8 @@
 //! ```text
 //! entry: i32 last offset of a batch - base offset | i32 position of the batch
 //! ```
-//! A look-up returns the largest entry up to the offset; the reader iterates over the batches from there.
+//! A look-up returns the largest entry up to the offset; the reader iterates over the batches from
+//! there.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -25,7 +26,10 @@ impl Entry<ENTRY_BYTES> for OffsetPosition {
     const KIND: FileKind = FileKind::OffsetIndex;
 
     fn start(offset: i64) -> Self {
-        Self { offset, position: 0 }
+        Self {
+            offset,
+            position: 0,
+        }
     }
 
     fn offset(&self) -> i64 {
@@ -33,7 +37,8 @@ impl Entry<ENTRY_BYTES> for OffsetPosition {
     }
 
     fn encode(&self, relative_offset: i32) -> [u8; ENTRY_BYTES] {
-        let ([a, b, c, d], [e, f, g, h]) = (relative_offset.to_be_bytes(), self.position.to_be_bytes());
+        let ([a, b, c, d], [e, f, g, h]) =
+            (relative_offset.to_be_bytes(), self.position.to_be_bytes());
         [a, b, c, d, e, f, g, h]
     }
 

@@ -1,7 +1,8 @@
-//! Map from keys to their last offsets with a fixed memory limit, for compaction and for loading coordinators.
+//! Map from keys to their last offsets with a fixed memory limit, for compaction and for loading
+//! coordinators.
 //!
-//! Open addressing with slots of 24 bytes, as in Kafka: a 128-bit hash of the key, and the offset. The hash is SipHash
-//! with a random key for each map, so clients cannot construct collisions.
+//! Open addressing with slots of 24 bytes, as in Kafka: a 128-bit hash of the key, and the offset.
+//! The hash is SipHash with a random key for each map, so clients cannot construct collisions.
 
 use std::hash::Hasher as _;
 
@@ -38,7 +39,8 @@ pub struct OffsetMap {
 }
 
 impl OffsetMap {
-    /// Creates a map of at most `memory_bytes` with slots for at most `keys_max` keys at `load_factor`.
+    /// Creates a map of at most `memory_bytes` with slots for at most `keys_max` keys at
+    /// `load_factor`.
     pub fn new(memory_bytes: usize, load_factor: f64, keys_max: usize) -> Self {
         let load_factor = load_factor.clamp(LOAD_FACTOR_MIN, LOAD_FACTOR_MAX);
         let wanted = (keys_max as f64 / load_factor) as usize + SLOTS_MIN;
@@ -46,7 +48,8 @@ impl OffsetMap {
         Self::with_slots(slots, slots, load_factor)
     }
 
-    /// Creates a small map that grows up to `memory_bytes`, for logs with an unknown number of keys.
+    /// Creates a small map that grows up to `memory_bytes`, for logs with an unknown number of
+    /// keys.
     pub fn growing(memory_bytes: usize) -> Self {
         Self::with_slots(SLOTS_MIN, slots_within(memory_bytes), LOAD_FACTOR_GROWING)
     }
@@ -86,7 +89,10 @@ impl OffsetMap {
         if is_full {
             return Err(MapFull);
         }
-        *slot = Slot { hash: key.0, offset };
+        *slot = Slot {
+            hash: key.0,
+            offset,
+        };
         self.count += 1;
         Ok(None)
     }
@@ -94,7 +100,9 @@ impl OffsetMap {
     /// Prefetches the slots of these keys, so that cache misses overlap.
     pub fn touch(&self, keys: impl Iterator<Item = KeyHash>) {
         let first = |key: KeyHash| self.slots.get(self.first_slot(key.0));
-        let sum = keys.filter_map(first).fold(0, |sum, slot| sum ^ slot.offset);
+        let sum = keys
+            .filter_map(first)
+            .fold(0, |sum, slot| sum ^ slot.offset);
         std::hint::black_box(sum);
     }
 
@@ -135,7 +143,8 @@ impl OffsetMap {
 
     /// First slot of a hash.
     fn first_slot(&self, hash: (u64, u64)) -> usize {
-        // The high bits of the product distribute hashes over any number of slots without a division.
+        // The high bits of the product distribute hashes over any number of slots without a
+        // division.
         ((u128::from(hash.0) * self.slots.len() as u128) >> 64) as usize
     }
 
@@ -160,10 +169,11 @@ fn slots_within(memory_bytes: usize) -> usize {
 const FREE: (u64, u64) = (0, 0);
 const SLOTS_MIN: usize = 16;
 const LOAD_FACTOR_MIN: f64 = 0.01;
-/// Maximum load factor. Kafka allows 1.0, but in a map without free slots the search for a missing key would not
-/// terminate.
+/// Maximum load factor. Kafka allows 1.0, but in a map without free slots the search for a missing
+/// key would not terminate.
 const LOAD_FACTOR_MAX: f64 = 0.95;
-/// Load factor of a growing map. It is lower, because for such maps short searches matter more than memory.
+/// Load factor of a growing map. It is lower, because for such maps short searches matter more than
+/// memory.
 const LOAD_FACTOR_GROWING: f64 = 0.7;
 
 #[cfg(test)]
@@ -192,7 +202,9 @@ mod tests {
     fn memory_is_bounded_and_known_keys_still_fit() {
         let mut map = OffsetMap::new(100 * SLOT_BYTES, 0.9, usize::MAX >> 8);
         assert_eq!(map.slots.len(), 100);
-        let taken = (0u32..1000).filter(|key| map.put(&key.to_be_bytes(), 1)).count();
+        let taken = (0u32..1000)
+            .filter(|key| map.put(&key.to_be_bytes(), 1))
+            .count();
         assert_eq!(taken, 90);
         assert!(map.is_full() && map.put(&0u32.to_be_bytes(), 2));
         assert_eq!(map.get(&0u32.to_be_bytes()), Some(2));

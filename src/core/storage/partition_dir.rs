@@ -1,7 +1,7 @@
 //! Directory of a partition. It can be renamed or moved while its files are open.
 //!
-//! New directories are not synced immediately, because thousands of partitions may be created at once. They are synced
-//! by deferred I/O, or earlier if the log is flushed.
+//! New directories are not synced immediately, because thousands of partitions may be created at
+//! once. They are synced by deferred I/O, or earlier if the log is flushed.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -89,7 +89,8 @@ impl PartitionDir {
     /// Renames the directory. Open files remain open; other files are found under the new name.
     pub fn rename(&self, to: &Path) -> Result<()> {
         self.rename_unsynced(to)?;
-        to.parent().map_or(Ok(()), |parent| self.disk.sync_dir(parent))
+        to.parent()
+            .map_or(Ok(()), |parent| self.disk.sync_dir(parent))
     }
 
     /// Like [`Self::rename`]. The caller must sync the log directory.
@@ -152,7 +153,8 @@ impl LazyFile {
         Ok(self.cache_file(file))
     }
 
-    /// Releases the file descriptor. Readers that are using the file keep it open until they are done.
+    /// Releases the file descriptor. Readers that are using the file keep it open until they are
+    /// done.
     pub fn close(&self) {
         // A store synchronizes with all threads, and most files are already closed.
         if self.is_open() {
@@ -163,7 +165,10 @@ impl LazyFile {
     pub fn sync(&self) -> Result<()> {
         match self.file.load_full() {
             Some(file) => self.dir.disk.sync(&file, &self.path()),
-            None if self.exists() => self.dir.disk.sync(&*self.open(Blocking::Allowed)?, &self.path()),
+            None if self.exists() => self
+                .dir
+                .disk
+                .sync(&*self.open(Blocking::Allowed)?, &self.path()),
             None => Ok(()),
         }
     }

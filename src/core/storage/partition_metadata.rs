@@ -1,8 +1,8 @@
 //! `partition.metadata`: topic id of a partition directory.
 //!
-//! If this file is missing or its topic id differs from the metadata log, Apache Kafka treats the directory as stray
-//! and creates an empty log. The file is therefore written before the first batch and synced before a batch is
-//! acknowledged as durable.
+//! If this file is missing or its topic id differs from the metadata log, Apache Kafka treats the
+//! directory as stray and creates an empty log. The file is therefore written before the first
+//! batch and synced before a batch is acknowledged as durable.
 
 use std::path::Path;
 
@@ -36,8 +36,8 @@ pub fn read(dir: &Path) -> Result<Option<Uuid>> {
         .ok_or_else(|| StorageError::corrupt(&path, "it names no topic id"))
 }
 
-/// Returns whether the file has at least half of the 22 characters of `topic_id` at their positions. The random id of another topic
-/// never has. Reserved ids consist mostly of `A`.
+/// Returns whether the file has at least half of the 22 characters of `topic_id` at their
+/// positions. The random id of another topic never has. Reserved ids consist mostly of `A`.
 pub(crate) fn resembles(dir: &Path, topic_id: Uuid) -> bool {
     let (bytes, text) = (
         std::fs::read(dir.join(FILE_NAME)).unwrap_or_default(),
@@ -47,14 +47,19 @@ pub(crate) fn resembles(dir: &Path, topic_id: Uuid) -> bool {
     pairs.filter(|(a, b)| a == b && *a != b'A').count() >= 11
 }
 
-/// Returns whether the file is missing, empty or zeroed, as a power failure before its first sync can leave it.
+/// Returns whether the file is missing, empty or zeroed, as a power failure before its first sync
+/// can leave it.
 pub(crate) fn is_unwritten(dir: &Path) -> bool {
     let bytes = read_if_exists(&dir.join(FILE_NAME));
     bytes.is_ok_and(|bytes| bytes.unwrap_or_default().iter().all(|byte| *byte == 0))
 }
 
 pub(crate) fn write(disk: &Disk, dir: &Path, topic_id: Uuid, durability: Durability) -> Result<()> {
-    disk.replace_with(&dir.join(FILE_NAME), text_of(topic_id).as_bytes(), durability)
+    disk.replace_with(
+        &dir.join(FILE_NAME),
+        text_of(topic_id).as_bytes(),
+        durability,
+    )
 }
 
 /// Returns the content of the file.

@@ -1,11 +1,13 @@
-//! Copies of the segment files that a repair, a recovery or a truncation has taken from a log (decision 41).
+//! Copies of the segment files that a repair, a recovery or a truncation has taken from a log
+//! (decision 41).
 //!
 //! ```text
 //! <log dir>/__quarantine-0.ottla-stray/orders-3/1-repair/00000000000000000000.log
 //! ```
-//! Apache Kafka does not start if a log directory has a subdirectory that is not named like a partition. The quarantine therefore has
-//! the name of a stray partition, which Apache Kafka neither serves nor deletes. Each operation adds one numbered directory, whose
-//! modification time is the time of the operation.
+//! Apache Kafka does not start if a log directory has a subdirectory that is not named like a
+//! partition. The quarantine therefore has the name of a stray partition, which Apache Kafka
+//! neither serves nor deletes. Each operation adds one numbered directory, whose modification time
+//! is the time of the operation.
 
 use std::collections::{BTreeMap, BinaryHeap};
 use std::fs::{self, File};
@@ -23,7 +25,8 @@ use crate::reads::list;
 /// Name of the quarantine in a log directory.
 pub const DIR_NAME: &str = "__quarantine-0.ottla-stray";
 
-/// The quarantine yields to the logs if less than this, and less than a twentieth of the file system, is free.
+/// The quarantine yields to the logs if less than this, and less than a twentieth of the file
+/// system, is free.
 const FREE_BYTES_MIN: u64 = 4 << 30;
 
 /// The operation that has taken a file from its log.
@@ -69,8 +72,8 @@ pub struct QuarantinedFile {
     pub added_ms: i64,
 }
 
-/// Adds files of one partition to the quarantine. The files are durable when a method returns. On a full disk, it keeps no copy
-/// and succeeds, because the operation may be the one that frees space.
+/// Adds files of one partition to the quarantine. The files are durable when a method returns. On a
+/// full disk, it keeps no copy and succeeds, because the operation may be the one that frees space.
 #[derive(Clone, Copy)]
 pub(crate) struct Quarantine<'a> {
     pub disk: &'a Disk,
@@ -78,9 +81,13 @@ pub(crate) struct Quarantine<'a> {
 }
 
 impl Quarantine<'_> {
-    /// Keeps files that the caller is about to remove or replace, and returns their paths in the quarantine. Hard links need no space
-    /// and no time. Blocks.
-    pub fn link(self, reason: Reason, files: impl IntoIterator<Item = PathBuf>) -> Result<Vec<PathBuf>> {
+    /// Keeps files that the caller is about to remove or replace, and returns their paths in the
+    /// quarantine. Hard links need no space and no time. Blocks.
+    pub fn link(
+        self,
+        reason: Reason,
+        files: impl IntoIterator<Item = PathBuf>,
+    ) -> Result<Vec<PathBuf>> {
         // Some network file systems have no hard links.
         self.add(reason, files, |from, to| {
             fs::hard_link(from, to).or_else(|_| self.copy_file(from, 0, to))
@@ -89,13 +96,18 @@ impl Quarantine<'_> {
 
     /// Keeps the bytes from `position` on of a file that the caller is about to truncate. Blocks.
     pub fn copy(self, reason: Reason, file: PathBuf, position: u64) -> Result<()> {
-        self.add(reason, [file], |from, to| self.copy_file(from, position, to))
-            .map(drop)
+        self.add(reason, [file], |from, to| {
+            self.copy_file(from, position, to)
+        })
+        .map(drop)
     }
 
     fn copy_file(self, from: &Path, position: u64, to: &Path) -> Result<()> {
         let source = self.disk.open(from)?;
-        let size = source.metadata().map_err(StorageError::io("read", from))?.len();
+        let size = source
+            .metadata()
+            .map_err(StorageError::io("read", from))?
+            .len();
         self.disk.check_free_space(size.saturating_sub(position))?;
         self.disk.write_copy(&source, position, to)
     }
@@ -114,7 +126,8 @@ impl Quarantine<'_> {
         }
         let (disk, partition) = (self.disk, self.partition);
         let parent = disk.root().join(DIR_NAME).join(partition.to_string());
-        let numbers = children(&parent).filter_map(|dir| file_name(&dir).split_once('-')?.0.parse().ok());
+        let numbers =
+            children(&parent).filter_map(|dir| file_name(&dir).split_once('-')?.0.parse().ok());
         let number = numbers.max().unwrap_or(0_u64).saturating_add(1);
         let dir = parent.join(format!("{number}-{}", reason.name()));
         let write = || {
@@ -122,13 +135,17 @@ impl Quarantine<'_> {
             for file in &files {
                 keep(file, &dir.join(file_name(file)))?;
             }
-            dir.ancestors().take(4).try_for_each(|dir| disk.sync_dir(dir))
+            dir.ancestors()
+                .take(4)
+                .try_for_each(|dir| disk.sync_dir(dir))
         };
         let written = write();
         let mut added: Vec<_> = children(&dir).filter_map(describe).collect();
         added.sort_by(|a, b| a.path.cmp(&b.path));
         disk.quarantined.rcu(|listed| {
-            let others = listed.iter().filter(|file| file.path.parent() != Some(&dir));
+            let others = listed
+                .iter()
+                .filter(|file| file.path.parent() != Some(&dir));
             others.chain(&added).cloned().collect::<Vec<_>>()
         });
         match written {
@@ -145,13 +162,14 @@ impl Quarantine<'_> {
 }
 
 impl Disk {
-    /// Returns the files in the quarantine, the oldest first. Does not access the disk, so changes by other processes appear
-    /// after the next [`Disk::limit_quarantine`].
+    /// Returns the files in the quarantine, the oldest first. Does not access the disk, so changes
+    /// by other processes appear after the next [`Disk::limit_quarantine`].
     pub fn quarantined_files(&self) -> Arc<Vec<QuarantinedFile>> {
         self.quarantined.load_full()
     }
 
-    /// Deletes files of the quarantine until it is within its limits, and the disk is not almost full. Blocks.
+    /// Deletes files of the quarantine until it is within its limits, and the disk is not almost
+    /// full. Blocks.
     pub fn limit_quarantine(&self, limits: QuarantineLimits, now_ms: i64) -> Result<()> {
         let files = self.list_quarantine();
         let expired = files
@@ -160,12 +178,14 @@ impl Disk {
         self.delete_quarantined(expired.map(|file| file.path.as_path()))?;
         self.evict(|total_bytes| {
             let is_almost_full = |(free, size): (u64, u64)| free < FREE_BYTES_MIN.min(size / 20);
-            total_bytes > limits.retention_bytes || self.free_and_total_bytes().is_some_and(is_almost_full)
+            total_bytes > limits.retention_bytes
+                || self.free_and_total_bytes().is_some_and(is_almost_full)
         })
     }
 
-    /// Deletes files while `is_due` returns true for the size of all files. It takes the oldest file of the partition that uses the
-    /// most space, so that one large operation does not displace the files of the others. Blocks.
+    /// Deletes files while `is_due` returns true for the size of all files. It takes the oldest
+    /// file of the partition that uses the most space, so that one large operation does not
+    /// displace the files of the others. Blocks.
     pub(crate) fn evict(&self, is_due: impl Fn(u64) -> bool) -> Result<()> {
         let files = self.quarantined_files();
         let mut partitions: BTreeMap<_, (u64, Vec<_>)> = BTreeMap::new();
@@ -188,7 +208,10 @@ impl Disk {
     }
 
     /// Deletes files of the quarantine. Takes each path after the previous file is deleted. Blocks.
-    pub(crate) fn delete_quarantined<'a>(&self, paths: impl Iterator<Item = &'a Path>) -> Result<()> {
+    pub(crate) fn delete_quarantined<'a>(
+        &self,
+        paths: impl Iterator<Item = &'a Path>,
+    ) -> Result<()> {
         let mut is_changed = false;
         for path in paths {
             self.remove_quarantined(path)?;
@@ -205,15 +228,18 @@ impl Disk {
         let dir = path.parent().unwrap_or(path);
         let added = dir.metadata().and_then(|dir| dir.modified());
         self.remove(path)?;
-        // The removal must not extend the retention of the other files. Only empty directories can be removed.
+        // The removal must not extend the retention of the other files. Only empty directories can
+        // be removed.
         drop(added.and_then(|added| File::open(dir)?.set_modified(added)));
         drop(dir.ancestors().take(3).try_for_each(fs::remove_dir));
         Ok(())
     }
 
-    /// Reads the directory, and publishes its files. Ignores those that Apache Kafka creates in a stray partition.
+    /// Reads the directory, and publishes its files. Ignores those that Apache Kafka creates in a
+    /// stray partition.
     pub(crate) fn list_quarantine(&self) -> Arc<Vec<QuarantinedFile>> {
-        let operations = children(&self.root().join(DIR_NAME)).flat_map(|partition| children(&partition));
+        let operations =
+            children(&self.root().join(DIR_NAME)).flat_map(|partition| children(&partition));
         let paths = operations.flat_map(|operation| children(&operation));
         let mut files: Vec<_> = paths.filter_map(describe).collect();
         files.sort_by(|a, b| (a.added_ms, &a.path).cmp(&(b.added_ms, &b.path)));
@@ -232,7 +258,8 @@ fn children(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
 
 fn describe(path: PathBuf) -> Option<QuarantinedFile> {
     let operation = path.parent()?;
-    let PartitionDirName::Current(partition) = PartitionDirName::parse(file_name(operation.parent()?))?
+    let PartitionDirName::Current(partition) =
+        PartitionDirName::parse(file_name(operation.parent()?))?
     else {
         return None;
     };

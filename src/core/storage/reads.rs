@@ -1,8 +1,9 @@
-//! Reads of small files and directories, and reads of segments and indexes that may be forbidden to block.
+//! Reads of small files and directories, and reads of segments and indexes that may be forbidden to
+//! block.
 //!
-//! Look-ups run on the reactor thread of the request, because the data is usually in memory and switching threads costs
-//! more than the look-up. If data is missing, the look-up fails with [`StorageError::WouldBlock`], and the request
-//! repeats it on a thread that may block.
+//! Look-ups run on the reactor thread of the request, because the data is usually in memory and
+//! switching threads costs more than the look-up. If data is missing, the look-up fails with
+//! [`StorageError::WouldBlock`], and the request repeats it on a thread that may block.
 
 use std::cell::Cell;
 use std::fs::{DirEntry, File};
@@ -16,8 +17,8 @@ use ottla_base::platform::read_now;
 
 use crate::error::{Result, StorageError};
 
-/// Returns the size of a memory page. ARM64 kernels use 4, 16 or 64 KiB. On x86-64 it is a constant, which saves a division
-/// in every step of an index lookup.
+/// Returns the size of a memory page. ARM64 kernels use 4, 16 or 64 KiB. On x86-64 it is a
+/// constant, which saves a division in every step of an index lookup.
 #[allow(unsafe_code)]
 #[inline]
 fn page_size_bytes() -> usize {
@@ -35,8 +36,8 @@ fn page_size_bytes() -> usize {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Blocking {
     Allowed,
-    /// The look-up fails with [`StorageError::WouldBlock`] if it needs data that is not in memory or a file that is not
-    /// open.
+    /// The look-up fails with [`StorageError::WouldBlock`] if it needs data that is not in memory
+    /// or a file that is not open.
     Forbidden,
 }
 
@@ -71,15 +72,17 @@ pub(crate) fn read_text(path: &Path) -> Result<Option<String>> {
     text.map_err(|_| StorageError::corrupt(path, "not a string"))
 }
 
-/// Like [`FileExt::read_at`]. Fails with [`io::ErrorKind::WouldBlock`] if the data is not in memory and blocking is
-/// forbidden.
+/// Like [`FileExt::read_at`]. Fails with [`io::ErrorKind::WouldBlock`] if the data is not in memory
+/// and blocking is forbidden.
 fn read_at(file: &File, buffer: &mut [u8], position: u64, blocking: Blocking) -> io::Result<usize> {
     if blocking == Blocking::Allowed {
         return file.read_at(buffer, position);
     }
     match read_now(file, buffer, position) {
         // The file system does not support non-blocking reads; assume that it is fast.
-        Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => file.read_at(buffer, position),
+        Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => {
+            file.read_at(buffer, position)
+        }
         read => read,
     }
 }
@@ -105,8 +108,13 @@ pub(crate) fn read_up_to(
     Ok(filled)
 }
 
-/// Like [`read_up_to`]. A page that fails with EIO is filled with a pattern, which invalidates the checksums of its batches.
-pub(crate) fn read_around_bad_sectors(file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+/// Like [`read_up_to`]. A page that fails with EIO is filled with a pattern, which invalidates the
+/// checksums of its batches.
+pub(crate) fn read_around_bad_sectors(
+    file: &File,
+    buffer: &mut [u8],
+    position: u64,
+) -> io::Result<usize> {
     let mut filled = 0;
     while let Some(rest) = buffer.get_mut(filled..)
         && !rest.is_empty()
@@ -117,7 +125,9 @@ pub(crate) fn read_around_bad_sectors(file: &File, buffer: &mut [u8], position: 
             Ok(read) => filled += read,
             Err(error) if error.raw_os_error() == Some(libc::EIO) => {
                 let page_rest = page_size_bytes() - (at % page_size_bytes() as u64) as usize;
-                rest.iter_mut().take(page_rest).for_each(|byte| *byte = 0xa5);
+                rest.iter_mut()
+                    .take(page_rest)
+                    .for_each(|byte| *byte = 0xa5);
                 filled += page_rest.min(rest.len());
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -141,8 +151,8 @@ pub(crate) fn read_exact_at(
     }
 }
 
-/// Number of pages whose residency is checked with one system call, which costs little more than checking one page.
-/// Most indexes are not larger.
+/// Number of pages whose residency is checked with one system call, which costs little more than
+/// checking one page. Most indexes are not larger.
 const STRETCH_PAGES: usize = 64;
 
 /// Last checked range of a memory map, with one bit for each page in memory.
@@ -156,7 +166,13 @@ impl ResidentPages {
     }
 
     /// Tests replace the page size and the system call, to simulate other kernels.
-    fn contains_with(&self, map: &[u8], at: usize, page_bytes: usize, check: impl Fn(&[u8]) -> u64) -> bool {
+    fn contains_with(
+        &self,
+        map: &[u8],
+        at: usize,
+        page_bytes: usize,
+        check: impl Fn(&[u8]) -> u64,
+    ) -> bool {
         let page = at / page_bytes;
         let stretch = page / STRETCH_PAGES;
         let resident = match self.0.get() {
@@ -171,8 +187,8 @@ impl ResidentPages {
     }
 }
 
-/// Returns a bitmap of the first pages, lowest bit first: 1 means in memory. If the system does not support the check,
-/// all bits are 1.
+/// Returns a bitmap of the first pages, lowest bit first: 1 means in memory. If the system does not
+/// support the check, all bits are 1.
 #[allow(unsafe_code)]
 fn resident_pages(map: &[u8]) -> u64 {
     if map.is_empty() {
@@ -181,7 +197,13 @@ fn resident_pages(map: &[u8]) -> u64 {
     let mut pages = [0u8; STRETCH_PAGES];
     let len = map.len().min(STRETCH_PAGES * page_size_bytes());
     // SAFETY: the range is within `map`, and `pages` has an element for each of its pages.
-    let status = unsafe { libc::mincore(map.as_ptr().cast_mut().cast(), len, pages.as_mut_ptr().cast()) };
+    let status = unsafe {
+        libc::mincore(
+            map.as_ptr().cast_mut().cast(),
+            len,
+            pages.as_mut_ptr().cast(),
+        )
+    };
     if status != 0 {
         return u64::MAX;
     }
@@ -203,7 +225,8 @@ mod tests {
     /// Returns a file that is not in the page cache, if the file system supports evicting it.
     fn cold_file() -> File {
         let mut file = tempfile::tempfile_in(env!("CARGO_MANIFEST_DIR")).unwrap();
-        file.write_all(&vec![7; FILE_PAGES * page_size_bytes()]).unwrap();
+        file.write_all(&vec![7; FILE_PAGES * page_size_bytes()])
+            .unwrap();
         evict(&file).unwrap();
         file
     }

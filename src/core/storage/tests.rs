@@ -1,4 +1,5 @@
-//! Fixtures for the tests of this crate: a log in a temporary directory, batches, and failing disks.
+//! Fixtures for the tests of this crate: a log in a temporary directory, batches, and failing
+//! disks.
 
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -77,7 +78,11 @@ impl Bench {
 
     /// Appends a batch and commits it.
     pub fn append(&self, timestamp: i64, values: &[&str]) -> AppendInfo {
-        committed(&self.log, produce(&self.log, batch_of(timestamp, values), 0)).unwrap()
+        committed(
+            &self.log,
+            produce(&self.log, batch_of(timestamp, values), 0),
+        )
+        .unwrap()
     }
 
     pub fn file(&self, name: &str) -> PathBuf {
@@ -118,7 +123,9 @@ pub fn synced_to(recovery_point: i64) -> Checkpointed {
 
 /// Returns the paths of the directory entries that end with `suffix`, in order.
 pub fn files(dir: &Path, suffix: &str) -> Vec<PathBuf> {
-    let paths = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    let paths = std::fs::read_dir(dir)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
     let mut paths: Vec<_> = paths
         .filter(|path| path.to_string_lossy().ends_with(suffix))
         .collect();
@@ -134,7 +141,10 @@ pub fn change_file(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
 
 pub fn bytes_of(slice: &FileSlice) -> Vec<u8> {
     let mut bytes = vec![0; slice.len];
-    slice.file.read_exact_at(&mut bytes, slice.position).unwrap();
+    slice
+        .file
+        .read_exact_at(&mut bytes, slice.position)
+        .unwrap();
     bytes
 }
 
@@ -167,7 +177,13 @@ pub fn transactional(producer_id: i64, producer_epoch: i16, base_sequence: i32) 
 }
 
 /// Returns a message of magic 0 or 1. Its timestamp is 1000 plus its offset.
-pub fn message(magic: u8, attributes: u8, offset: i64, key: Option<&[u8]>, value: Option<&[u8]>) -> Vec<u8> {
+pub fn message(
+    magic: u8,
+    attributes: u8,
+    offset: i64,
+    key: Option<&[u8]>,
+    value: Option<&[u8]>,
+) -> Vec<u8> {
     let mut covered = vec![magic, attributes];
     if magic == 1 {
         covered.extend((1000 + offset).to_be_bytes());
@@ -218,7 +234,9 @@ pub fn committed(log: &Log, appended: Appended) -> Appended {
 }
 
 /// Returns faults that call `before` for each disk operation.
-pub fn faults(before: impl Fn(DiskOp, &Path) -> io::Result<()> + Send + Sync + 'static) -> Arc<dyn Faults> {
+pub fn faults(
+    before: impl Fn(DiskOp, &Path) -> io::Result<()> + Send + Sync + 'static,
+) -> Arc<dyn Faults> {
     struct Calls<F>(F);
     impl<F: Fn(DiskOp, &Path) -> io::Result<()> + Send + Sync> Faults for Calls<F> {
         fn before(&self, op: DiskOp, path: &Path) -> io::Result<()> {

@@ -3,7 +3,8 @@
 //! ```text
 //! entry: i64 maximum timestamp so far | i32 last offset of its batch - base offset
 //! ```
-//! Timestamps are strictly increasing, so the last entry contains the maximum timestamp of a completed segment.
+//! Timestamps are strictly increasing, so the last entry contains the maximum timestamp of a
+//! completed segment.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -83,7 +84,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let index = TimeIndex::new(&partition_dir(Disk::new(dir.path())), 10, 1200, false);
         for (timestamp, offset) in [(100, 11), (100, 12), (90, 13), (150, 14)] {
-            index.maybe_append(TimestampOffset { timestamp, offset }).unwrap();
+            index
+                .maybe_append(TimestampOffset { timestamp, offset })
+                .unwrap();
         }
         index.complete().unwrap();
         let bytes = std::fs::read(dir.path().join("00000000000000000010.timeindex")).unwrap();

@@ -3,8 +3,9 @@
 //! ```text
 //! entry: i16 version 0 | i64 producer id | i64 first offset | i64 last offset (the marker) | i64 last stable offset
 //! ```
-//! The file is created with the first abort. Fetches with `read_committed` return all aborted transactions that overlap
-//! their records; the last stable offset of an entry shows when later segments cannot contain another one.
+//! The file is created with the first abort. Fetches with `read_committed` return all aborted
+//! transactions that overlap their records; the last stable offset of an entry shows when later
+//! segments cannot contain another one.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -40,7 +41,8 @@ pub struct AbortedTxn {
 pub struct UnknownVersionError;
 
 impl AbortedTxn {
-    /// Returns the entries of both lists in the order of their markers. If both have one for a marker, `preferred` is used.
+    /// Returns the entries of both lists in the order of their markers. If both have one for a
+    /// marker, `preferred` is used.
     pub(crate) fn merged(mut preferred: Vec<Self>, other: Vec<Self>) -> Vec<Self> {
         preferred.extend(other);
         preferred.sort_by_key(|txn| txn.last_offset);
@@ -87,7 +89,8 @@ impl AbortedTxn {
 pub struct TxnIndex {
     file: LazyFile,
     size_bytes: AtomicU64,
-    /// Checksum of each entry that this process has written or loaded. The file has none, and a wrong entry exposes aborted records.
+    /// Checksum of each entry that this process has written or loaded. The file has none, and a
+    /// wrong entry exposes aborted records.
     checksums: RwLock<Vec<u16>>,
     /// Whether the entries are known to differ from the markers.
     pub(crate) is_wrong: AtomicBool,
@@ -143,7 +146,8 @@ impl TxnIndex {
         }
         let path = self.file.path();
         let damaged = |what: &str| StorageError::corrupt(&path, what);
-        let size = usize::try_from(count * ENTRY_BYTES as u64).map_err(|_| damaged("it is too large"))?;
+        let size =
+            usize::try_from(count * ENTRY_BYTES as u64).map_err(|_| damaged("it is too large"))?;
         let mut bytes = vec![0; size];
         let file = self.file.open(blocking)?;
         reads::read_exact_at(&file, &mut bytes, first * ENTRY_BYTES as u64, blocking)
@@ -151,7 +155,10 @@ impl TxnIndex {
         let (entries, _) = bytes.as_chunks::<ENTRY_BYTES>();
         let checksums = self.checksums.read();
         let known = checksums.iter().skip(first as usize);
-        if known.zip(entries).any(|(known, entry)| *known != checksum(entry)) {
+        if known
+            .zip(entries)
+            .any(|(known, entry)| *known != checksum(entry))
+        {
             return Err(damaged("an entry has changed"));
         }
         entries
@@ -169,7 +176,8 @@ impl TxnIndex {
         }
     }
 
-    /// Index of the first entry whose marker is at or after `offset`. Entries are sorted by marker offset.
+    /// Index of the first entry whose marker is at or after `offset`. Entries are sorted by marker
+    /// offset.
     fn first_ending_at_or_after(&self, offset: i64, count: u64, blocking: Blocking) -> Result<u64> {
         let (mut low, mut high) = (0, count);
         while low < high {
@@ -187,8 +195,8 @@ impl TxnIndex {
         Ok(low)
     }
 
-    /// Adds the transactions that overlap `[from, upper)` to `found`. Returns true if later segments cannot contain
-    /// more.
+    /// Adds the transactions that overlap `[from, upper)` to `found`. Returns true if later
+    /// segments cannot contain more.
     pub fn collect(
         &self,
         from: i64,
@@ -209,7 +217,8 @@ impl TxnIndex {
                 if txn.last_offset >= from && txn.first_offset < upper {
                     found.push(txn);
                 }
-                // A last stable offset above the marker may be damaged, so it does not end the search.
+                // A last stable offset above the marker may be damaged, so it does not end the
+                // search.
                 if (upper..=txn.last_offset + 1).contains(&txn.last_stable_offset) {
                     return Ok(true);
                 }
@@ -218,8 +227,8 @@ impl TxnIndex {
         Ok(false)
     }
 
-    /// Validates an index that recovery does not rebuild: the last entry must be complete, and marker offsets must
-    /// increase and be within the segment.
+    /// Validates an index that recovery does not rebuild: the last entry must be complete, and
+    /// marker offsets must increase and be within the segment.
     pub fn sanity_check(&self) -> Result<()> {
         let (mut last, entries) = (i64::MIN, self.entries()?);
         self.remember(0, &entries);
@@ -228,7 +237,8 @@ impl TxnIndex {
                 let what = format!("the abort at offset {} is out of order", txn.last_offset);
                 return Err(StorageError::corrupt(&self.file.path(), what));
             }
-            // In the log of an Apache Kafka follower, the last stable offset may be far above the marker.
+            // In the log of an Apache Kafka follower, the last stable offset may be far above the
+            // marker.
             let is_possible = txn.producer_id >= 0
                 && (0..=txn.last_offset).contains(&txn.first_offset)
                 && txn.last_stable_offset >= 0;
@@ -257,8 +267,9 @@ impl TxnIndex {
         self.file.dir.disk.truncate(&file, &self.file.path(), size)
     }
 
-    /// Replaces the file atomically if it differs from the rebuilt entries. Recovery never empties it, because an empty index
-    /// is valid: after a crash, the aborted records would be served as committed.
+    /// Replaces the file atomically if it differs from the rebuilt entries. Recovery never empties
+    /// it, because an empty index is valid: after a crash, the aborted records would be served as
+    /// committed.
     pub(crate) fn replace(&self, rebuilt: &[AbortedTxn], durability: Durability) -> Result<()> {
         if self.entries().is_ok_and(|entries| entries == rebuilt) {
             return Ok(());
@@ -285,7 +296,12 @@ mod tests {
     use super::*;
     use crate::disk::Disk;
 
-    fn txn(producer_id: i64, first_offset: i64, last_offset: i64, last_stable_offset: i64) -> AbortedTxn {
+    fn txn(
+        producer_id: i64,
+        first_offset: i64,
+        last_offset: i64,
+        last_stable_offset: i64,
+    ) -> AbortedTxn {
         AbortedTxn {
             producer_id,
             first_offset,
@@ -319,8 +335,13 @@ mod tests {
         }
         let ids = |from, upper| {
             let mut found = vec![];
-            let done = index.collect(from, upper, &mut found, Blocking::Allowed).unwrap();
-            (found.iter().map(|t| t.producer_id).collect::<Vec<_>>(), done)
+            let done = index
+                .collect(from, upper, &mut found, Blocking::Allowed)
+                .unwrap();
+            (
+                found.iter().map(|t| t.producer_id).collect::<Vec<_>>(),
+                done,
+            )
         };
         assert_eq!(ids(0, 10), (vec![1], true));
         assert_eq!(ids(10, 14), (vec![2], true));
@@ -340,12 +361,19 @@ mod tests {
         for from in (0..3020).step_by(7) {
             for upper in [from + 1, from + 33, from + 900, 4000] {
                 let mut found = vec![];
-                let is_done = index.collect(from, upper, &mut found, Blocking::Allowed).unwrap();
+                let is_done = index
+                    .collect(from, upper, &mut found, Blocking::Allowed)
+                    .unwrap();
                 let stop = all.iter().position(|txn| txn.last_stable_offset >= upper);
                 let seen = &all[..stop.map_or(all.len(), |at| at + 1)];
-                let overlaps = |txn: &&AbortedTxn| txn.last_offset >= from && txn.first_offset < upper;
+                let overlaps =
+                    |txn: &&AbortedTxn| txn.last_offset >= from && txn.first_offset < upper;
                 let expected: Vec<AbortedTxn> = seen.iter().filter(overlaps).copied().collect();
-                assert_eq!((found, is_done), (expected, stop.is_some()), "{from} {upper}");
+                assert_eq!(
+                    (found, is_done),
+                    (expected, stop.is_some()),
+                    "{from} {upper}"
+                );
             }
         }
     }

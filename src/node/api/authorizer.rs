@@ -1,11 +1,12 @@
-//! Authorization of client requests. Each handler checks the permissions for everything that it changes or returns. The
-//! rules and the ACLs are in [`ottla_security::acls`].
+//! Authorization of client requests. Each handler checks the permissions for everything that it
+//! changes or returns. The rules and the ACLs are in [`ottla_security::acls`].
 //!
-//! Without an authorizer everything is allowed, and a check costs one branch. With an authorizer, the ACLs of the
-//! current image are prepared in advance: a check takes no lock and allocates nothing.
+//! Without an authorizer everything is allowed, and a check costs one branch. With an authorizer,
+//! the ACLs of the current image are prepared in advance: a check takes no lock and allocates
+//! nothing.
 //!
-//! Like Kafka, denied requests are logged at INFO. Resources that are left out of a response are logged
-//! for the same APIs as in Kafka.
+//! Like Kafka, denied requests are logged at INFO. Resources that are left out of a response are
+//! logged for the same APIs as in Kafka.
 
 use std::sync::Arc;
 
@@ -31,8 +32,8 @@ pub struct Authorizer {
 }
 
 impl Authorizer {
-    /// Returns `None` if no authorizer is configured. Before the first [`Self::update`], only super users have
-    /// permissions.
+    /// Returns `None` if no authorizer is configured. Before the first [`Self::update`], only super
+    /// users have permissions.
     pub fn of(config: &BrokerConfig) -> Option<Self> {
         let settings = Arc::new(AuthorizerSettings::of(config)?);
         tracing::info!(
@@ -40,10 +41,12 @@ impl Authorizer {
             allows_without_acls = settings.allows_without_acls,
             "authorizer started"
         );
-        // Kafka allows `User:ANONYMOUS` as a super user, but it is rarely intended: all unauthenticated clients then
-        // have all permissions.
+        // Kafka allows `User:ANONYMOUS` as a super user, but it is rarely intended: all
+        // unauthenticated clients then have all permissions.
         if settings.super_users.contains(ANONYMOUS) {
-            tracing::warn!("super.users contains {ANONYMOUS}: unauthenticated clients have all permissions");
+            tracing::warn!(
+                "super.users contains {ANONYMOUS}: unauthenticated clients have all permissions"
+            );
         }
         let until_then = AuthorizerSettings {
             allows_without_acls: false,
@@ -83,7 +86,8 @@ impl Authorizer {
 
 /// A request can cause a line for each of its elements, and each line repeats the principal.
 const LOGGED_PRINCIPAL_BYTES_MAX: usize = 512;
-/// Listings log the names of resources that other clients have created. Valid topic names are shorter than this.
+/// Listings log the names of resources that other clients have created. Valid topic names are
+/// shorter than this.
 const LOGGED_NAME_BYTES_MAX: usize = 255;
 
 /// Logs an authorization decision if the log level is enabled.
@@ -108,7 +112,8 @@ fn principal(connection: &ConnectionInfo) -> &Arc<str> {
 }
 
 impl Ctx {
-    /// Returns whether the client has this permission. Denials are logged and listed as refusals, once per request.
+    /// Returns whether the client has this permission. Denials are logged and listed as refusals,
+    /// once per request.
     pub fn authorize(&self, operation: Operation, resource: Resource, name: &str) -> bool {
         match &self.node.authorizer {
             None => true,
@@ -126,8 +131,8 @@ impl Ctx {
         }
     }
 
-    /// Like [`Self::authorize`], but a denial is not listed as a refusal. For resources that the client has not named, and
-    /// whose denials Kafka logs.
+    /// Like [`Self::authorize`], but a denial is not listed as a refusal. For resources that the
+    /// client has not named, and whose denials Kafka logs.
     pub fn audit(&self, operation: Operation, resource: Resource, name: &str) -> bool {
         let Some(authorizer) = &self.node.authorizer else {
             return true;
@@ -156,8 +161,9 @@ impl Ctx {
         }
     }
 
-    /// Like [`Self::authorize`], but does not log denials at INFO. For permissions that the client did not request
-    /// explicitly: if one is missing, the resource is left out of the response, or another permission is sufficient.
+    /// Like [`Self::authorize`], but does not log denials at INFO. For permissions that the client
+    /// did not request explicitly: if one is missing, the resource is left out of the response, or
+    /// another permission is sufficient.
     pub fn allows(&self, operation: Operation, resource: Resource, name: &str) -> bool {
         match &self.node.authorizer {
             None => true,
@@ -232,7 +238,10 @@ mod tests {
             ("topic-99-of-mine", Decision::AllowedByAcl),
             ("other", Decision::NotAllowed),
         ] {
-            let decide = || acls.load().decide(client, Operation::Read, Resource::Topic, name);
+            let decide = || {
+                acls.load()
+                    .decide(client, Operation::Read, Resource::Topic, name)
+            };
             assert_eq!(allocated(decide), (expected, 0));
         }
     }

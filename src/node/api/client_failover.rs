@@ -1,17 +1,22 @@
 //! Faster failover for clients of a broker whose process has just ended.
 //!
-//! Clients that were connected to it request the new leaders and coordinators from another broker at once.
-//! librdkafka repeats such a request up to a second later, so the first response should be final:
+//! Clients that were connected to it request the new leaders and coordinators from another broker
+//! at once. librdkafka repeats such a request up to a second later, so the first response should be
+//! final:
 //!
-//! - Metadata and FindCoordinator wait until the controller has elected other leaders, usually some milliseconds.
-//! - For producers, Metadata lists the broker although it is fenced. If a response omits a broker, librdkafka (since 2.10)
-//!   closes it together with its partitions, and ignores their new leaders in the same response.
+//! - Metadata and FindCoordinator wait until the controller has elected other leaders, usually some
+//!   milliseconds.
+//! - For producers, Metadata lists the broker although it is fenced. If a response omits a broker,
+//!   librdkafka (since 2.10) closes it together with its partitions, and ignores their new leaders
+//!   in the same response.
 //!
-//! For librdkafka's consumers, Metadata omits the broker. They may have sent FindCoordinator to it, and retry only after
-//! they have closed it. Brokers that hang are not listed either, because clients would wait for their responses.
+//! For librdkafka's consumers, Metadata omits the broker. They may have sent FindCoordinator to it,
+//! and retry only after they have closed it. Brokers that hang are not listed either, because
+//! clients would wait for their responses.
 //!
-//! A node detects that a broker has ended only if it replicates partitions from that broker. All nodes detect the end of
-//! a controlled shutdown, and list that broker for producers in the same way.
+//! A node detects that a broker has ended only if it replicates partitions from that broker. All
+//! nodes detect the end of a controlled shutdown, and list that broker for producers in the same
+//! way.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,13 +30,14 @@ use tokio::time::timeout;
 
 use super::Ctx;
 
-/// Responses stop waiting for the fencing this long after the broker has ended. Apache Kafka's controllers fence it only
-/// when its session expires.
+/// Responses stop waiting for the fencing this long after the broker has ended. Apache Kafka's
+/// controllers fence it only when its session expires.
 const FENCING_MAX_MS: i64 = 200;
 /// Metadata responses list the broker for this long after it has ended.
 const LISTED_MS: i64 = 2_000;
 
-/// Brokers that have completed a controlled shutdown, with the monotonic time at which this node applied their fencing.
+/// Brokers that have completed a controlled shutdown, with the monotonic time at which this node
+/// applied their fencing.
 #[derive(Default)]
 pub struct StoppedBrokers(Mutex<BTreeMap<i32, i64>>);
 
@@ -53,7 +59,8 @@ impl StoppedBrokers {
     }
 }
 
-/// Returns the brokers that have closed their connection to this one within the last `limit_ms`, with the monotonic time.
+/// Returns the brokers that have closed their connection to this one within the last `limit_ms`,
+/// with the monotonic time.
 fn ended(ctx: &Ctx, limit_ms: i64) -> BTreeMap<i32, i64> {
     let (mut brokers, now_ms) = (ctx.node.replicas.disconnected_leaders(), ctx.monotonic_ms());
     brokers.retain(|_, disconnected_ms| now_ms - *disconnected_ms < limit_ms);
@@ -62,21 +69,30 @@ fn ended(ctx: &Ctx, limit_ms: i64) -> BTreeMap<i32, i64> {
 
 /// Returns the brokers that the Metadata response lists even if they are fenced.
 ///
-/// By default, librdkafka's producers allow the creation of the topics that they name, and its consumers do not. Admin
-/// clients allow it too, but name no topics. The connection does not identify a producer, because it may be a new one.
+/// By default, librdkafka's producers allow the creation of the topics that they name, and its
+/// consumers do not. Admin clients allow it too, but name no topics. The connection does not
+/// identify a producer, because it may be a new one.
 pub(super) fn listed(ctx: &Ctx, request: &MetadataRequest) -> BTreeMap<i32, i64> {
-    let names_topics = request.topics.as_ref().is_some_and(|topics| !topics.is_empty());
+    let names_topics = request
+        .topics
+        .as_ref()
+        .is_some_and(|topics| !topics.is_empty());
     if request.allow_auto_topic_creation && names_topics {
         let mut brokers = ended(ctx, LISTED_MS);
-        brokers.extend(ctx.node.stopped_brokers.within(LISTED_MS, ctx.monotonic_ms()));
+        brokers.extend(
+            ctx.node
+                .stopped_brokers
+                .within(LISTED_MS, ctx.monotonic_ms()),
+        );
         brokers
     } else {
         BTreeMap::new()
     }
 }
 
-/// Returns a future that waits until the partitions of brokers that have just exited have new leaders; `None` if there
-/// are no such brokers. `is_relevant` selects the brokers that the response depends on.
+/// Returns a future that waits until the partitions of brokers that have just exited have new
+/// leaders; `None` if there are no such brokers. `is_relevant` selects the brokers that the
+/// response depends on.
 pub(super) fn fencing(
     ctx: &Ctx,
     is_relevant: &dyn Fn(&Image, i32) -> bool,
@@ -86,7 +102,10 @@ pub(super) fn fencing(
     brokers.retain(|id, _| awaits_failover(&image, *id) && is_relevant(&image, *id));
     let remaining_ms = brokers.values().max()? + FENCING_MAX_MS - ctx.monotonic_ms();
     let limit = Duration::from_millis(u64::try_from(remaining_ms).unwrap_or(0));
-    let fenced = fenced(ctx.node.controller.published(), brokers.into_keys().collect());
+    let fenced = fenced(
+        ctx.node.controller.published(),
+        brokers.into_keys().collect(),
+    );
     Some(async move { drop(timeout(limit, fenced).await) })
 }
 
@@ -96,16 +115,22 @@ async fn fenced(mut published: watch::Receiver<Arc<Image>>, brokers: Vec<i32>) {
     let _ = published.wait_for(are_fenced).await;
 }
 
-/// Returns whether the broker is unfenced and leads a partition with another in-sync replica. Without such a partition,
-/// there is no early failover to wait for.
+/// Returns whether the broker is unfenced and leads a partition with another in-sync replica.
+/// Without such a partition, there is no early failover to wait for.
 fn awaits_failover(image: &Image, broker_id: i32) -> bool {
-    let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
+    let mut partitions = image
+        .topics
+        .iter()
+        .flat_map(|topic| topic.partitions.values());
     is_active(image, broker_id)
         && partitions.any(|partition| partition.leader == broker_id && partition.isr.len() > 1)
 }
 
 fn is_active(image: &Image, broker_id: i32) -> bool {
-    image.brokers.get(&broker_id).is_some_and(|broker| !broker.fenced)
+    image
+        .brokers
+        .get(&broker_id)
+        .is_some_and(|broker| !broker.fenced)
 }
 
 #[cfg(test)]

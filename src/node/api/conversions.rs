@@ -18,7 +18,8 @@ pub fn error_message(error: ErrorCode) -> Option<StrBytes> {
     (error != ErrorCode::None).then(|| StrBytes::from_static_str(error.message()))
 }
 
-/// Shortens a message that may quote the client's input. A string of more than 32,767 bytes cannot be encoded.
+/// Shortens a message that may quote the client's input. A string of more than 32,767 bytes cannot
+/// be encoded.
 pub fn shortened(message: impl AsRef<str>) -> String {
     const BYTES_MAX: usize = 4000;
     quote::at_most(message.as_ref(), BYTES_MAX).into_owned()

@@ -1,15 +1,16 @@
 //! CPU work: long computations of requests, scheduled so that they do not block other tasks.
 //!
-//! A batch is validated on the reactor thread that received it. Most validations take microseconds, less than a handoff
-//! to another thread. If a batch decompresses to more than a limit, its validation continues on the same thread, and
-//! the runtime moves the other tasks to another thread first (`run_blocking`). Requests of a connection therefore
-//! stay in order, and nothing is decompressed twice.  This is not background work: producers wait for it.
+//! A batch is validated on the reactor thread that received it. Most validations take microseconds,
+//! less than a handoff to another thread. If a batch decompresses to more than a limit, its
+//! validation continues on the same thread, and the runtime moves the other tasks to another thread
+//! first (`run_blocking`). Requests of a connection therefore stay in order, and nothing is
+//! decompressed twice.  This is not background work: producers wait for it.
 //!
-//! If all permits for such work are in use, the request waits for one and the validation of the batch starts again.
-//! Requests with very many elements are handled in the same way.
+//! If all permits for such work are in use, the request waits for one and the validation of the
+//! batch starts again. Requests with very many elements are handled in the same way.
 //!
-//! A waiting request does not occupy a thread. The number of threads is limited, and many clients together could
-//! exhaust them.
+//! A waiting request does not occupy a thread. The number of threads is limited, and many clients
+//! together could exhaust them.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -29,12 +30,12 @@ use tokio::time::timeout;
 
 use crate::Ctx;
 
-/// Maximum decompressed size for validating the batches of a request inline. This takes about a quarter of a
-/// millisecond, and a thread switch costs about 40 microseconds.
+/// Maximum decompressed size for validating the batches of a request inline. This takes about a
+/// quarter of a millisecond, and a thread switch costs about 40 microseconds.
 const QUICK_BYTES: usize = 256 << 10;
 
-/// Maximum time for the steps of a request on a reactor thread. An append takes microseconds, but creating a segment
-/// takes almost a millisecond.
+/// Maximum time for the steps of a request on a reactor thread. An append takes microseconds, but
+/// creating a segment takes almost a millisecond.
 const QUICK_STEPS_MAX: Duration = Duration::from_millis(1);
 
 const PERMIT_WAIT: Duration = Duration::from_secs(1);
@@ -62,15 +63,17 @@ pub(crate) enum Pool {
     /// Large Metadata responses. After a failover, all clients request one.
     Metadata,
     Admin,
-    /// Large requests of brokers to the controller, such as heartbeats and ISR changes after an outage.
+    /// Large requests of brokers to the controller, such as heartbeats and ISR changes after an
+    /// outage.
     Control,
 }
 
-/// Permits for long-running work: one per core for general work and half as many for each other kind, or fewer if the memory is small.
+/// Permits for long-running work: one per core for general work and half as many for each other
+/// kind, or fewer if the memory is small.
 pub struct CpuPermits {
     work: Arc<Semaphore>,
-    /// Permits for responses that contain much of a coordinator's state. They are separate, because such a request
-    /// holds its permit while it waits for the coordinators.
+    /// Permits for responses that contain much of a coordinator's state. They are separate, because
+    /// such a request holds its permit while it waits for the coordinators.
     responses: Semaphore,
     /// Number of these permits that have been granted.
     responses_started: AtomicU64,
@@ -106,8 +109,9 @@ impl CpuPermits {
             Pool::Admin => &self.admin,
             Pool::Control => &self.control,
         });
-        // Wait for the permit in a separate task, which uses it immediately. The task of a connection might hold a
-        // permit without using it, because it may not be polled until its client has read the previous responses.
+        // Wait for the permit in a separate task, which uses it immediately. The task of a
+        // connection might hold a permit without using it, because it may not be polled until its
+        // client has read the previous responses.
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
             let _permit = permits.acquire_owned().await;
@@ -116,9 +120,9 @@ impl CpuPermits {
         tasks.join_next().await?.ok()
     }
 
-    /// Runs work that is usually short on this thread, step by step. If it takes long and a permit is available, the other
-    /// tasks of the thread continue on another one. Returns false if the caller must pass the remaining steps to
-    /// [`Ctx::run_with_permit`].
+    /// Runs work that is usually short on this thread, step by step. If it takes long and a permit
+    /// is available, the other tasks of the thread continue on another one. Returns false if the
+    /// caller must pass the remaining steps to [`Ctx::run_with_permit`].
     pub(crate) fn try_run_steps<'a>(
         &'a self,
         mut step: impl FnMut(&mut WorkBudget<&'a Self>) -> Step,
@@ -128,7 +132,9 @@ impl CpuPermits {
         let mut second_at = None;
         let mut run_for = |time_max: Duration| loop {
             let result = step(&mut budget);
-            if result != Step::More || second_at.get_or_insert_with(Instant::now).elapsed() >= time_max {
+            if result != Step::More
+                || second_at.get_or_insert_with(Instant::now).elapsed() >= time_max
+            {
                 return result;
             }
         };
@@ -148,8 +154,8 @@ impl CpuPermits {
         poll_blocking(response).await
     }
 
-    /// Returns `None` if no request has received a permit for a second, and after five seconds at the latest, because
-    /// a slow coordinator could occupy all permits.
+    /// Returns `None` if no request has received a permit for a second, and after five seconds at
+    /// the latest, because a slow coordinator could occupy all permits.
     async fn response_permit(&self) -> Option<SemaphorePermit<'_>> {
         let mut acquire = pin!(self.responses.acquire());
         for _ in 0..PERMIT_WAITS_MAX {
@@ -167,8 +173,8 @@ impl CpuPermits {
 }
 
 impl Ctx {
-    /// Runs `work` in another task when a permit of `pool` is available. Its time counts towards the request quota of the
-    /// client. Returns `None` if it panics.
+    /// Runs `work` in another task when a permit of `pool` is available. Its time counts towards
+    /// the request quota of the client. Returns `None` if it panics.
     pub(crate) async fn run_with_permit<T: Send + 'static>(
         &self,
         pool: Pool,
@@ -187,7 +193,8 @@ impl LongWork for &CpuPermits {
     }
 }
 
-/// Polls a future that computes for a long time between its waits, without delaying the other tasks of the thread.
+/// Polls a future that computes for a long time between its waits, without delaying the other tasks
+/// of the thread.
 pub(crate) async fn poll_blocking<T>(mut future: BoxFuture<'_, T>) -> T {
     poll_fn(move |context| run_blocking(|| future.poll_unpin(context))).await
 }
@@ -243,7 +250,8 @@ mod tests {
         assert_eq!(tokio::join!(admin, others), (Some(Ok(())), Ok(())));
     }
 
-    /// On a saturated core, background work gets a fifth of the time. Producers with large batches would get no more.
+    /// On a saturated core, background work gets a fifth of the time. Producers with large batches
+    /// would get no more.
     #[tokio::test(flavor = "multi_thread")]
     async fn validation_does_not_yield_its_core() {
         let validate = || {
@@ -260,8 +268,8 @@ mod tests {
         );
     }
 
-    /// Without this limit, a small container with many cores runs out of memory when one client per core sends batches
-    /// whose zstd frames have the largest window.
+    /// Without this limit, a small container with many cores runs out of memory when one client per
+    /// core sends batches whose zstd frames have the largest window.
     #[test]
     fn a_small_memory_permits_fewer_tasks() {
         for (cores, megabytes, expected) in [

@@ -9,7 +9,8 @@ use ottla_base::Clock;
 use ottla_base::per_core::CachePadded;
 use ottla_config::{BrokerConfig, SettingError};
 use ottla_coordinator_runtime::{
-    DeadLetterWriter, EndOffsets, GroupCoordinator, MarkerWriter, SharePersister, TransactionCoordinator,
+    DeadLetterWriter, EndOffsets, GroupCoordinator, MarkerWriter, SharePersister,
+    TransactionCoordinator,
 };
 use ottla_credentials::TlsListeners;
 use ottla_kraft::ControllerLink;
@@ -51,8 +52,8 @@ pub struct Node {
     pub replicas: Arc<ReplicaManager>,
     pub scrubber: Arc<Scrubber>,
     pub controller: ControllerLink,
-    /// Reason why this broker cannot connect to other brokers, if it cannot. Other brokers are then not allowed to join
-    /// the cluster.
+    /// Reason why this broker cannot connect to other brokers, if it cannot. Other brokers are then
+    /// not allowed to join the cluster.
     pub unreachable_peers: Option<SettingError>,
     pub groups: Arc<GroupCoordinator>,
     pub transactions: Arc<TransactionCoordinator>,
@@ -74,7 +75,8 @@ pub struct Node {
     pub cpu_permits: CpuPermits,
     /// SASL configuration of the listeners: `Logins::open(&config)`.
     pub logins: Logins,
-    /// TLS keys and certificates of the listeners. Configuration changes can replace them at runtime.
+    /// TLS keys and certificates of the listeners. Configuration changes can replace them at
+    /// runtime.
     pub tls: Arc<TlsListeners>,
     pub quotas: ClientQuotas,
     pub meters: RequestMetrics,
@@ -113,7 +115,8 @@ impl Node {
     }
 }
 
-/// A reference to the node with a reference count of its own. Each core has one, because every request clones it.
+/// A reference to the node with a reference count of its own. Each core has one, because every
+/// request clones it.
 #[derive(Clone)]
 pub struct NodeRef(Arc<CachePadded<Arc<Node>>>);
 
@@ -150,16 +153,20 @@ impl Ctx {
         self.node.clock.now_ms()
     }
 
-    /// Returns the monotonic time. Use it for durations, because the wall clock can be adjusted at any time.
+    /// Returns the monotonic time. Use it for durations, because the wall clock can be adjusted at
+    /// any time.
     pub fn monotonic_ms(&self) -> i64 {
         self.node.clock.monotonic_ms()
     }
 
-    /// Returns the client for requests to the active controller. `None` if the request arrived on a controller listener
-    /// or the only controller is in this process.
+    /// Returns the client for requests to the active controller. `None` if the request arrived on a
+    /// controller listener or the only controller is in this process.
     pub fn controllers(&self) -> Option<&Arc<Controllers>> {
         let is_broker = !self.connection.listener.is_controller;
-        self.node.controller.remote_controllers().filter(|_| is_broker)
+        self.node
+            .controller
+            .remote_controllers()
+            .filter(|_| is_broker)
     }
 
     /// Returns the current image. Handlers load it once per request to get a consistent view.

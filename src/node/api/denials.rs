@@ -1,4 +1,5 @@
-//! The denials that a request has already caused. A few bytes repeat a name, and each log line has hundreds.
+//! The denials that a request has already caused. A few bytes repeat a name, and each log line has
+//! hundreds.
 
 use std::collections::HashSet;
 use std::hash::BuildHasher;
@@ -17,7 +18,9 @@ impl Denials {
     #[cold]
     pub fn is_new(&self, operation: Operation, resource: Resource, name: &str) -> bool {
         let mut seen = self.0.get_or_init(Arc::default).lock();
-        let hash = seen.hasher().hash_one((operation as i8, resource as i8, name));
+        let hash = seen
+            .hasher()
+            .hash_one((operation as i8, resource as i8, name));
         seen.insert(hash)
     }
 }

@@ -1,4 +1,5 @@
-//! Request dispatch: authentication, header, API table, version check, authorization, decoding, handler, encoding.
+//! Request dispatch: authentication, header, API table, version check, authorization, decoding,
+//! handler, encoding.
 
 use std::sync::Arc;
 
@@ -23,7 +24,8 @@ use super::{activity, cluster, forwarding, repairs, request_metrics, sasl, table
 
 /// Requests above this size can contain so many elements that parsing and handling them takes long.
 const QUICK_BYTES: usize = 64 << 10;
-/// Like `QUICK_BYTES`, but for admin requests that change something, because their cost per byte is higher.
+/// Like `QUICK_BYTES`, but for admin requests that change something, because their cost per byte is
+/// higher.
 const QUICK_ADMIN_BYTES: usize = 1 << 10;
 
 /// Returns whether the request may take long, so that it must not delay other clients.
@@ -38,10 +40,12 @@ fn is_long_running(node: &Node, row: &Row, frame_bytes: usize) -> bool {
     let quick_bytes = match row.class {
         // Produce requests consist mostly of records.
         Class::Produce => usize::MAX,
-        // Always long-running: a few bytes can request all ACLs, quotas or configurations of the cluster.
+        // Always long-running: a few bytes can request all ACLs, quotas or configurations of the
+        // cluster.
         Class::Admin if only_reads => 0,
         Class::Admin => QUICK_ADMIN_BYTES,
-        // Always long-running: the client is matched against the patterns of all client metrics subscriptions.
+        // Always long-running: the client is matched against the patterns of all client metrics
+        // subscriptions.
         Class::Metrics if has_telemetry_subscriptions(node) => 0,
         _ => QUICK_BYTES,
     };
@@ -50,11 +54,16 @@ fn is_long_running(node: &Node, row: &Row, frame_bytes: usize) -> bool {
 
 fn has_telemetry_subscriptions(node: &Node) -> bool {
     let image = node.image.load();
-    image.configs.of_kind(ConfigKind::ClientMetrics).next().is_some()
+    image
+        .configs
+        .of_kind(ConfigKind::ClientMetrics)
+        .next()
+        .is_some()
 }
 
-/// Returns whether this broker may be a stale leader, because it cannot see leader changes. A stale leader would
-/// acknowledge `acks=1` writes that are truncated later, and its Metadata responses would hide the new leaders.
+/// Returns whether this broker may be a stale leader, because it cannot see leader changes. A stale
+/// leader would acknowledge `acks=1` writes that are truncated later, and its Metadata responses
+/// would hide the new leaders.
 fn may_be_superseded(node: &Node) -> bool {
     node.controller.is_metadata_blocked() && node.image.load().has_several_brokers()
 }
@@ -75,7 +84,8 @@ impl Dispatch {
 impl Service for Dispatch {
     fn may_overlap(&self, frame: &[u8]) -> bool {
         let key = frame.first_chunk().map(|key| i16::from_be_bytes(*key));
-        key.and_then(table::row).is_some_and(|row| row.class.is_data())
+        key.and_then(table::row)
+            .is_some_and(|row| row.class.is_data())
     }
 
     fn call(&self, connection: &Arc<ConnectionInfo>, frame: Bytes) -> MaybeReady<Response> {
@@ -177,7 +187,8 @@ impl Dispatch {
     }
 }
 
-/// Handles a request that another broker has forwarded, as if the client were connected to this controller.
+/// Handles a request that another broker has forwarded, as if the client were connected to this
+/// controller.
 pub(super) fn handle_forwarded(
     node: &NodeRef,
     client: &Arc<ConnectionInfo>,
@@ -212,9 +223,11 @@ fn context(
         api_version: header.api_version,
         correlation_id: header.correlation_id,
         client_id: if frame_bytes > QUICK_BYTES {
-            // Copy the client id, because a reference would keep the buffer of the whole request in memory while the
-            // request waits.
-            header.client_id.map(|id| StrBytes::from_string(id.to_string()))
+            // Copy the client id, because a reference would keep the buffer of the whole request in
+            // memory while the request waits.
+            header
+                .client_id
+                .map(|id| StrBytes::from_string(id.to_string()))
         } else {
             header.client_id
         },
@@ -225,7 +238,12 @@ fn context(
 }
 
 /// Calls the handler without blocking the other tasks of this thread.
-fn handle_blocking(row: &'static Row, handler: Handler, ctx: &Ctx, body: Bytes) -> MaybeReady<Response> {
+fn handle_blocking(
+    row: &'static Row,
+    handler: Handler,
+    ctx: &Ctx,
+    body: Bytes,
+) -> MaybeReady<Response> {
     let pool = match row.class {
         Class::Admin => Pool::Admin,
         Class::Peer if row.key == ApiKey::Envelope as i16 => Pool::Admin,
@@ -234,18 +252,23 @@ fn handle_blocking(row: &'static Row, handler: Handler, ctx: &Ctx, body: Bytes) 
     };
     let ctx = ctx.clone();
     MaybeReady::exclusive(async move {
-        match ctx.run_with_permit(pool, move |ctx| handler(ctx, body)).await {
-            // The controller's response to an admin request can be very large, so the response is also processed
-            // without blocking other tasks.
-            Some(MaybeReady::Later { future, .. }) if pool == Pool::Admin => poll_blocking(future).await,
+        match ctx
+            .run_with_permit(pool, move |ctx| handler(ctx, body))
+            .await
+        {
+            // The controller's response to an admin request can be very large, so the response is
+            // also processed without blocking other tasks.
+            Some(MaybeReady::Later { future, .. }) if pool == Pool::Admin => {
+                poll_blocking(future).await
+            }
             Some(response) => response.ready().await,
             None => Response::close("request handler was cancelled"),
         }
     })
 }
 
-/// As in Kafka, an unsupported version closes the connection. Only ApiVersions gets a response that the client can
-/// parse.
+/// As in Kafka, an unsupported version closes the connection. Only ApiVersions gets a response that
+/// the client can parse.
 fn unsupported(header: &RequestHeader) -> Result<MaybeReady<Response>, WireError> {
     let (key, version) = (header.api_key, header.api_version);
     let body = cluster::api_versions::unsupported_version(key);
@@ -275,11 +298,15 @@ pub(super) fn run<Q: RequestBody, R: IntoResponse + Send + 'static>(
                 Err(error) => unencodable(key, version, &error),
             }
         }),
-        Err(error) => MaybeReady::Now(Response::close(format!("{}: {error}", name_of(key, version)))),
+        Err(error) => MaybeReady::Now(Response::close(format!(
+            "{}: {error}",
+            name_of(key, version)
+        ))),
     }
 }
 
-/// The handler has set a field that the version does not have. This is a bug in the broker, not in the client.
+/// The handler has set a field that the version does not have. This is a bug in the broker, not in
+/// the client.
 fn unencodable(key: i16, version: i16, error: &WireError) -> Response {
     let api = name_of(key, version);
     error!(%api, %error, "failed to encode response");

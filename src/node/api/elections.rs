@@ -1,5 +1,5 @@
-//! Counter of unclean leader elections, which can lose acknowledged records. Operators should be alerted on the first
-//! one.
+//! Counter of unclean leader elections, which can lose acknowledged records. Operators should be
+//! alerted on the first one.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -20,7 +20,8 @@ impl UncleanElections {
                 continue;
             };
             let states = changed.partitions.iter();
-            let states = states.filter_map(|index| old.partitions.get(index).zip(new.partitions.get(index)));
+            let states =
+                states.filter_map(|index| old.partitions.get(index).zip(new.partitions.get(index)));
             unclean += states.filter(|(old, new)| is_unclean(old, new)).count();
         }
         self.0.fetch_add(unclean as u64, Ordering::Relaxed);
@@ -31,8 +32,8 @@ impl UncleanElections {
     }
 }
 
-/// Returns whether the new leader may lack committed records: it was neither in the ISR nor an eligible leader replica
-/// (KIP-966).
+/// Returns whether the new leader may lack committed records: it was neither in the ISR nor an
+/// eligible leader replica (KIP-966).
 fn is_unclean(old: &Partition, new: &Partition) -> bool {
     let (leader, epoch) = (new.leader, new.leader_epoch);
     leader != NO_LEADER

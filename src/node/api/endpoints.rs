@@ -1,10 +1,11 @@
 //! Endpoints of brokers in responses to clients.
 //!
-//! Every broker registers one endpoint per advertised listener in the metadata log. Clients get the endpoints for the
-//! listener that they are connected to.
+//! Every broker registers one endpoint per advertised listener in the metadata log. Clients get the
+//! endpoints for the listener that they are connected to.
 //!
-//! All nodes of a cluster return the same endpoint for a broker, because librdkafka closes a connection, with its requests in flight,
-//! when the address of its broker changes. Only a [single node](answers_with_own_address) deviates from Kafka.
+//! All nodes of a cluster return the same endpoint for a broker, because librdkafka closes a
+//! connection, with its requests in flight, when the address of its broker changes. Only a [single
+//! node](answers_with_own_address) deviates from Kafka.
 
 use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::protocol::StrBytes;
@@ -23,7 +24,8 @@ pub struct Endpoint {
     pub fenced: bool,
 }
 
-/// Returns the brokers that have an endpoint on the client's listener, sorted by id, including fenced ones.
+/// Returns the brokers that have an endpoint on the client's listener, sorted by id, including
+/// fenced ones.
 pub fn brokers(ctx: &Ctx, image: &Image) -> Vec<Endpoint> {
     image
         .brokers
@@ -36,18 +38,19 @@ pub fn brokers(ctx: &Ctx, image: &Image) -> Vec<Endpoint> {
 pub fn broker(ctx: &Ctx, image: &Image, id: i32) -> Option<Endpoint> {
     let broker = image.brokers.get(&id)?;
     let listener = &ctx.connection.listener;
-    let (host, port) = if id == ctx.node.config.node_id && answers_with_own_address(ctx, listener, image) {
-        (
-            ctx.connection.local_addr.ip().to_canonical().to_string(),
-            ctx.connection.local_addr.port(),
-        )
-    } else {
-        let endpoint = broker
-            .endpoints
-            .iter()
-            .find(|endpoint| endpoint.name == listener.name)?;
-        (endpoint.host.clone(), endpoint.port)
-    };
+    let (host, port) =
+        if id == ctx.node.config.node_id && answers_with_own_address(ctx, listener, image) {
+            (
+                ctx.connection.local_addr.ip().to_canonical().to_string(),
+                ctx.connection.local_addr.port(),
+            )
+        } else {
+            let endpoint = broker
+                .endpoints
+                .iter()
+                .find(|endpoint| endpoint.name == listener.name)?;
+            (endpoint.host.clone(), endpoint.port)
+        };
     Some(Endpoint {
         id,
         host: StrBytes::from_string(host),
@@ -57,9 +60,10 @@ pub fn broker(ctx: &Ctx, image: &Image, id: i32) -> Option<Endpoint> {
     })
 }
 
-/// Returns whether clients get the address that they have connected to, instead of the name of the machine. A single node that listens
-/// on all interfaces then serves localhost, container networks and LANs without `advertised.listeners`. Certificates and Kerberos
-/// tickets are issued for host names, so this does not apply to TLS and GSSAPI.
+/// Returns whether clients get the address that they have connected to, instead of the name of the
+/// machine. A single node that listens on all interfaces then serves localhost, container networks
+/// and LANs without `advertised.listeners`. Certificates and Kerberos tickets are issued for host
+/// names, so this does not apply to TLS and GSSAPI.
 pub fn answers_with_own_address(ctx: &Ctx, listener: &Listener, image: &Image) -> bool {
     listener.is_wildcard()
         && is_only_node(&ctx.node.config, image)
@@ -71,12 +75,17 @@ pub fn answers_with_own_address(ctx: &Ctx, listener: &Listener, image: &Image) -
 fn is_only_node(config: &BrokerConfig, image: &Image) -> bool {
     let static_voters = config.voters.iter().map(|voter| voter.id);
     let voters = static_voters.chain(image.voters.iter().map(|voter| voter.id));
-    let registered = image.brokers.keys().chain(image.controllers.keys()).copied();
+    let registered = image
+        .brokers
+        .keys()
+        .chain(image.controllers.keys())
+        .copied();
     config.is_controller && voters.chain(registered).all(|id| id == config.node_id)
 }
 
-/// Returns the address of this controller for a client on one of its controller listeners, chosen like the endpoint of
-/// a broker. It does not depend on the metadata log, where a new controller is not registered yet.
+/// Returns the address of this controller for a client on one of its controller listeners, chosen
+/// like the endpoint of a broker. It does not depend on the metadata log, where a new controller is
+/// not registered yet.
 pub fn own_controller(ctx: &Ctx) -> (StrBytes, u16) {
     let (listener, at) = (&ctx.connection.listener, ctx.connection.local_addr);
     let controller = ctx
@@ -99,15 +108,17 @@ pub fn alive(ctx: &Ctx, image: &Image) -> Vec<Endpoint> {
     brokers
 }
 
-/// Returns the brokers for Metadata responses: those that are not fenced, and those that have just ended.
+/// Returns the brokers for Metadata responses: those that are not fenced, and those that have just
+/// ended.
 pub fn listed(ctx: &Ctx, image: &Image, request: &MetadataRequest) -> Vec<Endpoint> {
     let (mut brokers, ended) = (brokers(ctx, image), client_failover::listed(ctx, request));
     brokers.retain(|broker| !broker.fenced || ended.contains_key(&broker.id));
     brokers
 }
 
-/// Returns the broker for admin requests, which is in the controller field of responses. Any active broker can be used,
-/// because all forward such requests to the active controller (KIP-590). This node is preferred.
+/// Returns the broker for admin requests, which is in the controller field of responses. Any active
+/// broker can be used, because all forward such requests to the active controller (KIP-590). This
+/// node is preferred.
 pub fn admin_target(ctx: &Ctx, brokers: &[Endpoint]) -> i32 {
     let own = ctx.node.config.node_id;
     let mut alive = brokers.iter().filter(|broker| !broker.fenced);

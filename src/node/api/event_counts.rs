@@ -1,4 +1,5 @@
-//! Counts of authentications, invalid records, failed transaction verifications and acknowledgements of share groups.
+//! Counts of authentications, invalid records, failed transaction verifications and
+//! acknowledgements of share groups.
 //!
 //! The keys come from fixed sets, so clients cannot make the maps grow.
 
@@ -41,7 +42,11 @@ pub enum InvalidRecords {
 }
 
 impl EventCounts {
-    pub(crate) fn record_login(&self, connection: &ConnectionInfo, count: impl FnOnce(&mut LoginCounts)) {
+    pub(crate) fn record_login(
+        &self,
+        connection: &ConnectionInfo,
+        count: impl FnOnce(&mut LoginCounts),
+    ) {
         let listener = connection.listener.name.clone();
         count(self.logins.lock().entry(listener).or_default());
     }
@@ -61,7 +66,10 @@ impl EventCounts {
     pub(crate) fn record_acknowledged(&self, batches: &[AcknowledgedBatch]) {
         for batch in batches {
             let records_per_entry = match batch.acknowledgements.len() {
-                1 => batch.last_offset.abs_diff(batch.first_offset).saturating_add(1),
+                1 => batch
+                    .last_offset
+                    .abs_diff(batch.first_offset)
+                    .saturating_add(1),
                 _ => 1,
             };
             for acknowledgement in &batch.acknowledgements {
@@ -72,11 +80,19 @@ impl EventCounts {
     }
 
     pub fn logins(&self, listener: &str) -> LoginCounts {
-        self.logins.lock().get(listener).copied().unwrap_or_default()
+        self.logins
+            .lock()
+            .get(listener)
+            .copied()
+            .unwrap_or_default()
     }
 
     pub fn invalid(&self, reason: InvalidRecords) -> u64 {
-        self.invalid_records.lock().get(&reason).copied().unwrap_or(0)
+        self.invalid_records
+            .lock()
+            .get(&reason)
+            .copied()
+            .unwrap_or(0)
     }
 
     pub fn acknowledged(&self, acknowledgement: Acknowledgement) -> u64 {

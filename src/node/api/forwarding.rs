@@ -1,8 +1,9 @@
-//! Forwards client requests to the active controller if that is another node, with the principal and address of the
-//! client (KIP-590).
+//! Forwards client requests to the active controller if that is another node, with the principal
+//! and address of the client (KIP-590).
 //!
-//! Most requests and responses are forwarded unchanged, and the controller authorizes them. Configuration changes are
-//! first validated here, because only a broker knows its own configuration file.
+//! Most requests and responses are forwarded unchanged, and the controller authorizes them.
+//! Configuration changes are first validated here, because only a broker knows its own
+//! configuration file.
 
 use std::sync::Arc;
 
@@ -16,7 +17,8 @@ use tracing::warn;
 use super::table::Handler;
 use super::{Ctx, MaybeReady, Response};
 
-/// Forwards a request. If no controller responds, the client gets the response of the handler on this node.
+/// Forwards a request. If no controller responds, the client gets the response of the handler on
+/// this node.
 pub fn forward(
     controllers: &Arc<Controllers>,
     ctx: &Ctx,
@@ -33,14 +35,15 @@ pub fn forward(
                 let body = Body::from(bytes);
                 let throttle_ms = throttle_field.get(&body, ctx.api_version).unwrap_or(0);
                 let mut response = Response::from(body.with_header(ctx.response_header()));
-                // The controller has throttled the client, but only this node can mute the connection.
+                // The controller has throttled the client, but only this node can mute the
+                // connection.
                 if let Ok(throttle_ms @ 1..) = u64::try_from(throttle_ms) {
                     response.then = Next::Mute(throttle_ms);
                 }
                 response
             }
-            // The controller is older than this node. Closing the connection makes the client request the API versions
-            // again.
+            // The controller is older than this node. Closing the connection makes the client
+            // request the API versions again.
             Err(ErrorCode::UnsupportedVersion) => {
                 Response::close("the active controller does not support this version")
             }
@@ -55,7 +58,8 @@ pub fn forward(
     })
 }
 
-/// Sends a request to the active controller on behalf of the client, in the version that the client used.
+/// Sends a request to the active controller on behalf of the client, in the version that the client
+/// used.
 pub async fn call_controller<C: PeerRequest>(
     ctx: &Ctx,
     controllers: &Controllers,

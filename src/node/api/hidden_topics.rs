@@ -1,6 +1,8 @@
-//! Masks topic names in free text, such as the reason of a rebalance or the stack trace of a connector.
+//! Masks topic names in free text, such as the reason of a rebalance or the stack trace of a
+//! connector.
 
-/// Replaces each word that `is_hidden` accepts. A name can be followed by a full stop, or by a partition as in `orders-3`.
+/// Replaces each word that `is_hidden` accepts. A name can be followed by a full stop, or by a
+/// partition as in `orders-3`.
 pub fn mask_names(text: &str, mask: &str, is_hidden: impl Fn(&str) -> bool) -> String {
     let is_separator = |c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c);
     let mut masked = String::with_capacity(text.len());

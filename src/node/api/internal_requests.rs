@@ -1,5 +1,5 @@
-//! Request context for internal callers such as the console. They have no Kafka connection but a principal, whose ACLs
-//! apply.
+//! Request context for internal callers such as the console. They have no Kafka connection but a
+//! principal, whose ACLs apply.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use super::ctx::{Ctx, Node};
 const NO_API: i16 = -1;
 
 impl Ctx {
-    /// Creates the context for an internal request from `peer`, on behalf of the authenticated `principal`. The request sees the
-    /// endpoints of the inter-broker listener.
+    /// Creates the context for an internal request from `peer`, on behalf of the authenticated
+    /// `principal`. The request sees the endpoints of the inter-broker listener.
     pub fn inside(node: &Arc<Node>, principal: &str, peer: SocketAddr) -> Self {
         let listener = Listener {
             name: node.config.listeners.inter_broker.clone(),

@@ -1,7 +1,7 @@
 //! Authorized operations as bit fields in responses (KIP-430).
 //!
-//! The bit position is the operation code of Kafka's ACL protocol. Without an authorizer, all operations that a
-//! resource type supports are allowed, as in Kafka.
+//! The bit position is the operation code of Kafka's ACL protocol. Without an authorizer, all
+//! operations that a resource type supports are allowed, as in Kafka.
 
 use super::Ctx;
 use super::authorizer::Operation::{self, *};
@@ -34,7 +34,9 @@ const CLUSTER: &[Operation] = &[
 /// Returns the operations that the client may perform on a topic, if requested.
 pub fn topic_operations(ctx: &Ctx, requested: bool, topic: &str) -> i32 {
     if requested {
-        bits(TOPIC, |operation| ctx.allows(operation, Resource::Topic, topic))
+        bits(TOPIC, |operation| {
+            ctx.allows(operation, Resource::Topic, topic)
+        })
     } else {
         NOT_REQUESTED
     }
@@ -43,14 +45,16 @@ pub fn topic_operations(ctx: &Ctx, requested: bool, topic: &str) -> i32 {
 /// Returns the operations that the client may perform on a group, if requested.
 pub fn group_operations(ctx: &Ctx, requested: bool, group: &str) -> i32 {
     if requested {
-        bits(GROUP, |operation| ctx.allows(operation, Resource::Group, group))
+        bits(GROUP, |operation| {
+            ctx.allows(operation, Resource::Group, group)
+        })
     } else {
         NOT_REQUESTED
     }
 }
 
-/// Returns the operations that the client may perform on the cluster, if requested. Without DESCRIBE on the cluster,
-/// the result is 0.
+/// Returns the operations that the client may perform on the cluster, if requested. Without
+/// DESCRIBE on the cluster, the result is 0.
 pub fn cluster_operations(ctx: &Ctx, requested: bool) -> i32 {
     if !requested {
         NOT_REQUESTED
@@ -62,7 +66,9 @@ pub fn cluster_operations(ctx: &Ctx, requested: bool) -> i32 {
 }
 
 fn bits(operations: &[Operation], is_allowed: impl Fn(Operation) -> bool) -> i32 {
-    let allowed = operations.iter().filter(|operation| is_allowed(**operation));
+    let allowed = operations
+        .iter()
+        .filter(|operation| is_allowed(**operation));
     allowed.fold(0, |bits, operation| bits | 1 << *operation as i8)
 }
 

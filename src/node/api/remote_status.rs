@@ -6,7 +6,10 @@ use ottla_replica::ReplicaManager;
 use ottla_replica::remote::{RemoteWait, WaitKind};
 use ottla_wire::repair::{self, RemoteTopic};
 
-pub(crate) fn topics(replicas: &ReplicaManager, is_visible: impl Fn(&str) -> bool) -> Vec<RemoteTopic> {
+pub(crate) fn topics(
+    replicas: &ReplicaManager,
+    is_visible: impl Fn(&str) -> bool,
+) -> Vec<RemoteTopic> {
     let parts = replicas.all().into_iter().filter_map(|partition| {
         let (stats, name) = (partition.remote_stats()?, partition.name());
         let error = stats.failure().map(|error| format!("{name}: {error}"));
@@ -29,12 +32,14 @@ pub(crate) fn topics(replicas: &ReplicaManager, is_visible: impl Fn(&str) -> boo
             waits: Vec::new(),
         })
     });
-    let mut topics = RemoteTopic::totals(parts.chain(waiting(&replicas.remote_waits(), replicas.node_id())));
+    let mut topics =
+        RemoteTopic::totals(parts.chain(waiting(&replicas.remote_waits(), replicas.node_id())));
     topics.retain(|topic| is_visible(&topic.topic));
     topics
 }
 
-/// Returns one entry for each topic and kind of work. A wait whose attempts fail is also an error of its topic.
+/// Returns one entry for each topic and kind of work. A wait whose attempts fail is also an error
+/// of its topic.
 fn waiting(waits: &[RemoteWait], broker: i32) -> Vec<RemoteTopic> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for wait in waits {
@@ -71,8 +76,8 @@ fn describe(wait: &RemoteWait, broker: i32) -> String {
         WaitKind::Follower => "the start of the follower",
         WaitKind::Transaction { first_offset } => {
             return format!(
-                "{partition}: the copy of a segment on broker {broker} has waited {seconds} s for the open transaction at offset \
-                 {first_offset}; see 'ottla txn list'"
+                "{partition}: the copy of a segment on broker {broker} has waited {seconds} s for \
+                 the open transaction at offset {first_offset}; see 'ottla txn list'"
             );
         }
     };
@@ -81,7 +86,8 @@ fn describe(wait: &RemoteWait, broker: i32) -> String {
         .as_ref()
         .map_or(String::new(), |error| format!(": {error}"));
     format!(
-        "{partition}: {work} on broker {broker} has waited {seconds} s for the object store, a quota, memory or the metadata topic{cause}"
+        "{partition}: {work} on broker {broker} has waited {seconds} s for the object store, a \
+         quota, memory or the metadata topic{cause}"
     )
 }
 
@@ -108,8 +114,12 @@ mod tests {
             wait(3, WaitKind::Transaction { first_offset: 5 }, 8, None),
         ];
         let [topic] = <[_; 1]>::try_from(RemoteTopic::totals(waiting(&waits, 2))).unwrap();
-        let failure = "t-1: the start of the follower on broker 2 has waited 6 s for the object store, a quota, memory or the metadata topic: denied";
-        assert_eq!((topic.partitions, topic.error.as_deref()), (0, Some(failure)));
+        let failure = "t-1: the start of the follower on broker 2 has waited 6 s for the object \
+                       store, a quota, memory or the metadata topic: denied";
+        assert_eq!(
+            (topic.partitions, topic.error.as_deref()),
+            (0, Some(failure))
+        );
         let kinds: Vec<_> = topic
             .waits
             .iter()

@@ -1,8 +1,9 @@
 //! DescribeRepairs and AlterRepairs, private requests: see [`ottla_wire::repair`].
 //!
-//! DescribeRepairs requires Describe on the cluster, and omits the topics that the client may not describe. A client with
-//! ClusterAction gets everything: it is another node, whose console filters the response for its user. AlterRepairs requires Alter on
-//! the cluster. To accept a loss, it also requires Delete on the topic, like DeleteRecords.
+//! DescribeRepairs requires Describe on the cluster, and omits the topics that the client may not
+//! describe. A client with ClusterAction gets everything: it is another node, whose console filters
+//! the response for its user. AlterRepairs requires Alter on the cluster. To accept a loss, it also
+//! requires Delete on the topic, like DeleteRecords.
 
 use std::ops::Range;
 
@@ -47,7 +48,9 @@ fn authorized_action(ctx: &Ctx, body: &[u8]) -> Result<Action, ErrorCode> {
         return Err(ErrorCode::ClusterAuthorizationFailed);
     }
     match repair::decode_action(body).ok_or(ErrorCode::InvalidRequest)? {
-        Action::AcceptLoss(lost) if !ctx.authorize(Operation::Delete, Resource::Topic, &lost.topic) => {
+        Action::AcceptLoss(lost)
+            if !ctx.authorize(Operation::Delete, Resource::Topic, &lost.topic) =>
+        {
             Err(ErrorCode::TopicAuthorizationFailed)
         }
         action => Ok(action),
@@ -82,7 +85,8 @@ fn perform(ctx: &Ctx, action: Action) -> Result<(), ErrorCode> {
 }
 
 fn status(ctx: &Ctx, is_node: bool) -> Status {
-    let is_visible = |topic: &str| is_node || ctx.allows(Operation::Describe, Resource::Topic, topic);
+    let is_visible =
+        |topic: &str| is_node || ctx.allows(Operation::Describe, Resource::Topic, topic);
     let mut damage = Vec::new();
     for partition in ctx.node.replicas.all() {
         let (name, found) = (partition.name(), partition.damage());
@@ -154,7 +158,9 @@ fn quarantined_files(ctx: &Ctx, is_visible: impl Fn(&str) -> bool) -> Vec<Quaran
     let (mut found, now_ms) = (Vec::new(), ctx.node.clock.now_ms());
     for dir in ctx.node.replicas.log_dirs().dirs() {
         let files = dir.disk().quarantined_files();
-        let visible = files.iter().filter(|file| is_visible(&file.partition.topic));
+        let visible = files
+            .iter()
+            .filter(|file| is_visible(&file.partition.topic));
         found.extend(visible.map(|file| QuarantinedFile {
             topic: file.partition.topic.to_string(),
             partition: file.partition.partition,
@@ -175,7 +181,11 @@ fn scrub(requested: &RequestedScrub, is_visible: impl Fn(&str) -> bool) -> Scrub
         .filter(|found| is_visible(&found.partition.topic));
     let findings: Vec<Finding> = visible
         .map(|found| Finding {
-            offsets: offsets(&found.partition.topic, found.partition.partition, &found.offsets),
+            offsets: offsets(
+                &found.partition.topic,
+                found.partition.partition,
+                &found.offsets,
+            ),
             kind: found.kind.name().to_owned(),
         })
         .collect();
@@ -188,7 +198,8 @@ fn scrub(requested: &RequestedScrub, is_visible: impl Fn(&str) -> bool) -> Scrub
         is_complete: requested.remaining_dirs == 0,
         replicas: requested.replicas,
         read_bytes: requested.read_bytes,
-        omitted_findings: requested.omitted_findings + (requested.findings.len() - findings.len()) as u64,
+        omitted_findings: requested.omitted_findings
+            + (requested.findings.len() - findings.len()) as u64,
         findings,
         offline_log_dirs: offline.collect(),
     }

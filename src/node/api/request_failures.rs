@@ -1,6 +1,7 @@
 //! Counts of error codes in responses and of throttled requests.
 //!
-//! Only failed and throttled requests take the locks. The keys come from fixed sets, so clients cannot make the maps grow.
+//! Only failed and throttled requests take the locks. The keys come from fixed sets, so clients
+//! cannot make the maps grow.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,8 @@ use parking_lot::Mutex;
 use super::Response;
 use super::table::{self, Row};
 
-/// Maximum size of a response whose error codes are read on a reactor thread. This takes about a third of a millisecond.
+/// Maximum size of a response whose error codes are read on a reactor thread. This takes about a
+/// third of a millisecond.
 const QUICK_BYTES: usize = 64 << 10;
 
 /// Counters since the start of the node.
@@ -36,21 +38,29 @@ impl RequestFailures {
     /// Counts an error of a request, or of one of its partitions.
     #[cold]
     pub(super) fn record_error(&self, api_key: i16, error: ErrorCode) {
-        *self.errors.lock().entry((api_key, error.code())).or_default() += 1;
+        *self
+            .errors
+            .lock()
+            .entry((api_key, error.code()))
+            .or_default() += 1;
     }
 
     /// Counts the error codes other than NONE.
     pub(super) fn record_codes(&self, api_key: i16, codes: impl IntoIterator<Item = i16>) {
-        let failed = codes.into_iter().filter(|code| *code != ErrorCode::None.code());
+        let failed = codes
+            .into_iter()
+            .filter(|code| *code != ErrorCode::None.code());
         for error in failed.filter_map(ErrorCode::from_code) {
             self.record_error(api_key, error);
         }
     }
 
-    /// Counts the error codes in an encoded response. Parsing it is too expensive for Produce, Fetch, Metadata and OffsetFetch,
-    /// so their handlers count the errors.
+    /// Counts the error codes in an encoded response. Parsing it is too expensive for Produce,
+    /// Fetch, Metadata and OffsetFetch, so their handlers count the errors.
     pub(super) fn record_response(&self, row: &Row, version: i16, response: &Response) {
-        if row.class.is_data() || [ApiKey::Metadata as i16, ApiKey::OffsetFetch as i16].contains(&row.key) {
+        if row.class.is_data()
+            || [ApiKey::Metadata as i16, ApiKey::OffsetFetch as i16].contains(&row.key)
+        {
             return;
         }
         let body = response.body.as_ref();

@@ -1,7 +1,8 @@
 //! The request log: one line for each completed request, like Kafka's `kafka.request.logger`.
 //!
-//! DEBUG writes a line when a request is completed, TRACE also one when it arrives, which shows requests that are never answered.
-//! While the logger is off, a request costs one check of its level.
+//! DEBUG writes a line when a request is completed, TRACE also one when it arrives, which shows
+//! requests that are never answered. While the logger is off, a request costs one check of its
+//! level.
 
 use std::time::Instant;
 
@@ -55,7 +56,11 @@ impl LoggedRequest {
 
     fn log(&self, response: &Response) {
         let connection = &self.ctx.connection;
-        let (software, software_version) = connection.client_software.get().cloned().unwrap_or_default();
+        let (software, software_version) = connection
+            .client_software
+            .get()
+            .cloned()
+            .unwrap_or_default();
         let response_bytes = response.body.as_ref().map(Body::len);
         let closed = match &response.then {
             Next::Close(reason) => Some(reason.as_str()),

@@ -1,7 +1,7 @@
 //! Number, duration and size of requests by API and version, like Kafka's RequestMetrics.
 //!
-//! Each request costs one addition to a counter of its core. Only every sixteenth Produce and Fetch request
-//! is timed, because reading the clock is more expensive than counting.
+//! Each request costs one addition to a counter of its core. Only every sixteenth Produce and Fetch
+//! request is timed, because reading the clock is more expensive than counting.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -25,8 +25,8 @@ const NAMES: usize = ROWS.len() + FETCH_NAMES.len();
 
 const TIMED_EACH: u64 = 16;
 
-/// Index of the first counter of each API, which has one counter per version. The counters of follower fetches come
-/// last.
+/// Index of the first counter of each API, which has one counter per version. The counters of
+/// follower fetches come last.
 static FIRST: [usize; ROWS.len() + 1] = first_counters();
 const REPLICA_FETCHES: usize = first_counters()[ROWS.len()];
 const COUNTERS: usize = REPLICA_FETCHES + versions(FETCH_KEY as usize);
@@ -51,7 +51,8 @@ const fn first_counters() -> [usize; ROWS.len() + 1] {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Quantity {
     TotalTime,
-    /// Time until the response is ready or the request starts to wait for replicas, records or other group members.
+    /// Time until the response is ready or the request starts to wait for replicas, records or
+    /// other group members.
     LocalTime,
     /// Time that the request waits for replicas, records or other group members.
     RemoteTime,
@@ -89,7 +90,8 @@ impl Default for RequestMetrics {
 }
 
 impl RequestMetrics {
-    /// Returns the start time if this request is to be timed. The version must be one that the API supports.
+    /// Returns the start time if this request is to be timed. The version must be one that the API
+    /// supports.
     pub(super) fn start_timer(
         &self,
         row: &Row,
@@ -97,14 +99,16 @@ impl RequestMetrics {
         connection: &ConnectionInfo,
     ) -> Option<Instant> {
         let is_due = || {
-            let before = self.counter(row, version, connection).load(Ordering::Relaxed);
+            let before = self
+                .counter(row, version, connection)
+                .load(Ordering::Relaxed);
             before.is_multiple_of(TIMED_EACH)
         };
         (!row.class.is_data() || is_due()).then(Instant::now)
     }
 
-    /// Counts a request. Called after the handler has started, because only then is it known whether a fetch is from a
-    /// follower.
+    /// Counts a request. Called after the handler has started, because only then is it known
+    /// whether a fetch is from a follower.
     pub(super) fn count(&self, row: &Row, version: i16, connection: &ConnectionInfo) {
         self.counter(row, version, connection)
             .fetch_add(1, Ordering::Relaxed);
@@ -157,8 +161,8 @@ impl RequestMetrics {
     /// Returns the number of Produce, consumer Fetch and ShareFetch requests.
     pub fn client_data_requests(&self) -> u64 {
         let counts = self.counts().into_iter();
-        let of_clients =
-            counts.filter(|count| ["Produce", FETCH_NAMES[0], "ShareFetch"].contains(&count.request));
+        let of_clients = counts
+            .filter(|count| ["Produce", FETCH_NAMES[0], "ShareFetch"].contains(&count.request));
         of_clients.map(|count| count.count).sum()
     }
 
@@ -176,8 +180,13 @@ impl RequestMetrics {
         }
     }
 
-    /// Returns the distribution of each timed API, in microseconds or bytes. `shares` selects the quantiles.
-    pub fn distributions(&self, quantity: Quantity, shares: &[f64]) -> Vec<(&'static str, Distribution)> {
+    /// Returns the distribution of each timed API, in microseconds or bytes. `shares` selects the
+    /// quantiles.
+    pub fn distributions(
+        &self,
+        quantity: Quantity,
+        shares: &[f64],
+    ) -> Vec<(&'static str, Distribution)> {
         let counts = self.counts();
         let distribution = |at: usize, name| {
             let histogram = &self.histograms[at].get()?[quantity as usize];
@@ -202,7 +211,8 @@ pub(super) fn is_for_replica(row: &Row, connection: &ConnectionInfo) -> bool {
         && (connection.listener.is_controller || connection.is_replica.load(Ordering::Relaxed))
 }
 
-/// Records the duration of a request when its response is ready, and the errors that its handler has not counted.
+/// Records the duration of a request when its response is ready, and the errors that its handler
+/// has not counted.
 pub(super) fn record_when_ready(
     node: &NodeRef,
     row: &'static Row,
@@ -231,13 +241,15 @@ pub(super) fn record_when_ready(
         if let Some(counters) = counters {
             counters.record_produce_time((local + remote).as_micros() as u64);
         }
-        node.meters.failures.record_response(row, version, &response);
+        node.meters
+            .failures
+            .record_response(row, version, &response);
         response
     })
 }
 
-/// Statistics of the timed requests, with an error of up to 7 %. The quantiles cover the last minutes, and the other values the time
-/// since the start of the node.
+/// Statistics of the timed requests, with an error of up to 7 %. The quantiles cover the last
+/// minutes, and the other values the time since the start of the node.
 #[derive(Debug, Default)]
 pub struct Distribution {
     pub quantiles: Vec<f64>,
@@ -296,7 +308,8 @@ impl Histogram {
 
     /// The recorded values are a sample of this number of `requests`.
     fn distribution(&self, shares: &[f64], requests: u64) -> Distribution {
-        let (mut min, mut max, mut count, mut sum, mut squares) = (f64::NAN, f64::NAN, 0.0, 0.0, 0.0);
+        let (mut min, mut max, mut count, mut sum, mut squares) =
+            (f64::NAN, f64::NAN, 0.0, 0.0, 0.0);
         for (at, (bucket, expired)) in self.buckets.iter().zip(&*self.expired.lock()).enumerate() {
             let (value, times) = (
                 middle(at),
@@ -318,7 +331,10 @@ impl Histogram {
             mean,
             standard_deviation: (squares / count - mean * mean).max(0.0).sqrt(),
             count: requests,
-            sum: self.sum.fetch_max(estimate, Ordering::Relaxed).max(estimate) as f64,
+            sum: self
+                .sum
+                .fetch_max(estimate, Ordering::Relaxed)
+                .max(estimate) as f64,
         }
     }
 
@@ -395,7 +411,10 @@ mod tests {
         count(1, 4);
         count(0, 3);
         let counts = meters.counts();
-        let counts: Vec<_> = counts.iter().map(|c| (c.request, c.version, c.count)).collect();
+        let counts: Vec<_> = counts
+            .iter()
+            .map(|c| (c.request, c.version, c.count))
+            .collect();
         let expected = [
             ("Produce", 3, 2),
             ("Produce", 13, 2),
@@ -463,7 +482,10 @@ mod tests {
         let [half, nearly_all] = times.quantiles(&[0.5, 0.999])[..] else {
             panic!("two")
         };
-        assert!(near(half, 2.0) && near(nearly_all, 2.0), "{half} {nearly_all}");
+        assert!(
+            near(half, 2.0) && near(nearly_all, 2.0),
+            "{half} {nearly_all}"
+        );
         let all = times.distribution(&[], 216);
         assert!(
             near(all.sum, 20_032.0) && near(all.mean, 92.7) && near(all.standard_deviation, 25.7),

@@ -1,12 +1,13 @@
 //! API table: one row per API key of Apache Kafka 4.4.0.
 //!
-//! Columns: key, name, the versions of Kafka's latest stable release, the listeners on which Kafka serves it, the
-//! required permission (resource, operation), the request class, the first version whose response has a
-//! `throttle_time_ms` (or the position of the field, if it is not the first one), and the handler `[family::file]`. A
-//! hyphen means that there is none. The last column marks requests that a broker forwards to the active controller.
+//! Columns: key, name, the versions of Kafka's latest stable release, the listeners on which Kafka
+//! serves it, the required permission (resource, operation), the request class, the first version
+//! whose response has a `throttle_time_ms` (or the position of the field, if it is not the first
+//! one), and the handler `[family::file]`. A hyphen means that there is none. The last column marks
+//! requests that a broker forwards to the active controller.
 //!
-//! ApiVersions advertises the APIs that have a handler. Requests for other APIs are answered as Kafka answers requests
-//! with an unsupported version.
+//! ApiVersions advertises the APIs that have a handler. Requests for other APIs are answered as
+//! Kafka answers requests with an unsupported version.
 
 use std::ops::RangeInclusive;
 
@@ -43,11 +44,11 @@ impl Scope {
 pub enum Class {
     Produce,
     Fetch,
-    /// Requests with which clients connect and locate data, such as ApiVersions and Metadata. Clients
-    /// cannot do anything else before them.
+    /// Requests with which clients connect and locate data, such as ApiVersions and Metadata.
+    /// Clients cannot do anything else before them.
     Client,
-    /// Metrics of clients (KIP-714). Kafka serves these APIs, but advertises them only if a metrics plugin is configured.
-    /// Ottla advertises them with `ottla.client.telemetry.enable`.
+    /// Metrics of clients (KIP-714). Kafka serves these APIs, but advertises them only if a metrics
+    /// plugin is configured. Ottla advertises them with `ottla.client.telemetry.enable`.
     Metrics,
     Group,
     Txn,
@@ -57,8 +58,8 @@ pub enum Class {
 }
 
 impl Class {
-    /// Returns whether this is Produce or Fetch. They are the most frequent requests, and the only ones that may overlap
-    /// with others of the same connection.
+    /// Returns whether this is Produce or Fetch. They are the most frequent requests, and the only
+    /// ones that may overlap with others of the same connection.
     pub fn is_data(self) -> bool {
         matches!(self, Self::Produce | Self::Fetch)
     }
@@ -69,8 +70,9 @@ impl Class {
 pub enum Forwarding {
     /// Unchanged, without calling the handler.
     Forwarded,
-    /// By the handler, after its own checks: configuration changes are validated and split, and delegation token requests
-    /// are rejected if the client's authentication method does not allow them.
+    /// By the handler, after its own checks: configuration changes are validated and split, and
+    /// delegation token requests are rejected if the client's authentication method does not allow
+    /// them.
     ForwardedByHandler,
 }
 
@@ -301,9 +303,9 @@ mod tests {
         }
     }
 
-    /// Writes the throttle time into responses of all versions, including those that should lack the field. It is short,
-    /// because the decoder allocates memory for it if it reads it as a number of elements. Other nodes are not throttled,
-    /// and `produce_response` tests Produce.
+    /// Writes the throttle time into responses of all versions, including those that should lack
+    /// the field. It is short, because the decoder allocates memory for it if it reads it as a
+    /// number of elements. Other nodes are not throttled, and `produce_response` tests Produce.
     #[test]
     fn every_response_with_the_field_contains_the_throttle_time() {
         let mut with_field = 0;
@@ -324,7 +326,12 @@ mod tests {
                 let text = print_response(row.key, version, &body.into_bytes().unwrap());
                 let text = text.unwrap().unwrap_or_default();
                 let has_field = text.contains("throttle_time_ms: 1");
-                assert_eq!(has_field, version >= first, "{} {version}: {text}", row.name);
+                assert_eq!(
+                    has_field,
+                    version >= first,
+                    "{} {version}: {text}",
+                    row.name
+                );
                 with_field += usize::from(has_field);
             }
         }

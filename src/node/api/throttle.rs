@@ -1,12 +1,13 @@
-//! Client quotas for requests. Usage is recorded when the response is ready. A client that exceeds its quota gets the
-//! response immediately, but its connection is muted for the throttle time (KIP-219). Without quotas, none of this code
-//! runs.
+//! Client quotas for requests. Usage is recorded when the response is ready. A client that exceeds
+//! its quota gets the response immediately, but its connection is muted for the throttle time
+//! (KIP-219). Without quotas, none of this code runs.
 //!
-//! In Kafka, `request_percentage` is a share of the time of its network and request threads. Ottla has no such
-//! dedicated threads: any free thread runs a request, in one go or in pieces between waits. The recorded time is the
-//! thread time from parsing the request to the encoded response. Waits for replicas, for the controller and coordinator
-//! threads, or for a core that the request has yielded do not count. Unlike in Kafka, most disk waits and socket writes do
-//! not count either. One socket write can contain the responses to several requests.
+//! In Kafka, `request_percentage` is a share of the time of its network and request threads. Ottla
+//! has no such dedicated threads: any free thread runs a request, in one go or in pieces between
+//! waits. The recorded time is the thread time from parsing the request to the encoded response.
+//! Waits for replicas, for the controller and coordinator threads, or for a core that the request
+//! has yielded do not count. Unlike in Kafka, most disk waits and socket writes do not count
+//! either. One socket write can contain the responses to several requests.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -101,7 +102,9 @@ pub fn metered(
     let usage = Arc::new(Usage::new(request_bytes));
     ctx.usage = Some(usage.clone());
     match usage.run_timed(|| start(&ctx)) {
-        MaybeReady::Now(response) => MaybeReady::Now(throttle_response(row, &ctx, &usage, response)),
+        MaybeReady::Now(response) => {
+            MaybeReady::Now(throttle_response(row, &ctx, &usage, response))
+        }
         MaybeReady::Later {
             mut future,
             is_exclusive,
@@ -126,7 +129,12 @@ fn throttle_response(row: &Row, ctx: &Ctx, usage: &Usage, mut response: Response
         _ => return response,
     }
     if row.class == Class::Produce {
-        ctx.charge(usage, Measured::ProducedBytes, usage.request_bytes as f64, now_ms);
+        ctx.charge(
+            usage,
+            Measured::ProducedBytes,
+            usage.request_bytes as f64,
+            now_ms,
+        );
     }
     if is_from_node(row, ctx) {
         quotas.record_exempt_time(usage.lap(), now_ms);
@@ -161,13 +169,15 @@ impl Ctx {
     fn quota_client(&self) -> Client<'_> {
         let principal: &str = &self.connection.principal;
         Client {
-            user: principal.split_once(':').map_or(principal, |(_, name)| name),
+            user: principal
+                .split_once(':')
+                .map_or(principal, |(_, name)| name),
             client_id: self.client_id(),
         }
     }
 
-    /// Runs a part of the request in a different task than the one that waits for the response, and records its thread
-    /// time.
+    /// Runs a part of the request in a different task than the one that waits for the response, and
+    /// records its thread time.
     pub(super) fn run_timed<R>(&self, work: impl FnOnce() -> R) -> R {
         let Some(usage) = &self.usage else {
             return work();
@@ -193,7 +203,8 @@ impl Ctx {
             .revert(Measured::FetchedBytes, self.quota_client(), bytes, now_ms);
     }
 
-    /// Returns the maximum response size for a consumer. A larger response would only cause a longer throttle time.
+    /// Returns the maximum response size for a consumer. A larger response would only cause a
+    /// longer throttle time.
     pub fn fetched_bytes_max(&self) -> usize {
         let most = || {
             let quotas = &self.node.quotas;
@@ -203,11 +214,14 @@ impl Ctx {
         most.map_or(usize::MAX, |bytes| bytes as usize)
     }
 
-    /// Returns whether a consumer may receive this many bytes of records now. If not, it is throttled and gets no
-    /// records.
+    /// Returns whether a consumer may receive this many bytes of records now. If not, it is
+    /// throttled and gets no records.
     pub fn may_fetch(&self, bytes: usize) -> bool {
-        let Some(usage) = &self.usage else { return true };
-        // A batch above the quota of all windows would never fit. It is sent unless the quota is already exceeded.
+        let Some(usage) = &self.usage else {
+            return true;
+        };
+        // A batch above the quota of all windows would never fit. It is sent unless the quota is
+        // already exceeded.
         let is_oversized = bytes > self.fetched_bytes_max();
         let amount = if is_oversized { 0.0 } else { bytes as f64 };
         let now_ms = self.now_ms();
@@ -223,8 +237,8 @@ impl Ctx {
         true
     }
 
-    /// Records bytes that are sent to a consumer regardless of its quota. If they exceed the quota, the consumer is
-    /// throttled afterwards.
+    /// Records bytes that are sent to a consumer regardless of its quota. If they exceed the quota,
+    /// the consumer is throttled afterwards.
     pub fn record_fetched(&self, bytes: usize) {
         let Some(usage) = &self.usage else { return };
         let (was_throttled, now_ms) = (usage.is_throttled(), self.now_ms());
@@ -235,8 +249,8 @@ impl Ctx {
         }
     }
 
-    /// Charges the quota for creating or deleting this many partitions. If it is exhausted, returns the time until
-    /// changes are possible again.
+    /// Charges the quota for creating or deleting this many partitions. If it is exhausted, returns
+    /// the time until changes are possible again.
     pub fn change_partitions(&self, partitions: usize) -> Result<(), i64> {
         match self.usage {
             None => Ok(()),
@@ -247,8 +261,8 @@ impl Ctx {
         }
     }
 
-    /// Returns the partition mutation quota for a request. From version `strict_from` on, changes that exceed it are
-    /// rejected.
+    /// Returns the partition mutation quota for a request. From version `strict_from` on, changes
+    /// that exceed it are rejected.
     pub fn partition_changes(&self, strict_from: i16) -> PartitionMutationQuota {
         PartitionMutationQuota {
             ctx: self.clone(),

@@ -28,8 +28,8 @@ impl EndOffsets {
         Self { replicas, others }
     }
 
-    /// Returns the high watermarks, with one concurrent request per leader. Omits the partitions whose leader is unknown,
-    /// returns an error, or does not respond in time.
+    /// Returns the high watermarks, with one concurrent request per leader. Omits the partitions
+    /// whose leader is unknown, returns an error, or does not respond in time.
     pub async fn of(
         &self,
         image: &Image,
@@ -59,7 +59,9 @@ impl EndOffsets {
                 by_leader.entry(state.leader).or_default().push(partition);
             }
         }
-        let own = by_leader.remove(&self.replicas.node_id()).unwrap_or_default();
+        let own = by_leader
+            .remove(&self.replicas.node_id())
+            .unwrap_or_default();
         let requests = by_leader
             .iter()
             .map(|(leader, partitions)| self.remote(image, *leader, partitions, is_stable));
@@ -67,11 +69,18 @@ impl EndOffsets {
         let local = own
             .into_iter()
             .filter_map(|partition| self.local(partition, is_stable));
-        remote.into_iter().flatten().flatten().chain(local).collect()
+        remote
+            .into_iter()
+            .flatten()
+            .flatten()
+            .chain(local)
+            .collect()
     }
 
     fn local(&self, partition: TopicPartition, is_stable: bool) -> Option<(TopicPartition, i64)> {
-        let replica = self.replicas.by_name(&partition.topic, partition.partition)?;
+        let replica = self
+            .replicas
+            .by_name(&partition.topic, partition.partition)?;
         replica.check_leader(NO_EPOCH).ok()?;
         replica.check_offsets_available().ok()?;
         let log = replica.log();

@@ -1,8 +1,8 @@
-//! Writes transaction markers to the partitions of this node, for WriteTxnMarkers requests of other coordinators and
-//! directly for the coordinator of this node.
+//! Writes transaction markers to the partitions of this node, for WriteTxnMarkers requests of other
+//! coordinators and directly for the coordinator of this node.
 //!
-//! Partitions of `__consumer_offsets` contain pending offsets, so their markers are written by the group coordinator,
-//! which keeps them in order with its own records.
+//! Partitions of `__consumer_offsets` contain pending offsets, so their markers are written by the
+//! group coordinator, which keeps them in order with its own records.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,8 +23,8 @@ use super::group_coordinator::internal_topics::CONSUMER_OFFSETS;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TxnMarker {
     pub producer_id: i64,
-    /// With `transaction.version` 2, the epoch of the producer's next transaction; otherwise the epoch with which the
-    /// records of this transaction were written.
+    /// With `transaction.version` 2, the epoch of the producer's next transaction; otherwise the
+    /// epoch with which the records of this transaction were written.
     pub producer_epoch: i16,
     pub kind: EndTxn,
     /// Leader epoch of the coordinator's partition. Markers from an older coordinator are rejected.
@@ -75,22 +75,26 @@ impl MarkerWriter {
         }
     }
 
-    /// Writes the marker to each partition and waits until all in-sync replicas have it. Returns one result per
-    /// partition, in the given order. Writing the same marker again is allowed.
+    /// Writes the marker to each partition and waits until all in-sync replicas have it. Returns
+    /// one result per partition, in the given order. Writing the same marker again is allowed.
     pub async fn write(&self, marker: TxnMarker, partitions: &[TopicPartition]) -> Vec<ErrorCode> {
         let deadline = Instant::now() + self.timeout;
         // Appends to all partitions before it waits for the first one.
         let written: Vec<_> = partitions
             .iter()
             .map(|partition| {
-                self.synced_if_abort(marker, partition, self.write_one(marker, partition, deadline))
+                self.synced_if_abort(
+                    marker,
+                    partition,
+                    self.write_one(marker, partition, deadline),
+                )
             })
             .collect();
         join_all(written).await
     }
 
-    /// Returns the kind of the last marker of a producer, if its timestamp is at least `since_ms`. Returns `None` if the log cannot
-    /// be read, or if this node has lost no writes.
+    /// Returns the kind of the last marker of a producer, if its timestamp is at least `since_ms`.
+    /// Returns `None` if the log cannot be read, or if this node has lost no writes.
     pub async fn last_marker_after_loss(
         &self,
         name: &TopicPartition,
@@ -108,8 +112,8 @@ impl MarkerWriter {
         lookup.await?.ok()?
     }
 
-    /// Syncs an abort marker in a partition without another replica. If a power failure removed it, the next commit of the producer
-    /// would also commit the aborted records.
+    /// Syncs an abort marker in a partition without another replica. If a power failure removed it,
+    /// the next commit of the producer would also commit the aborted records.
     async fn synced_if_abort(
         &self,
         marker: TxnMarker,
@@ -181,8 +185,8 @@ async fn committed(
     waited.err().unwrap_or(ErrorCode::None)
 }
 
-/// Converts coordinator errors to NOT_LEADER_OR_FOLLOWER. A transaction coordinator expects errors of partition
-/// leaders, not of group coordinators that are loading.
+/// Converts coordinator errors to NOT_LEADER_OR_FOLLOWER. A transaction coordinator expects errors
+/// of partition leaders, not of group coordinators that are loading.
 fn coordinator_error(error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::CoordinatorNotAvailable

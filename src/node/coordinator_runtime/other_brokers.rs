@@ -72,8 +72,9 @@ impl OtherBrokers {
 impl OtherBroker {
     /// Waits for the response to a request, or until the controller fences the broker.
     ///
-    /// A broker whose process is stopped or whose machine is unreachable keeps its connections open. Other brokers take
-    /// over its partitions as soon as its session has expired, long before the request times out.
+    /// A broker whose process is stopped or whose machine is unreachable keeps its connections
+    /// open. Other brokers take over its partitions as soon as its session has expired, long before
+    /// the request times out.
     pub async fn unless_fenced<T>(
         &self,
         response: impl Future<Output = Result<T, PeerError>>,
@@ -95,7 +96,8 @@ impl OtherBroker {
     async fn fenced(&self) {
         let is_gone = |image: &Arc<Image>| {
             let broker = image.brokers.get(&self.id);
-            // The published image may be slightly older than the image in which the broker was looked up.
+            // The published image may be slightly older than the image in which the broker was
+            // looked up.
             image.offset > self.looked_up_at
                 && broker.is_none_or(|broker| broker.fenced || broker.epoch != self.epoch)
         };
@@ -160,7 +162,13 @@ mod tests {
             security: Arc::new(Security::none(LISTENER)),
             response_bytes_max: 1000,
         };
-        let others = OtherBrokers::new(1, LISTENER.to_owned(), LIMIT, settings, publisher.subscribe());
+        let others = OtherBrokers::new(
+            1,
+            LISTENER.to_owned(),
+            LIMIT,
+            settings,
+            publisher.subscribe(),
+        );
         let broker = others.get(&image, BROKER).unwrap();
         let ended = EndedTransaction {
             producer_id: 1,
@@ -181,6 +189,9 @@ mod tests {
             stream
         };
         let (response, _stream) = tokio::join!(broker.unless_fenced(request), fence);
-        assert!(matches!(response, Err(PeerError::Fenced { .. })), "{response:?}");
+        assert!(
+            matches!(response, Err(PeerError::Fenced { .. })),
+            "{response:?}"
+        );
     }
 }

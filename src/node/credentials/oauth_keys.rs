@@ -1,10 +1,11 @@
-//! Keys with which a token provider signs its tokens. Keys from a file are read again when the file changes. Keys from
-//! a URL are fetched periodically, and soon after a token names an unknown key, because providers rotate their keys
-//! without notice.
+//! Keys with which a token provider signs its tokens. Keys from a file are read again when the file
+//! changes. Keys from a URL are fetched periodically, and soon after a token names an unknown key,
+//! because providers rotate their keys without notice.
 //!
-//! Unlike in Kafka, an unreachable provider does not delay the startup. Logins with its tokens wait for a short time;
-//! then their connections are closed without an authentication error, so that clients retry. If a later refresh fails,
-//! the previous keys stay valid, unless they have an expiry time.
+//! Unlike in Kafka, an unreachable provider does not delay the startup. Logins with its tokens wait
+//! for a short time; then their connections are closed without an authentication error, so that
+//! clients retry. If a later refresh fails, the previous keys stay valid, unless they have an
+//! expiry time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +24,8 @@ use super::WatchedFile;
 
 /// How long a login waits for the first keys.
 const FIRST_WAIT: Duration = Duration::from_secs(10);
-/// Minimum time between refreshes, however many tokens name unknown keys: any client can send such tokens.
+/// Minimum time between refreshes, however many tokens name unknown keys: any client can send such
+/// tokens.
 const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(5);
 const RETRY_MIN: Duration = Duration::from_millis(100);
 
@@ -48,7 +50,8 @@ impl OauthKeys {
     pub fn open(source: KeySource) -> Result<Self, SettingError> {
         match &source.location {
             KeyLocation::File(path) => {
-                let file = WatchedFile::open(path.clone(), "OAUTHBEARER signature keys", KeySet::parse);
+                let file =
+                    WatchedFile::open(path.clone(), "OAUTHBEARER signature keys", KeySet::parse);
                 let file = file.map_err(|error| SettingError::new(&source.key, error))?;
                 Ok(Self::File(Arc::new(file)))
             }
@@ -68,7 +71,8 @@ impl OauthKeys {
             }
             Self::Web(web) => {
                 let mut keys = web.keys.clone();
-                let is_valid = |loaded: &Loaded| loaded.expires.is_none_or(|at| Instant::now() < at);
+                let is_valid =
+                    |loaded: &Loaded| loaded.expires.is_none_or(|at| Instant::now() < at);
                 let valid = keys.wait_for(|loaded| loaded.as_ref().is_some_and(is_valid));
                 let loaded = timeout(FIRST_WAIT, valid).await.ok()?.ok()?;
                 loaded.as_ref().map(|loaded| loaded.keys.clone())

@@ -1,9 +1,10 @@
-//! TLS configuration of the listeners, and its reload at runtime: when the settings are changed, as in Kafka, and also
-//! when the files of the key stores, trust stores or revocation lists change, because certificates that expire unnoticed cause cluster
-//! outages.
+//! TLS configuration of the listeners, and its reload at runtime: when the settings are changed, as
+//! in Kafka, and also when the files of the key stores, trust stores or revocation lists change,
+//! because certificates that expire unnoticed cause cluster outages.
 //!
-//! Existing connections keep the certificates of their handshake. A store that does not meet Kafka's conditions is
-//! rejected, and the previous one stays in use. All functions may block on the disk, except [`TlsListeners::identity`].
+//! Existing connections keep the certificates of their handshake. A store that does not meet
+//! Kafka's conditions is rejected, and the previous one stays in use. All functions may block on
+//! the disk, except [`TlsListeners::identity`].
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -40,7 +41,8 @@ pub enum ReloadError {
 
 pub struct TlsListeners {
     listeners: Vec<TlsListener>,
-    /// Held during a reload. Of two concurrent ones, the slower could restore the previous revocation lists.
+    /// Held during a reload. Of two concurrent ones, the slower could restore the previous
+    /// revocation lists.
     reloading: Mutex<()>,
     clock: Arc<dyn Clock>,
 }
@@ -98,9 +100,12 @@ impl TlsListeners {
         })
     }
 
-    /// Like [`Self::open`], but a listener uses the stores of the configuration file if its dynamic ones are unusable. The node must run to
-    /// accept a correction of its dynamic settings.
-    pub fn open_or_from_file(config: &EffectiveConfig, clock: Arc<dyn Clock>) -> Result<Self, SettingError> {
+    /// Like [`Self::open`], but a listener uses the stores of the configuration file if its dynamic
+    /// ones are unusable. The node must run to accept a correction of its dynamic settings.
+    pub fn open_or_from_file(
+        config: &EffectiveConfig,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Self, SettingError> {
         let of_file = EffectiveConfig::of_file(config.of_logins()?);
         Self::open_with(config, clock, |listener| {
             load(listener, config).or_else(|why| {
@@ -109,14 +114,17 @@ impl TlsListeners {
                 };
                 if !may_fall_back(config.tls(listener).ok(), &loaded.settings) {
                     let problem = format!(
-                        "{}. The trust store of the configuration file may accept other clients than the dynamic one. To start with it \
-                         anyway, remove the file of the dynamic one, or set ssl.client.auth=none for listener {}",
+                        "{}. The trust store of the configuration file may accept other clients \
+                         than the dynamic one. To start with it anyway, remove the file of the \
+                         dynamic one, or set ssl.client.auth=none for listener {}",
                         why.problem, listener.name
                     );
                     return Err(SettingError::new(why.key, problem));
                 }
 
-                error!("ignored dynamic TLS settings, using those of the configuration file: {why}");
+                error!(
+                    "ignored dynamic TLS settings, using those of the configuration file: {why}"
+                );
                 Ok((loaded, identity))
             })
         })
@@ -126,15 +134,18 @@ impl TlsListeners {
         self.listeners.is_empty()
     }
 
-    /// Returns the current TLS identity of this listener, which is updated on a reload; `None` if the listener does not
-    /// use TLS.
+    /// Returns the current TLS identity of this listener, which is updated on a reload; `None` if
+    /// the listener does not use TLS.
     pub fn identity(&self, listener: &str) -> Option<Arc<ArcSwap<Identity>>> {
-        let mut found = self.listeners.iter().filter(|tls| tls.listener.name == listener);
+        let mut found = self
+            .listeners
+            .iter()
+            .filter(|tls| tls.listener.name == listener);
         found.next().map(|tls| tls.identity.clone())
     }
 
-    /// Returns why another node with the same stores could not connect to this listener. Its certificate must be valid for
-    /// `host`, if one is given.
+    /// Returns why another node with the same stores could not connect to this listener. Its
+    /// certificate must be valid for `host`, if one is given.
     pub fn check_connection(&self, listener: &str, host: Option<&str>) -> Result<(), TrustError> {
         let Some(identity) = self.identity(listener).map(|identity| identity.load_full()) else {
             return Ok(());
@@ -178,7 +189,9 @@ impl TlsListeners {
                     }
                     tls.log_certificates(now);
                 }
-                Err(why) => error!(listener = %tls.listener.name, "keeping the previous key store: {why}"),
+                Err(why) => {
+                    error!(listener = %tls.listener.name, "keeping the previous key store: {why}")
+                }
             }
         }
     }
@@ -197,7 +210,8 @@ impl TlsListeners {
 }
 
 impl TlsListener {
-    /// Returns the identity of the listener with these settings, if its stores have changed. It has the current revocation lists.
+    /// Returns the identity of the listener with these settings, if its stores have changed. It has
+    /// the current revocation lists.
     fn next(
         &self,
         config: &EffectiveConfig,
@@ -229,9 +243,10 @@ impl TlsListener {
         Ok(Some((loaded, next)))
     }
 
-    /// Like [`Self::next`], but a controller listener rejects replaced store files whose certificate authority is
-    /// incompatible with the current one, because other nodes replace their files at different times. Validation of a
-    /// configuration change skips this check, because the change may concern another listener.
+    /// Like [`Self::next`], but a controller listener rejects replaced store files whose
+    /// certificate authority is incompatible with the current one, because other nodes replace
+    /// their files at different times. Validation of a configuration change skips this check,
+    /// because the change may concern another listener.
     fn next_to_apply(
         &self,
         config: &EffectiveConfig,
@@ -248,12 +263,16 @@ impl TlsListener {
         Ok(next)
     }
 
-    /// Applies changed revocation lists to the current stores. A separate step, so that a damaged file delays neither a
-    /// revocation nor a renewal.
+    /// Applies changed revocation lists to the current stores. A separate step, so that a damaged
+    /// file delays neither a revocation nor a renewal.
     fn reload_lists(&self, now: UnixTime) {
         let listener = &self.listener.name;
         let mut loaded = self.loaded.lock();
-        let lists = loaded.settings.revocation_lists.as_deref().and_then(file_stamp);
+        let lists = loaded
+            .settings
+            .revocation_lists
+            .as_deref()
+            .and_then(file_stamp);
         if lists == loaded.lists {
             return;
         }
@@ -276,8 +295,8 @@ impl TlsListener {
         }
     }
 
-    /// Logs the expiry of each certificate, and a warning if the brokers would not trust each other's certificates.
-    /// Apache Kafka does not start in that case.
+    /// Logs the expiry of each certificate, and a warning if the brokers would not trust each
+    /// other's certificates. Apache Kafka does not start in that case.
     fn log_certificates(&self, now: UnixTime) {
         let (identity, listener) = (self.identity.load(), &self.listener.name);
         let now_s = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
@@ -312,7 +331,8 @@ impl Loaded {
         let [old_keys, old_trust] = before.stores;
         let (new, old) = (&self.settings, &before.settings);
         let keys = (keys != old_keys || new.keystore != old.keystore).then_some("key store");
-        let trust = (trust != old_trust || new.truststore != old.truststore).then_some("trust store");
+        let trust =
+            (trust != old_trust || new.truststore != old.truststore).then_some("trust store");
         [keys, trust].into_iter().flatten().collect()
     }
 
@@ -336,8 +356,9 @@ fn load(listener: &Listener, config: &EffectiveConfig) -> Result<(Loaded, Identi
     Ok((loaded, identity))
 }
 
-/// Returns whether the stores of the file admit no client that Apache Kafka refuses. It can read stores that Ottla cannot,
-/// but also uses those of the file if a dynamic one is missing. `dynamic` is `None` if the settings are invalid.
+/// Returns whether the stores of the file admit no client that Apache Kafka refuses. It can read
+/// stores that Ottla cannot, but also uses those of the file if a dynamic one is missing. `dynamic`
+/// is `None` if the settings are invalid.
 fn may_fall_back(dynamic: Option<TlsSettings>, of_file: &TlsSettings) -> bool {
     if of_file.client_auth == ClientAuth::None {
         return true;
@@ -348,7 +369,9 @@ fn may_fall_back(dynamic: Option<TlsSettings>, of_file: &TlsSettings) -> bool {
 
     // Apache Kafka resolves a reference to a config provider in a path.
     let is_missing = |store: &StoreLocation| {
-        let path = store.path().filter(|path| !path.to_string_lossy().contains("${"));
+        let path = store
+            .path()
+            .filter(|path| !path.to_string_lossy().contains("${"));
         path.is_some_and(|path| !path.exists())
     };
     let has_missing_store =
@@ -378,13 +401,20 @@ mod tests {
             .push(rcgen::DnType::CommonName, owner);
         let key = rcgen::KeyPair::generate().unwrap();
         let certificate = parameters.self_signed(&key).unwrap();
-        fs::write(path, format!("{}{}", key.serialize_pem(), certificate.pem())).unwrap();
+        fs::write(
+            path,
+            format!("{}{}", key.serialize_pem(), certificate.pem()),
+        )
+        .unwrap();
     }
 
     fn config(path: &Path, more: &[(&str, &str)]) -> EffectiveConfig {
         let path = path.to_string_lossy().into_owned();
         let overrides = [
-            ("listeners", "PLAINTEXT://:9092,SAFE://:9094,CONTROLLER://:9093"),
+            (
+                "listeners",
+                "PLAINTEXT://:9092,SAFE://:9094,CONTROLLER://:9093",
+            ),
             (
                 "listener.security.protocol.map",
                 "PLAINTEXT:PLAINTEXT,SAFE:SSL,CONTROLLER:PLAINTEXT",
@@ -412,7 +442,8 @@ mod tests {
             .unwrap()
             .to_string();
         assert!(
-            refusal.starts_with("--override: listener.name.safe.ssl.keystore.location: cannot read"),
+            refusal
+                .starts_with("--override: listener.name.safe.ssl.keystore.location: cannot read"),
             "{refusal}"
         );
 
@@ -439,11 +470,17 @@ mod tests {
         write_store(&path, "broker");
         listeners.check(&config).unwrap();
         listeners.apply(&config);
-        assert!(!Arc::ptr_eq(&first, &identity.load()), "the new certificate");
+        assert!(
+            !Arc::ptr_eq(&first, &identity.load()),
+            "the new certificate"
+        );
     }
 
     const TRUST_STORE: &str = "listener.name.safe.ssl.truststore.location";
-    const MUTUAL: [(&str, &str); 2] = [("ssl.client.auth", "required"), ("ssl.truststore.type", "PEM")];
+    const MUTUAL: [(&str, &str); 2] = [
+        ("ssl.client.auth", "required"),
+        ("ssl.truststore.type", "PEM"),
+    ];
 
     /// Returns the file of a node that trusts its own key store.
     fn trusting_itself(folder: &Path) -> Arc<BrokerConfig> {
@@ -471,7 +508,9 @@ mod tests {
         write_store(&trusted, "authority");
         assert!(matches!(
             open().unwrap().check(&file),
-            Err(ReloadError::Replacement(ReplacementError::RemovedTrustStore))
+            Err(ReloadError::Replacement(
+                ReplacementError::RemovedTrustStore
+            ))
         ));
     }
 
@@ -492,8 +531,11 @@ mod tests {
     fn other_settings_than_stores_do_not_change_at_runtime() {
         let folder = tempfile::tempdir().unwrap();
         let node = trusting_itself(folder.path());
-        let listeners =
-            TlsListeners::open(&EffectiveConfig::of_file(node.clone()), Arc::new(SystemClock)).unwrap();
+        let listeners = TlsListeners::open(
+            &EffectiveConfig::of_file(node.clone()),
+            Arc::new(SystemClock),
+        )
+        .unwrap();
         let identity = listeners.identity("SAFE").unwrap();
         let first = identity.load_full();
 
@@ -507,8 +549,11 @@ mod tests {
     fn dynamic_stores_are_regular_files_of_a_limited_size() {
         let folder = tempfile::tempdir().unwrap();
         let node = trusting_itself(folder.path());
-        let listeners =
-            TlsListeners::open(&EffectiveConfig::of_file(node.clone()), Arc::new(SystemClock)).unwrap();
+        let listeners = TlsListeners::open(
+            &EffectiveConfig::of_file(node.clone()),
+            Arc::new(SystemClock),
+        )
+        .unwrap();
         let large = folder.path().join("large");
         fs::File::create(&large).unwrap().set_len(17 << 20).unwrap();
 
@@ -517,14 +562,21 @@ mod tests {
                 ("/dev/null", "not a regular file"),
                 (large.to_str().unwrap(), "larger than 16 MiB"),
             ] {
-                let refusal = listeners.check(&EffectiveConfig::new(node.clone(), [], [(key, path)]));
-                assert!(refusal.unwrap_err().to_string().contains(reason), "{key} {path}");
+                let refusal =
+                    listeners.check(&EffectiveConfig::new(node.clone(), [], [(key, path)]));
+                assert!(
+                    refusal.unwrap_err().to_string().contains(reason),
+                    "{key} {path}"
+                );
             }
         }
     }
 
     /// Returns a revocation list in PEM with these serial numbers.
-    fn revoke(authority: &rcgen::CertifiedIssuer<'static, rcgen::KeyPair>, serials: &[u64]) -> String {
+    fn revoke(
+        authority: &rcgen::CertifiedIssuer<'static, rcgen::KeyPair>,
+        serials: &[u64],
+    ) -> String {
         let entry = |serial: &u64| rcgen::RevokedCertParams {
             serial_number: (*serial).into(),
             revocation_time: rcgen::date_time_ymd(2020, 1, 1),
@@ -547,10 +599,12 @@ mod tests {
         let mut parameters = rcgen::CertificateParams::default();
         parameters.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         let authority =
-            rcgen::CertifiedIssuer::self_signed(parameters, rcgen::KeyPair::generate().unwrap()).unwrap();
+            rcgen::CertifiedIssuer::self_signed(parameters, rcgen::KeyPair::generate().unwrap())
+                .unwrap();
 
         let key_store = |serial: u64| {
-            let mut parameters = rcgen::CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
+            let mut parameters =
+                rcgen::CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
             parameters
                 .distinguished_name
                 .push(rcgen::DnType::CommonName, "broker");
@@ -577,9 +631,13 @@ mod tests {
         fs::write(&list, revoke(&authority, &[7, 8])).unwrap();
         listeners.apply(&config);
         let revoked = TrustError::Server(rustls::CertificateError::Revoked.into());
-        assert_eq!(listeners.check_connection("SAFE", None), Err(revoked.clone()));
+        assert_eq!(
+            listeners.check_connection("SAFE", None),
+            Err(revoked.clone())
+        );
 
-        // The last valid list applies to renewed certificates. The padding changes the size of the file.
+        // The last valid list applies to renewed certificates. The padding changes the size of the
+        // file.
         fs::write(&list, "half a li").unwrap();
         for (serial, padding, expected) in [(9, 100, Ok(())), (8, 200, Err(revoked))] {
             fs::write(&keys, key_store(serial) + &"\n".repeat(padding)).unwrap();

@@ -1,4 +1,5 @@
-//! A file that is read again when it changes. While its contents are invalid, the previous valid contents stay in use.
+//! A file that is read again when it changes. While its contents are invalid, the previous valid
+//! contents stay in use.
 
 use std::error::Error;
 use std::fs;
@@ -32,7 +33,8 @@ impl<T> WatchedFile<T> {
         parse: impl Fn(&[u8]) -> Result<T, E> + Send + Sync + 'static,
     ) -> Result<Self, FileError> {
         let parse = move |contents: &[u8]| parse(contents).map_err(io::Error::other);
-        // The file metadata is read before the contents, so a change in between is detected by the next check.
+        // The file metadata is read before the contents, so a change in between is detected by the
+        // next check.
         let stamp = stamp(&path);
         let first = read(&path, &parse)?;
         Ok(Self {

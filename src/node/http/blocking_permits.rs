@@ -1,7 +1,8 @@
-//! Threads for work that takes a long time or blocks on disk I/O, so that it does not delay requests of Kafka clients.
+//! Threads for work that takes a long time or blocks on disk I/O, so that it does not delay
+//! requests of Kafka clients.
 //!
-//! The threads are not those of tokio's pool. The allocator keeps freed memory for each thread, so large buffers must stay on
-//! a few of them.
+//! The threads are not those of tokio's pool. The allocator keeps freed memory for each thread, so
+//! large buffers must stay on a few of them.
 
 use std::sync::{Arc, mpsc};
 use std::thread;
@@ -45,10 +46,14 @@ impl BlockingPermits {
 }
 
 impl BlockingPermit {
-    /// Runs the work on a thread. Returns `None` if it panicked, or if no thread can be started. If the caller is dropped, the
-    /// work continues and keeps its permit until it is finished. Otherwise a client that repeatedly sends a request and
-    /// disconnects could occupy any number of threads.
-    pub async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    /// Runs the work on a thread. Returns `None` if it panicked, or if no thread can be started. If
+    /// the caller is dropped, the work continues and keeps its permit until it is finished.
+    /// Otherwise a client that repeatedly sends a request and disconnects could occupy any number
+    /// of threads.
+    pub async fn run<T: Send + 'static>(
+        self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
         let (sender, result) = oneshot::channel();
         self.start(Box::new(move || drop(sender.send(work()))))?;
         result.await.ok()

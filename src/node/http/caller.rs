@@ -1,4 +1,5 @@
-//! Origin of a request: the address of the browser and the security of its connection, also behind a reverse proxy.
+//! Origin of a request: the address of the browser and the security of its connection, also behind
+//! a reverse proxy.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -48,7 +49,8 @@ impl Caller {
         Self {
             address,
             host: host.unwrap_or_default().to_owned(),
-            is_https: forwarded("x-forwarded-proto").map_or(socket.has_tls, |scheme| scheme == "https"),
+            is_https: forwarded("x-forwarded-proto")
+                .map_or(socket.has_tls, |scheme| scheme == "https"),
             is_local: socket.is_loopback_listener && address.is_loopback(),
             // The certificate of a proxy must not log in all of its users.
             certified: socket.certified.clone().filter(|_| !is_proxied),
@@ -66,7 +68,8 @@ impl Caller {
     }
 }
 
-/// Returns an IPv4 address unchanged, and the /64 network of an IPv6 address, because one machine usually has all of it.
+/// Returns an IPv4 address unchanged, and the /64 network of an IPv6 address, because one machine
+/// usually has all of it.
 pub fn network_of(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
@@ -74,7 +77,8 @@ pub fn network_of(address: IpAddr) -> IpAddr {
     }
 }
 
-/// Returns the comma-separated entries of all headers with this name. An entry that is not UTF-8 becomes empty.
+/// Returns the comma-separated entries of all headers with this name. An entry that is not UTF-8
+/// becomes empty.
 fn entries<'a>(headers: &'a HeaderMap, name: &str) -> Vec<&'a str> {
     let values = headers.get_all(name).into_iter();
     let entries = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
@@ -83,11 +87,14 @@ fn entries<'a>(headers: &'a HeaderMap, name: &str) -> Vec<&'a str> {
         .collect()
 }
 
-/// An invalid entry becomes the unspecified address, so that it does not get the permissions of the proxy's address.
+/// An invalid entry becomes the unspecified address, so that it does not get the permissions of the
+/// proxy's address.
 fn parse_hop(text: &str) -> IpAddr {
     let with_port = |_| text.parse::<SocketAddr>().map(|address| address.ip());
     let address = text.parse::<IpAddr>().or_else(with_port);
-    address.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.to_canonical())
+    address.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| {
+        address.to_canonical()
+    })
 }
 
 #[cfg(test)]

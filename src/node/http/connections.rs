@@ -1,8 +1,10 @@
-//! Connections that the console's budget does not cover: idle ones, and those of logins, files, scrapes and probes.
+//! Connections that the console's budget does not cover: idle ones, and those of logins, files,
+//! scrapes and probes.
 //!
-//! Their number is limited, but a new connection is never refused. It replaces a connection of the network that has the most, so
-//! a client can only displace itself and clients with more connections. Many clients can share an address, so connections without
-//! a running request are closed first, the least recently used one before the others.
+//! Their number is limited, but a new connection is never refused. It replaces a connection of the
+//! network that has the most, so a client can only displace itself and clients with more
+//! connections. Many clients can share an address, so connections without a running request are
+//! closed first, the least recently used one before the others.
 
 use std::collections::{BTreeMap, HashMap};
 use std::future::pending;
@@ -108,7 +110,13 @@ impl Slots {
 
     fn try_take(&self, network: IpAddr, close: &Arc<Notify>) -> Option<u64> {
         let mut taken = self.taken.lock();
-        if taken.by_id.values().filter(|holder| holder.counts()).count() >= self.count_max {
+        if taken
+            .by_id
+            .values()
+            .filter(|holder| holder.counts())
+            .count()
+            >= self.count_max
+        {
             taken.displace();
             return None;
         }
@@ -180,27 +188,30 @@ impl Drop for Slot {
 }
 
 impl Connection {
-    /// Records that the headers of a request have arrived. Behind a proxy, `network` is that of the proxy's client.
+    /// Records that the headers of a request have arrived. Behind a proxy, `network` is that of the
+    /// proxy's client.
     pub fn record_request(&self, network: IpAddr) {
         self.has_sent_request.store(true, Ordering::Relaxed);
         self.slot
             .update(|holder, number| (holder.network, holder.used) = (network, Some(number)));
     }
 
-    /// Marks a request as running until the guard is dropped. Its body must have arrived, because a client can delay that at no
-    /// cost.
+    /// Marks a request as running until the guard is dropped. Its body must have arrived, because a
+    /// client can delay that at no cost.
     pub fn start_request(self: &Arc<Self>) -> Running {
         self.slot.update(|holder, _| holder.running += 1);
         Running(self.clone())
     }
 
-    /// Exempts the connection from the limit until the guard is dropped, for a request that the budget has admitted.
+    /// Exempts the connection from the limit until the guard is dropped, for a request that the
+    /// budget has admitted.
     pub fn exempt(&self) -> Exemption<'_> {
         self.slot.update(|holder, _| holder.used = None);
         Exemption(self)
     }
 
-    /// Extends the current exemption, and keeps the `account` that covers it, until the connection is closed.
+    /// Extends the current exemption, and keeps the `account` that covers it, until the connection
+    /// is closed.
     pub fn start_stream(&self, account: impl Send + 'static) {
         *self.stream.lock() = Some(Box::new(account));
     }
@@ -209,7 +220,8 @@ impl Connection {
         self.stream.lock().is_some()
     }
 
-    /// Extends a scrape until its page is sent, and counts a large page. Its size grows with the number of partitions.
+    /// Extends a scrape until its page is sent, and counts a large page. Its size grows with the
+    /// number of partitions.
     pub async fn hold_page(self: &Arc<Self>, network: IpAddr, page: String) -> Bytes {
         struct Held {
             page: String,
@@ -259,7 +271,9 @@ pub struct Exemption<'a>(&'a Connection);
 impl Drop for Exemption<'_> {
     fn drop(&mut self) {
         if !self.0.is_streaming() {
-            self.0.slot.update(|holder, number| holder.used = Some(number));
+            self.0
+                .slot
+                .update(|holder, number| holder.used = Some(number));
         }
     }
 }
@@ -285,7 +299,10 @@ mod tests {
         let [other, first, second] = [1, 2, 2].map(|number| admit(number).unwrap());
         first.record_request(network(2));
         assert!(admit(3).is_none());
-        assert_eq!([&other, &first, &second].map(is_displaced), [false, false, true]);
+        assert_eq!(
+            [&other, &first, &second].map(is_displaced),
+            [false, false, true]
+        );
         assert!(admit(3).is_none());
         assert!(!is_displaced(&first), "one is closed at a time");
         drop(second);
@@ -298,7 +315,9 @@ mod tests {
         let admit = || connections.admit(network(1)).now_or_never().map(Arc::new);
         let [login, scrape, mut empty] = [(); 3].map(|()| admit().unwrap());
         let _running = login.start_request();
-        let page = scrape.hold_page(network(1), "page".to_owned()).now_or_never();
+        let page = scrape
+            .hold_page(network(1), "page".to_owned())
+            .now_or_never();
         for _ in 0..10 {
             assert!(admit().is_none() && is_displaced(&empty));
             drop(empty);
@@ -329,7 +348,9 @@ mod tests {
             (connection, page)
         };
         let scrapes = [1, 2, 2, 2, 2].map(scrape);
-        let displaced = scrapes.each_ref().map(|(connection, _)| is_displaced(connection));
+        let displaced = scrapes
+            .each_ref()
+            .map(|(connection, _)| is_displaced(connection));
         assert_eq!(displaced, [false, true, false, false, false]);
     }
 

@@ -19,7 +19,8 @@ pub enum Owner {
 pub struct FairSemaphore {
     count: usize,
     shared: Arc<Semaphore>,
-    /// An owner has at most `count` places in the queue of `shared`, so its other requests do not delay other owners.
+    /// An owner has at most `count` places in the queue of `shared`, so its other requests do not
+    /// delay other owners.
     by_owner: Mutex<HashMap<Owner, Weak<Semaphore>>>,
 }
 
@@ -69,7 +70,11 @@ mod tests {
         let permits = FairSemaphore::new(1);
         let running = permits.acquire(&busy).await;
         let mut queue = [&busy, &busy, &other].map(|owner| Box::pin(permits.acquire(owner)));
-        let mut poll = || queue.each_mut().map(|waiting| waiting.now_or_never().is_some());
+        let mut poll = || {
+            queue
+                .each_mut()
+                .map(|waiting| waiting.now_or_never().is_some())
+        };
         assert_eq!(poll(), [false; 3]);
         drop(running);
         assert_eq!(poll(), [false, false, true]);

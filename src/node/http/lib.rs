@@ -1,7 +1,8 @@
-//! HTTP server for the metrics, the probes and the web console. It limits the connections, threads and time that a client can occupy
-//! (decision 44). A [`Site`] supplies the responses.
+//! HTTP server for the metrics, the probes and the web console. It limits the connections, threads
+//! and time that a client can occupy (decision 44). A [`Site`] supplies the responses.
 //!
-//! Reading order: `server` (sockets, time limits), `connections`, `write_timeout`, `caller`, `fair_semaphore`, `blocking_permits`.
+//! Reading order: `server` (sockets, time limits), `connections`, `write_timeout`, `caller`,
+//! `fair_semaphore`, `blocking_permits`.
 
 mod blocking_permits;
 mod caller;

@@ -3,10 +3,11 @@
 use axum::http::HeaderValue;
 use axum::response::Response;
 
-/// A page loads only its own files and sends data only to this node, even if a record or a name contains HTML.
-const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
-    img-src 'self' data:; font-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
-    require-trusted-types-for 'script'; trusted-types 'none'";
+/// A page loads only its own files and sends data only to this node, even if a record or a name
+/// contains HTML.
+const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' \
+     data:; font-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+     require-trusted-types-for 'script'; trusted-types 'none'";
 
 pub fn with_policies(mut response: Response) -> Response {
     for (name, value) in [

@@ -1,4 +1,5 @@
-//! Listeners and connections. The number of connections, the size of requests and their duration are limited.
+//! Listeners and connections. The number of connections, the size of requests and their duration
+//! are limited.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -32,17 +33,19 @@ use super::write_timeout::WriteTimeout;
 
 /// Limit for the connections of a site that the console's budget does not cover.
 const CONNECTIONS_MAX: usize = 64;
-/// Maximum size of the request line and headers. An authenticating proxy can add a token and cookies of 10 KB each.
+/// Maximum size of the request line and headers. An authenticating proxy can add a token and
+/// cookies of 10 KB each.
 const REQUEST_BYTES_MAX: usize = 32 << 10;
 /// Maximum time from the start of a connection to the end of its first request's headers.
 const FIRST_HEADERS_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Maximum time from one request to the end of the next request's headers.
 const HEADERS_WAIT_MAX: Duration = Duration::from_secs(30);
-/// Maximum duration of a connection without a stream. It is then shut down gracefully, and closed a short time later, so
-/// that a client that does not read cannot occupy a connection forever.
+/// Maximum duration of a connection without a stream. It is then shut down gracefully, and closed a
+/// short time later, so that a client that does not read cannot occupy a connection forever.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(300);
 const LAST_RESPONSE_MAX: Duration = Duration::from_secs(10);
-/// Maximum time for sending a response, or one line of a stream. The metrics of a large node can take up several megabytes.
+/// Maximum time for sending a response, or one line of a stream. The metrics of a large node can
+/// take up several megabytes.
 const RESPONSE_TIME_MAX: Duration = Duration::from_secs(30);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -77,7 +80,8 @@ pub struct Client {
     pub local: SocketAddr,
 }
 
-/// Serves the listeners of one site, which share a connection limit. Returns the bound addresses, and the listeners that have failed.
+/// Serves the listeners of one site, which share a connection limit. Returns the bound addresses,
+/// and the listeners that have failed.
 pub async fn listen(
     listeners: &[Address],
     site: &Site,
@@ -102,7 +106,8 @@ pub async fn listen(
     (addresses, failures)
 }
 
-/// Binds all addresses of the host. For "localhost" and for an empty host, there may be an IPv4 and an IPv6 address.
+/// Binds all addresses of the host. For "localhost" and for an empty host, there may be an IPv4 and
+/// an IPv6 address.
 async fn bind(listener: &Address) -> io::Result<Vec<(SocketAddr, TcpListener)>> {
     let mut bound: Vec<(SocketAddr, TcpListener)> = Vec::new();
     let mut addresses: Vec<SocketAddr> = match (listener.host.as_str(), listener.port) {
@@ -135,7 +140,8 @@ async fn bind(listener: &Address) -> io::Result<Vec<(SocketAddr, TcpListener)>> 
     }
 }
 
-/// With `is_ipv6_only`, an IPv6 socket accepts no IPv4 connections, so an IPv4 socket can have the same port.
+/// With `is_ipv6_only`, an IPv6 socket accepts no IPv4 connections, so an IPv4 socket can have the
+/// same port.
 fn bind_one(address: SocketAddr, is_ipv6_only: bool) -> io::Result<TcpListener> {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
@@ -150,12 +156,16 @@ fn bind_one(address: SocketAddr, is_ipv6_only: bool) -> io::Result<TcpListener> 
 }
 
 async fn accept(listener: TcpListener, site: Site, connections: Arc<Connections>) {
-    let is_loopback_listener = listener.local_addr().is_ok_and(|bound| bound.ip().is_loopback());
+    let is_loopback_listener = listener
+        .local_addr()
+        .is_ok_and(|bound| bound.ip().is_loopback());
     let mut tasks = JoinSet::new();
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
-                let Ok(local) = stream.local_addr() else { continue };
+                let Ok(local) = stream.local_addr() else {
+                    continue;
+                };
                 let socket = Socket {
                     peer,
                     local,

@@ -1,5 +1,5 @@
-//! Connection with a time limit for sending responses. Unsent data stays in this node's memory, and a client that reads
-//! a byte from time to time could keep it there forever.
+//! Connection with a time limit for sending responses. Unsent data stays in this node's memory, and
+//! a client that reads a byte from time to time could keep it there forever.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -12,7 +12,8 @@ use tokio::time::{Sleep, sleep};
 pub struct WriteTimeout<S> {
     stream: S,
     limit: Duration,
-    /// Set when a write blocks for the first time, and cleared when the response is completely written.
+    /// Set when a write blocks for the first time, and cleared when the response is completely
+    /// written.
     deadline: Option<Pin<Box<Sleep>>>,
 }
 
@@ -51,7 +52,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for WriteTimeout<S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
         self.check_deadline(written, cx)
     }

@@ -1,8 +1,9 @@
 //! Connection from this broker to the active controller, in this process or over the network.
 //!
-//! All requests of a broker to its controller go through this module, which hides where the controller runs. Admin
-//! operations run as closures on a controller in this process ([`ControllerLink::write`]). If the controller is on
-//! another node, `api` forwards the requests to it.
+//! All requests of a broker to its controller go through this module, which hides where the
+//! controller runs. Admin operations run as closures on a controller in this process
+//! ([`ControllerLink::write`]). If the controller is on another node, `api` forwards the requests
+//! to it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,25 +29,25 @@ use super::observer::ObserverHandle;
 
 /// Maximum time to search for a controller that responds, as in Kafka's brokers.
 pub const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(60);
-/// Maximum time that the request of a producer or consumer waits for a controller on another node. The later requests of
-/// its connection wait as well, although they may not need a controller.
+/// Maximum time that the request of a producer or consumer waits for a controller on another node.
+/// The later requests of its connection wait as well, although they may not need a controller.
 pub(crate) const CLIENT_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Maximum time that topic creation waits until this node's metadata contains the topics.
 const PUBLISHED_WAIT_MAX: Duration = Duration::from_secs(5);
-/// Time after which a new leader should have been elected: twice the sum of the voters' default fetch timeout and
-/// election timeout.
+/// Time after which a new leader should have been elected: twice the sum of the voters' default
+/// fetch timeout and election timeout.
 const GONE_AFTER: Duration = Duration::from_secs(6);
 /// Interval between checks for an active controller.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]
 pub enum ControllerLink {
-    /// The controller runs in this process and is always called directly, because the quorum cannot have other
-    /// controllers or because this node is not a broker.
+    /// The controller runs in this process and is always called directly, because the quorum cannot
+    /// have other controllers or because this node is not a broker.
     Local(ControllerHandle),
-    /// The controller runs in this process, in a quorum that other controllers can join and leave. While it is the only
-    /// voter, this broker calls it directly. Otherwise this broker sends its requests to the active controller over the
-    /// network.
+    /// The controller runs in this process, in a quorum that other controllers can join and leave.
+    /// While it is the only voter, this broker calls it directly. Otherwise this broker sends its
+    /// requests to the active controller over the network.
     InQuorum(ControllerHandle, Arc<Controllers>),
     Remote(ObserverHandle, Arc<Controllers>),
 }
@@ -65,12 +66,13 @@ pub struct Controllers {
     cluster_id: String,
     /// Broker epoch of this broker; -1 until it has registered.
     epoch: watch::Sender<i64>,
-    /// Separate connection for heartbeats, so that they arrive in time even if the controller is busy with other
-    /// requests.
+    /// Separate connection for heartbeats, so that they arrive in time even if the controller is
+    /// busy with other requests.
     heartbeats: ActiveController,
     /// Connection for forwarded requests and automatic topic creation.
     requests: ActiveController,
-    /// Connection for registrations, producer ids and directory assignments, which must not wait behind forwarded requests.
+    /// Connection for registrations, producer ids and directory assignments, which must not wait
+    /// behind forwarded requests.
     broker_requests: ActiveController,
     /// Number of topic creations that have been in flight for longer than [`CLIENT_WAIT_MAX`].
     overdue_creations: AtomicUsize,
@@ -87,8 +89,10 @@ impl Controllers {
         cluster_id: String,
         request_timeout: Duration,
     ) -> Self {
-        let connection =
-            || ActiveController::new(leader.clone(), settings.clone()).with_request_timeout(request_timeout);
+        let connection = || {
+            ActiveController::new(leader.clone(), settings.clone())
+                .with_request_timeout(request_timeout)
+        };
         Self {
             heartbeats: connection(),
             requests: connection(),
@@ -113,8 +117,8 @@ impl Controllers {
         self.heartbeats.api_versions()
     }
 
-    /// Resolves when no quorum leader has been reachable for longer than an election takes. The majority of the
-    /// controllers is then probably down.
+    /// Resolves when no quorum leader has been reachable for longer than an election takes. The
+    /// majority of the controllers is then probably down.
     pub async fn no_leader_reachable(&self) {
         let controller = self.another_connection();
         while controller.is_there(GONE_AFTER).await {
@@ -132,15 +136,16 @@ impl Controllers {
         self.published.borrow().clone()
     }
 
-    /// Waits for the broker epoch of this broker. The controller rejects requests without a valid one.
+    /// Waits for the broker epoch of this broker. The controller rejects requests without a valid
+    /// one.
     async fn broker_epoch(&self) -> i64 {
         let mut epoch = self.epoch.subscribe();
         let current = epoch.wait_for(|epoch| *epoch >= 0).await;
         current.map_or(-1, |epoch| *epoch)
     }
 
-    /// Returns NOT_CONTROLLER if the response is overdue. The creation then continues in the background, and further
-    /// ones fail at once until it has ended.
+    /// Returns NOT_CONTROLLER if the response is overdue. The creation then continues in the
+    /// background, and further ones fail at once until it has ended.
     async fn create_topics(
         self: &Arc<Self>,
         topics: Vec<CreateTopic>,
@@ -172,15 +177,20 @@ impl Controllers {
     /// Waits until this node's metadata contains the topics, up to a time limit.
     async fn wait_published(&self, names: &[String]) {
         let mut published = self.published.clone();
-        let is_known = |image: &Arc<Image>| names.iter().all(|name| image.topics.by_name(name).is_some());
+        let is_known = |image: &Arc<Image>| {
+            names
+                .iter()
+                .all(|name| image.topics.by_name(name).is_some())
+        };
         // Ignore a timeout: the client does not find the topics yet and retries.
         let _ = timeout(PUBLISHED_WAIT_MAX, published.wait_for(is_known)).await;
     }
 }
 
 impl ControllerLink {
-    /// Like [`ControllerHandle::write`], for requests that this node received as a controller. Returns NOT_CONTROLLER
-    /// if the controller is on another node, because closures cannot be sent over the network.
+    /// Like [`ControllerHandle::write`], for requests that this node received as a controller.
+    /// Returns NOT_CONTROLLER if the controller is on another node, because closures cannot be sent
+    /// over the network.
     pub async fn write<T: Send + 'static>(
         &self,
         operation: impl FnOnce(&mut Controller, &Image, i64) -> Outcome<T> + Send + 'static,
@@ -196,7 +206,9 @@ impl ControllerLink {
     /// Like [`Self::write`], for an operation that can fail as a whole.
     pub async fn try_write<T: Send + 'static>(
         &self,
-        operation: impl FnOnce(&mut Controller, &Image, i64) -> Result<Outcome<T>, Problem> + Send + 'static,
+        operation: impl FnOnce(&mut Controller, &Image, i64) -> Result<Outcome<T>, Problem>
+        + Send
+        + 'static,
     ) -> Result<T, Problem> {
         match self {
             Self::Local(controller) | Self::InQuorum(controller, _) => {
@@ -231,14 +243,17 @@ impl ControllerLink {
     fn route(&self) -> ControllerRoute<'_> {
         match self {
             Self::Local(controller) => ControllerRoute::Local(controller),
-            Self::InQuorum(controller, _) if controller.is_only_voter() => ControllerRoute::Local(controller),
+            Self::InQuorum(controller, _) if controller.is_only_voter() => {
+                ControllerRoute::Local(controller)
+            }
             Self::InQuorum(_, controllers) | Self::Remote(_, controllers) => {
                 ControllerRoute::Remote(controllers)
             }
         }
     }
 
-    /// Returns a receiver for the latest metadata image that all subscribers of this node have applied.
+    /// Returns a receiver for the latest metadata image that all subscribers of this node have
+    /// applied.
     pub fn published(&self) -> watch::Receiver<Arc<Image>> {
         match self {
             Self::Local(controller) | Self::InQuorum(controller, _) => controller.published(),
@@ -269,19 +284,20 @@ impl ControllerLink {
         }
     }
 
-    /// Makes the metadata log fail instead of waiting for disk space or file descriptors. Called before the controlled
-    /// shutdown, which would otherwise wait for it.
+    /// Makes the metadata log fail instead of waiting for disk space or file descriptors. Called
+    /// before the controlled shutdown, which would otherwise wait for it.
     pub fn stop_waiting_for_resources(&self) {
         self.metadata_log().set_waits_for_resources(false);
     }
 
-    /// Returns whether the metadata log waits for disk space or file descriptors, so that the metadata of this node is
-    /// not updated.
+    /// Returns whether the metadata log waits for disk space or file descriptors, so that the
+    /// metadata of this node is not updated.
     pub fn is_metadata_blocked(&self) -> bool {
         self.metadata_log().is_blocked()
     }
 
-    /// Returns whether the metadata log of this node still contains the deletion of one of these topics. Blocks.
+    /// Returns whether the metadata log of this node still contains the deletion of one of these
+    /// topics. Blocks.
     pub fn has_deleted_any(&self, topic_ids: &BTreeSet<Uuid>) -> bool {
         self.metadata_log().has_deleted_any(topic_ids)
     }
@@ -309,15 +325,16 @@ impl ControllerLink {
                     c.register_broker(image, &request, now_ms)
                 };
                 let epoch = controller.try_write(register).await?;
-                // Store the broker epoch: if other controllers join the quorum later, requests go over the network and
-                // must contain the epoch.
+                // Store the broker epoch: if other controllers join the quorum later, requests go
+                // over the network and must contain the epoch.
                 if let Self::InQuorum(_, controllers) = self {
                     controllers.epoch.send_replace(epoch);
                 }
                 Ok(epoch)
             }
             ControllerRoute::Remote(controllers) => {
-                let (requests, cluster_id) = (&controllers.broker_requests, &controllers.cluster_id);
+                let (requests, cluster_id) =
+                    (&controllers.broker_requests, &controllers.cluster_id);
                 let registered = requests.register_broker(cluster_id, &request, RESPONSE_WAIT_MAX);
                 let epoch = registered.await?;
                 controllers.epoch.send_replace(epoch);
@@ -326,14 +343,18 @@ impl ControllerLink {
         }
     }
 
-    /// Sends a heartbeat with the metadata offset of this node. `limit` is the request timeout for a controller on
-    /// another node.
-    pub async fn heartbeat(&self, request: Heartbeat, limit: Duration) -> Result<HeartbeatResponse, Problem> {
+    /// Sends a heartbeat with the metadata offset of this node. `limit` is the request timeout for
+    /// a controller on another node.
+    pub async fn heartbeat(
+        &self,
+        request: Heartbeat,
+        limit: Duration,
+    ) -> Result<HeartbeatResponse, Problem> {
         match self.route() {
             ControllerRoute::Local(controller) => {
                 let beat = move |c: &mut Controller, image: &Image, now_ms| {
-                    // A controller in this process publishes its metadata to this broker directly, so the broker is
-                    // always up to date.
+                    // A controller in this process publishes its metadata to this broker directly,
+                    // so the broker is always up to date.
                     let request = Heartbeat {
                         current_metadata_offset: image.offset,
                         ..request
@@ -356,13 +377,19 @@ impl ControllerLink {
         match self.route() {
             ControllerRoute::Local(controller) => {
                 let allocate = move |c: &mut Controller, image: &Image, _| {
-                    let epoch = image.brokers.get(&broker_id).map_or(-1, |broker| broker.epoch);
+                    let epoch = image
+                        .brokers
+                        .get(&broker_id)
+                        .map_or(-1, |broker| broker.epoch);
                     c.allocate_producer_ids(image, broker_id, epoch)
                 };
                 controller.try_write(allocate).await
             }
             ControllerRoute::Remote(controllers) => {
-                let (requests, epoch) = (&controllers.broker_requests, controllers.broker_epoch().await);
+                let (requests, epoch) = (
+                    &controllers.broker_requests,
+                    controllers.broker_epoch().await,
+                );
                 requests
                     .allocate_producer_ids(broker_id, epoch, RESPONSE_WAIT_MAX)
                     .await
@@ -370,8 +397,8 @@ impl ControllerLink {
         }
     }
 
-    /// Reports the log directory of each of these replicas of a broker. Below `metadata.version` 3.7-IV2, nothing is sent;
-    /// the broker reports all its replicas after the upgrade.
+    /// Reports the log directory of each of these replicas of a broker. Below `metadata.version`
+    /// 3.7-IV2, nothing is sent; the broker reports all its replicas after the upgrade.
     pub async fn assign_replicas_to_dirs(
         &self,
         broker_id: i32,
@@ -383,11 +410,14 @@ impl ControllerLink {
         match self.route() {
             ControllerRoute::Local(controller) => {
                 let assign = move |c: &mut Controller, image: &Image, _| {
-                    let epoch = image.brokers.get(&broker_id).map_or(-1, |broker| broker.epoch);
+                    let epoch = image
+                        .brokers
+                        .get(&broker_id)
+                        .map_or(-1, |broker| broker.epoch);
                     c.assign_replicas_to_dirs(image, broker_id, epoch, &replicas)
                 };
-                // Errors of single replicas can be ignored: the controller rejects only replicas that are being
-                // deleted, and this broker will receive their deletion.
+                // Errors of single replicas can be ignored: the controller rejects only replicas
+                // that are being deleted, and this broker will receive their deletion.
                 let assigned = controller.try_write(assign).await;
                 assigned.map(drop).map_err(|problem| problem.code)
             }
@@ -399,17 +429,21 @@ impl ControllerLink {
                 } else {
                     &controllers.heartbeats
                 };
-                let assigned =
-                    connection.assign_replicas_to_dirs(broker_id, epoch, &replicas, RESPONSE_WAIT_MAX);
+                let assigned = connection.assign_replicas_to_dirs(
+                    broker_id,
+                    epoch,
+                    &replicas,
+                    RESPONSE_WAIT_MAX,
+                );
                 assigned.await.map_err(|problem| problem.code)
             }
         }
     }
 
-    /// Creates topics that this broker needs, or that are created automatically for a client. This node's metadata
-    /// contains them when this returns. A controller in this process checks `permit` (see
-    /// [`ottla_metadata::controller::Permit`]); a controller on another node applies the ACLs and the quota of
-    /// `client`, or those of this broker if there is none.
+    /// Creates topics that this broker needs, or that are created automatically for a client. This
+    /// node's metadata contains them when this returns. A controller in this process checks
+    /// `permit` (see [`ottla_metadata::controller::Permit`]); a controller on another node applies
+    /// the ACLs and the quota of `client`, or those of this broker if there is none.
     pub async fn create_topics(
         &self,
         topics: Vec<CreateTopic>,

@@ -1,5 +1,5 @@
-//! Small files of Ottla next to Apache Kafka's, which ignores them. They contain their bytes twice, so that a torn or damaged file
-//! is detected.
+//! Small files of Ottla next to Apache Kafka's, which ignores them. They contain their bytes twice,
+//! so that a torn or damaged file is detected.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -23,7 +23,11 @@ pub(crate) fn replace(disk: &Disk, path: &Path, bytes: &[u8]) -> Result<(), Stor
 /// Overwrites the file in place, without a sync. `bytes` must always have the same length.
 pub(crate) fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<File> {
     let mut options = OpenOptions::new();
-    let mut file = options.write(true).create(true).truncate(false).open(path)?;
+    let mut file = options
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(path)?;
     file.write_all(&bytes.repeat(2))?;
     Ok(file)
 }

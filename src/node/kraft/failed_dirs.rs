@@ -1,5 +1,5 @@
-//! Failed log directories, and whether the controller knows of them. Until it does, their partitions keep a leader that
-//! cannot write.
+//! Failed log directories, and whether the controller knows of them. Until it does, their
+//! partitions keep a leader that cannot write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,15 +13,16 @@ pub struct FailedDirs {
     dirs: Arc<LogDirs>,
     /// Notifies the task that reports failures to the controller.
     changed: Arc<Notify>,
-    /// Failed directories that the controller has acknowledged. The channel also signals a change when another
-    /// directory fails.
+    /// Failed directories that the controller has acknowledged. The channel also signals a change
+    /// when another directory fails.
     acknowledged: Arc<watch::Sender<Vec<Uuid>>>,
     /// `log.dir.failure.timeout.ms`
     unacknowledged_max: Duration,
 }
 
 impl FailedDirs {
-    /// Starts to watch these directories for failures. Must be called only once for the same directories.
+    /// Starts to watch these directories for failures. Must be called only once for the same
+    /// directories.
     pub fn watch(dirs: Arc<LogDirs>, unacknowledged_max: Duration) -> Self {
         let (changed, acknowledged) = (Arc::new(Notify::new()), Arc::new(watch::Sender::default()));
         let senders = (changed.clone(), acknowledged.clone());
@@ -56,7 +57,8 @@ impl FailedDirs {
         });
     }
 
-    /// Resolves, with the reason, when this broker should stop so that other brokers can take over its partitions.
+    /// Resolves, with the reason, when this broker should stop so that other brokers can take over
+    /// its partitions.
     pub async fn must_stop(&self) -> &'static str {
         let mut acknowledged = self.acknowledged.subscribe();
         let mut unacknowledged_since = None;
@@ -154,7 +156,12 @@ mod tests {
         let failed = vec![failures.dirs.dirs()[1].id()];
         assert_eq!(failures.ids(), failed);
         let started = Instant::now();
-        assert!(failures.must_stop().await.contains("log.dir.failure.timeout.ms"));
+        assert!(
+            failures
+                .must_stop()
+                .await
+                .contains("log.dir.failure.timeout.ms")
+        );
         assert_eq!(started.elapsed().as_secs(), 30);
         // Once the controller has acknowledged the failure, the timeout no longer applies.
         failures.record_acknowledged(failed);

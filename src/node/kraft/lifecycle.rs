@@ -1,10 +1,11 @@
-//! Lifecycle of this broker in the cluster: registered and fenced, unfenced and serving, in controlled shutdown,
-//! stopped.
+//! Lifecycle of this broker in the cluster: registered and fenced, unfenced and serving, in
+//! controlled shutdown, stopped.
 //!
-//! It sends registrations and heartbeats to the controller, in this process or on another node. A broker can lose its
-//! registration while it runs: it was unregistered by an administrator, or another process with the same `node.id`
-//! registered while this one sent no heartbeats. As in Kafka, an unregistered broker returns only with a restart. A
-//! replaced broker stops, because clients might confuse the two processes.
+//! It sends registrations and heartbeats to the controller, in this process or on another node. A
+//! broker can lose its registration while it runs: it was unregistered by an administrator, or
+//! another process with the same `node.id` registered while this one sent no heartbeats. As in
+//! Kafka, an unregistered broker returns only with a restart. A replaced broker stops, because
+//! clients might confuse the two processes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -46,10 +47,12 @@ pub struct Identity {
     pub registration_timeout_ms: u64,
 }
 
-/// Returns the broker epoch of the previous process if all log directories have all its writes, and -1 otherwise. The controller
-/// then keeps the broker in its ELRs.
+/// Returns the broker epoch of the previous process if all log directories have all its writes, and
+/// -1 otherwise. The controller then keeps the broker in its ELRs.
 pub fn previous_broker_epoch(dirs: &[Arc<LogDir>]) -> i64 {
-    let mut epochs = dirs.iter().map(|dir| dir.previous_broker_epoch().unwrap_or(-1));
+    let mut epochs = dirs
+        .iter()
+        .map(|dir| dir.previous_broker_epoch().unwrap_or(-1));
     let first = epochs.next().unwrap_or(-1);
     if epochs.all(|epoch| epoch == first) {
         first
@@ -86,10 +89,11 @@ pub struct BrokerLifecycle {
 }
 
 impl BrokerLifecycle {
-    /// Registers the broker. The controller keeps it fenced until the first heartbeat of [`Self::send_heartbeats`].
+    /// Registers the broker. The controller keeps it fenced until the first heartbeat of
+    /// [`Self::send_heartbeats`].
     ///
-    /// All errors are retried, because their causes can end: the session of a previous incarnation expires, or an operator
-    /// unregisters another broker or adds an ACL.
+    /// All errors are retried, because their causes can end: the session of a previous incarnation
+    /// expires, or an operator unregisters another broker or adds an ACL.
     pub async fn register(controller: ControllerLink, identity: Identity) -> Result<Self, Problem> {
         let request = identity.registration();
         let deadline = Instant::now() + Duration::from_millis(identity.registration_timeout_ms);
@@ -139,31 +143,42 @@ impl BrokerLifecycle {
                 .get(&self.identity.broker_id)
                 .is_some_and(is_successor)
         };
-        if self.controller.published().wait_for(has_successor).await.is_err() {
+        if self
+            .controller
+            .published()
+            .wait_for(has_successor)
+            .await
+            .is_err()
+        {
             // The node no longer receives metadata and stops.
             std::future::pending().await
         }
     }
 
-    /// Makes [`Self::send_heartbeats`] end after the heartbeat in flight. A cancelled heartbeat could still reach the
-    /// controller after the shutdown request and unfence this broker again.
+    /// Makes [`Self::send_heartbeats`] end after the heartbeat in flight. A cancelled heartbeat
+    /// could still reach the controller after the shutdown request and unfence this broker again.
     pub fn end_heartbeats(&self) {
         self.is_leaving.send_replace(true);
     }
 
-    /// Sends heartbeats until [`Self::end_heartbeats`] is called. Each heartbeat requests that this broker is unfenced.
-    /// The controller does this once the broker has read the metadata log up to its own registration, and then elects
-    /// leaders for partitions without one.
+    /// Sends heartbeats until [`Self::end_heartbeats`] is called. Each heartbeat requests that this
+    /// broker is unfenced. The controller does this once the broker has read the metadata log up to
+    /// its own registration, and then elects leaders for partitions without one.
     ///
-    /// The next heartbeat is sent on time even if the previous response is late, because the session of a busy broker
-    /// must not expire. Responses can be late because a controller in this process responds only after the node has
-    /// applied all earlier metadata changes.
+    /// The next heartbeat is sent on time even if the previous response is late, because the
+    /// session of a busy broker must not expire. Responses can be late because a controller in this
+    /// process responds only after the node has applied all earlier metadata changes.
     ///
     /// Some metadata changes cause an additional heartbeat: see `report_is_due`.
-    pub async fn send_heartbeats(&self, dir_failures: &FailedDirs, report: impl Fn() -> ReplicaReport) {
+    pub async fn send_heartbeats(
+        &self,
+        dir_failures: &FailedDirs,
+        report: impl Fn() -> ReplicaReport,
+    ) {
         let mut was_fenced = true;
         let every = Duration::from_millis(self.identity.heartbeat_interval_ms);
-        // A request to a controller that does not respond times out before the next heartbeat is due.
+        // A request to a controller that does not respond times out before the next heartbeat is
+        // due.
         let limit = every * 3 / 4;
         let mut interval = interval(every);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -179,7 +194,8 @@ impl BrokerLifecycle {
             reported_offset = published.borrow_and_update().offset;
             reported_cordons = self.cordoned_dirs();
             if self.controller.is_metadata_blocked() {
-                // This broker would not notice that it has become a leader, so its session must expire.
+                // This broker would not notice that it has become a leader, so its session must
+                // expire.
                 continue;
             }
             let beat = Heartbeat {
@@ -189,8 +205,8 @@ impl BrokerLifecycle {
             };
             let response = self.heartbeat(&beat, limit);
             let result = match self.controller.remote_controllers() {
-                // The request has its own timeout. A second one here could expire while a new connection is being
-                // opened.
+                // The request has its own timeout. A second one here could expire while a new
+                // connection is being opened.
                 Some(_) => Ok(response.await),
                 None => timeout(every, response).await,
             };
@@ -215,7 +231,8 @@ impl BrokerLifecycle {
                 }
                 Ok(Err(problem)) if problem.code == ErrorCode::StaleBrokerEpoch => {
                     warn!(
-                        "this broker is no longer registered; stop it, or restart it unless another broker has its node.id"
+                        "this broker is no longer registered; stop it, or restart it unless \
+                         another broker has its node.id"
                     );
                 }
                 Ok(Err(problem)) if problem.code == ErrorCode::NotController => {
@@ -227,9 +244,10 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Resolves when the cordoned log directories have changed, or when this node has applied metadata after
-    /// `reported_offset` while another broker is in controlled shutdown. The controller lets that broker stop only after
-    /// the heartbeats of all others have confirmed that they know the new leaders of its partitions.
+    /// Resolves when the cordoned log directories have changed, or when this node has applied
+    /// metadata after `reported_offset` while another broker is in controlled shutdown. The
+    /// controller lets that broker stop only after the heartbeats of all others have confirmed that
+    /// they know the new leaders of its partitions.
     async fn report_is_due(
         &self,
         published: &mut watch::Receiver<Arc<Image>>,
@@ -241,7 +259,8 @@ impl BrokerLifecycle {
         };
         let awaits_report = |image: &Arc<Image>| {
             self.cordoned_dirs() != reported_cordons
-                || (image.offset > reported_offset && image.brokers.values().any(|broker| is_leaving(broker)))
+                || (image.offset > reported_offset
+                    && image.brokers.values().any(|broker| is_leaving(broker)))
         };
         if published.wait_for(awaits_report).await.is_err() {
             // The node no longer receives metadata and stops.
@@ -254,8 +273,8 @@ impl BrokerLifecycle {
         cordoned.map(|dir| dir.id()).collect()
     }
 
-    /// Returns whether `metadata.version` has been raised to 3.7-IV2 since this broker registered. Earlier
-    /// registrations contain no log directories (KIP-858).
+    /// Returns whether `metadata.version` has been raised to 3.7-IV2 since this broker registered.
+    /// Earlier registrations contain no log directories (KIP-858).
     fn lacks_log_dirs(&self) -> bool {
         let image = self.controller.image();
         let own = image.brokers.get(&self.identity.broker_id);
@@ -263,8 +282,8 @@ impl BrokerLifecycle {
             && own.is_some_and(|own| own.epoch == self.epoch() && own.directories.is_empty())
     }
 
-    /// Registers this process again, now with its log directories. The broker keeps its epoch and is not fenced. After
-    /// a failure, the next heartbeat triggers another attempt.
+    /// Registers this process again, now with its log directories. The broker keeps its epoch and
+    /// is not fenced. After a failure, the next heartbeat triggers another attempt.
     async fn register_log_dirs(&self, failed_dirs: &[Uuid], limit: Duration) {
         let mut request = self.identity.registration();
         request.log_dirs.retain(|dir| !failed_dirs.contains(dir));
@@ -281,8 +300,9 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Hands over all partitions that this broker leads. Returns when the controller allows the broker to stop, or when there is no controller
-    /// any more: when a whole cluster is stopped, the last nodes have no controller to respond to them.
+    /// Hands over all partitions that this broker leads. Returns when the controller allows the
+    /// broker to stop, or when there is no controller any more: when a whole cluster is stopped,
+    /// the last nodes have no controller to respond to them.
     pub async fn controlled_shutdown(&self) -> Result<(), Problem> {
         let Some(controllers) = self.controller.remote_controllers() else {
             return self.leave().await;
@@ -300,14 +320,18 @@ impl BrokerLifecycle {
             want_shut_down: true,
             ..Heartbeat::default()
         };
-        while !self.heartbeat(&beat, RESPONSE_WAIT_MAX).await?.should_shut_down {
+        while !self
+            .heartbeat(&beat, RESPONSE_WAIT_MAX)
+            .await?
+            .should_shut_down
+        {
             sleep(Duration::from_millis(RETRY_INTERVAL_MS)).await;
         }
         Ok(())
     }
 
-    /// Sends one heartbeat with the id and the epoch of this broker. `limit` is the request timeout for a controller on
-    /// another node.
+    /// Sends one heartbeat with the id and the epoch of this broker. `limit` is the request timeout
+    /// for a controller on another node.
     pub(super) async fn heartbeat(
         &self,
         beat: &Heartbeat,

@@ -1,4 +1,5 @@
-//! HTTP endpoints for monitoring systems and orchestrators: Prometheus [`metrics`], the health [`Probes`] and Strimzi's broker state.
+//! HTTP endpoints for monitoring systems and orchestrators: Prometheus [`metrics`], the health
+//! [`Probes`] and Strimzi's broker state.
 
 pub mod metrics;
 mod probes;

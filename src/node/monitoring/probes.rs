@@ -1,4 +1,5 @@
-//! HTTP probes on `ottla.probe.listeners`, which need no authentication, and the endpoint of Strimzi's Kafka Agent.
+//! HTTP probes on `ottla.probe.listeners`, which need no authentication, and the endpoint of
+//! Strimzi's Kafka Agent.
 //!
 //! They run for the whole life of the process, also during log recovery and without a quorum.
 
@@ -20,7 +21,8 @@ pub enum NodeState {
     LoadingLogs,
     /// A broker waits until it is unfenced, and a controller until it has caught up.
     Fenced,
-    /// The broker serves clients, but this number of its replicas has not been in the ISR since its start.
+    /// The broker serves clients, but this number of its replicas has not been in the ISR since its
+    /// start.
     Lagging(usize),
     Ready,
     ShuttingDown,
@@ -43,7 +45,8 @@ impl NodeStatus {
         loaded
     }
 
-    /// Responds to `/live`, to `/started` (the node serves requests) and to `/ready` (the next node can be restarted).
+    /// Responds to `/live`, to `/started` (the node serves requests) and to `/ready` (the next node
+    /// can be restarted).
     fn probe(&self, path: &str) -> (StatusCode, String) {
         let state = *self.0.lock();
         let passes = match path {
@@ -75,7 +78,8 @@ impl NodeStatus {
         )
     }
 
-    /// Responds with Kafka's BrokerState. Strimzi's operator does not restart a broker in the state RECOVERY.
+    /// Responds with Kafka's BrokerState. Strimzi's operator does not restart a broker in the state
+    /// RECOVERY.
     fn broker_state(&self, path: &str) -> (StatusCode, String) {
         let code = match *self.0.lock() {
             NodeState::LoadingMetadata | NodeState::Fenced => 1,
@@ -104,7 +108,11 @@ impl Probes {
     }
 
     /// Serves the endpoint of the Kafka Agent over TLS.
-    pub async fn serve_agent(&mut self, listener: Address, tls: Arc<ServerConfig>) -> io::Result<()> {
+    pub async fn serve_agent(
+        &mut self,
+        listener: Address,
+        tls: Arc<ServerConfig>,
+    ) -> io::Result<()> {
         self.listen(&[listener], NodeStatus::broker_state, Some(Tls::Fixed(tls)))
             .await
     }
@@ -116,7 +124,8 @@ impl Probes {
         tls: Option<Tls>,
     ) -> io::Result<()> {
         let status = self.status.clone();
-        let router = Router::new().fallback(move |uri: Uri| async move { respond(&status, uri.path()) });
+        let router =
+            Router::new().fallback(move |uri: Uri| async move { respond(&status, uri.path()) });
         let site = Site {
             router,
             tls,
@@ -139,10 +148,14 @@ mod tests {
     #[test]
     fn a_node_in_recovery_is_live_and_must_not_be_restarted() {
         let status = NodeStatus::default();
-        let passed = || ["/live", "/started", "/ready"].map(|path| status.probe(path).0.is_success());
+        let passed =
+            || ["/live", "/started", "/ready"].map(|path| status.probe(path).0.is_success());
         status.set(NodeState::LoadingLogs);
         assert_eq!(passed(), [true, false, false]);
-        assert_eq!(status.broker_state("/v1/broker-state/").1, r#"{"brokerState":2}"#);
+        assert_eq!(
+            status.broker_state("/v1/broker-state/").1,
+            r#"{"brokerState":2}"#
+        );
         status.set(NodeState::Lagging(1));
         assert_eq!(passed(), [true, true, false]);
     }

@@ -1,10 +1,12 @@
-//! Connection limits: the number of open connections and the rate of new ones, in total, per listener and per address.
+//! Connection limits: the number of open connections and the rate of new ones, in total, per
+//! listener and per address.
 //!
-//! As in Kafka, a listener that has reached its limit stops accepting, and new connections wait in the system's
-//! backlog. A connection from an address with too many connections is closed immediately; one that exceeds a rate is
-//! closed after a delay, because the client would reconnect at once. If `max.connections` is exceeded, because it was
-//! lowered or a broker connected, unauthenticated or idle connections are closed. Exceeding the limit of a single
-//! listener does not close connections.
+//! As in Kafka, a listener that has reached its limit stops accepting, and new connections wait in
+//! the system's backlog. A connection from an address with too many connections is closed
+//! immediately; one that exceeds a rate is closed after a delay, because the client would reconnect
+//! at once. If `max.connections` is exceeded, because it was lowered or a broker connected,
+//! unauthenticated or idle connections are closed. Exceeding the limit of a single listener does
+//! not close connections.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -35,8 +37,8 @@ pub struct Admission {
     pub connections_per_ip_max: usize,
     /// `max.connections.per.ip.overrides`
     pub connections_per_ip_overrides: HashMap<IpAddr, usize>,
-    /// Maximum number of open connections before each new one closes the longest-idle one, so that idle clients do not
-    /// use up the limit on open files.
+    /// Maximum number of open connections before each new one closes the longest-idle one, so that
+    /// idle clients do not use up the limit on open files.
     pub open_connections_max: usize,
     /// Replaces `open_connections_max` for the controller listeners.
     pub open_controller_connections_max: usize,
@@ -149,7 +151,8 @@ pub struct ListenerStats {
     pub failed_tls_handshakes: u64,
 }
 
-/// Connection counts of a node. Broker and controller listeners are counted separately, as in Kafka.
+/// Connection counts of a node. Broker and controller listeners are counted separately, as in
+/// Kafka.
 #[derive(Clone, Debug)]
 pub struct ConnectionCounts {
     brokers: Arc<ConnectionCount>,
@@ -219,9 +222,14 @@ pub struct ConnectionPermit {
 }
 
 impl ConnectionPermit {
-    /// Records that the TLS handshake and the SASL authentication are complete, as far as the listener requires them.
+    /// Records that the TLS handshake and the SASL authentication are complete, as far as the
+    /// listener requires them.
     pub fn record_login(&self) {
-        self.count.open.lock().connections.record_login(&self.activity);
+        self.count
+            .open
+            .lock()
+            .connections
+            .record_login(&self.activity);
     }
 }
 
@@ -256,7 +264,10 @@ impl ConnectionCount {
     /// Closes idle connections if `max.connections` is exceeded.
     fn evict_idle(&self) {
         let admission = self.admission.load();
-        let connections_max = admission.all.connections_max.min(admission.open_connections_max);
+        let connections_max = admission
+            .all
+            .connections_max
+            .min(admission.open_connections_max);
         let mut open = self.open.lock();
         let excess = open.total.saturating_sub(connections_max);
         let count = open.connections.evict(excess, connections_max);
@@ -268,7 +279,8 @@ impl ConnectionCount {
                 count,
                 connections_max,
                 held_back,
-                "too many open connections (max.connections, or the limit on open files): closed unauthenticated or idle ones"
+                "too many open connections (max.connections, or the limit on open files): closed \
+                 unauthenticated or idle ones"
             );
         }
     }
@@ -362,7 +374,10 @@ impl ConnectionCount {
         if let Some(refusal) = self.refuses_often(&mut open, &admission, listener, ip) {
             return Some(Err(refusal));
         }
-        let (of_ip, of_ip_max) = (open.by_ip.get(&ip).copied().unwrap_or(0), admission.of_ip(ip));
+        let (of_ip, of_ip_max) = (
+            open.by_ip.get(&ip).copied().unwrap_or(0),
+            admission.of_ip(ip),
+        );
         if of_ip >= of_ip_max {
             let why = format!("max.connections.per.ip is {of_ip_max}");
             return Some(Err(AdmissionError::TooMany(why)));
@@ -370,7 +385,8 @@ impl ConnectionCount {
         open.total += 1;
         *open.accepted.entry(listener.to_owned()).or_default() += 1;
         open.by_ip.insert(ip, of_ip + 1);
-        open.by_listener.insert(listener.to_owned(), of_listener + 1);
+        open.by_listener
+            .insert(listener.to_owned(), of_listener + 1);
         Some(Ok(open.connections.add(admission.protects(listener))))
     }
 
@@ -384,7 +400,9 @@ impl ConnectionCount {
         let rates = self.ip_rates.load();
         let limit = rates.by_ip.get(&ip).copied().or(rates.others)?;
         let (windows, now_ms) = (admission.windows, self.now_ms());
-        let rate = open.new_by_ip.get(self.hasher.hash_one(ip), windows, now_ms);
+        let rate = open
+            .new_by_ip
+            .get(self.hasher.hash_one(ip), windows, now_ms);
         rate.record(windows, 1.0, now_ms);
         let wait_ms = rate.wait_ms(windows, limit, now_ms);
         if wait_ms == 0 {
@@ -402,8 +420,9 @@ impl ConnectionCount {
     }
 }
 
-/// Minimum time before a connection above the rate of its address is closed. Kafka's acceptor closes such connections
-/// after its poll of this duration, which slows down a client that reconnects at once.
+/// Minimum time before a connection above the rate of its address is closed. Kafka's acceptor
+/// closes such connections after its poll of this duration, which slows down a client that
+/// reconnects at once.
 const REJECTION_DELAY_MIN: Duration = Duration::from_millis(500);
 
 /// Limits a delay to one sample window.
@@ -426,7 +445,10 @@ impl Drop for ConnectionPermit {
         if let Some(of_listener) = open.by_listener.get_mut(&self.listener.name) {
             *of_listener = of_listener.saturating_sub(1);
         }
-        let left = open.by_ip.get(&self.ip).map_or(0, |open| open.saturating_sub(1));
+        let left = open
+            .by_ip
+            .get(&self.ip)
+            .map_or(0, |open| open.saturating_sub(1));
         if left == 0 {
             open.by_ip.remove(&self.ip);
         } else {
@@ -515,7 +537,10 @@ mod tests {
     async fn listeners_have_their_own_limits_and_brokers_are_exempt() {
         let count = count(Admission {
             all: most(2),
-            listeners: HashMap::from([("SMALL".to_owned(), most(1)), ("BROKERS".to_owned(), most(3))]),
+            listeners: HashMap::from([
+                ("SMALL".to_owned(), most(1)),
+                ("BROKERS".to_owned(), most(3)),
+            ]),
             protected_listener: Some("BROKERS".to_owned()),
             ..Admission::default()
         });
@@ -541,7 +566,8 @@ mod tests {
             sleep(Duration::from_secs(1)).await;
         }
         permits[1].activity.record_request(Instant::now());
-        let has_to_leave = |index: usize| permits[index].activity.eviction().now_or_never().is_some();
+        let has_to_leave =
+            |index: usize| permits[index].activity.eviction().now_or_never().is_some();
         count.set_admission(limited(3));
         assert_eq!([0, 1, 2, 3].map(has_to_leave), [false, false, true, false]);
         // The idle connection is already closing, so no other connection is closed in its place.
@@ -620,8 +646,8 @@ mod tests {
             sleep(Duration::from_secs(1)).await;
             busy.activity.record_request(Instant::now());
             let new = now(&count, "A", ONE).unwrap().unwrap();
-            let has_to_leave =
-                [&busy, &idle, &new].map(|permit| permit.activity.eviction().now_or_never().is_some());
+            let has_to_leave = [&busy, &idle, &new]
+                .map(|permit| permit.activity.eviction().now_or_never().is_some());
             assert_eq!(has_to_leave, [false, true, false]);
             idle = new;
         }

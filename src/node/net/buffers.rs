@@ -1,7 +1,8 @@
 //! Pool of read buffers. A connection has a buffer only while it has bytes to read.
 //!
-//! Returning each buffer to the allocator would make it merge and split its free memory every time, and large buffers
-//! would be mapped and faulted in again. The pool keeps a limited amount of free buffers.
+//! Returning each buffer to the allocator would make it merge and split its free memory every time,
+//! and large buffers would be mapped and faulted in again. The pool keeps a limited amount of free
+//! buffers.
 
 use std::sync::Arc;
 
@@ -13,14 +14,15 @@ use super::limits::NetLimits;
 use super::request_memory::RequestMemory;
 use super::unsent::UnsentResponses;
 
-/// Size of a new buffer. It holds the default socket buffer (`socket.receive.buffer.bytes`), so one read receives many
-/// small requests.
+/// Size of a new buffer. It holds the default socket buffer (`socket.receive.buffer.bytes`), so one
+/// read receives many small requests.
 const BUFFER_BYTES: usize = 128 << 10;
 /// Buffers that have grown for large requests are kept up to this size.
 const BUFFER_BYTES_MAX: usize = 2 << 20;
 /// Limit for the free buffers of a core.
 const FREE_BYTES_MAX: usize = 4 << 20;
-/// The free buffers of all cores take at most `queued.max.request.bytes` divided by this number. With less memory, cores share them.
+/// The free buffers of all cores take at most `queued.max.request.bytes` divided by this number.
+/// With less memory, cores share them.
 const REQUEST_MEMORY_PART: usize = 4;
 
 /// The free buffers of a server, and the limits for what its connections keep in memory.
@@ -50,8 +52,9 @@ impl Default for BufferPool {
 
 impl BufferPool {
     pub fn new(limits: &NetLimits) -> Self {
-        let lists_max =
-            limits.all_request_bytes_max.unwrap_or(usize::MAX) / REQUEST_MEMORY_PART / FREE_BYTES_MAX;
+        let lists_max = limits.all_request_bytes_max.unwrap_or(usize::MAX)
+            / REQUEST_MEMORY_PART
+            / FREE_BYTES_MAX;
         let requests = limits.all_request_bytes_max.map(RequestMemory::new);
         Self {
             requests: requests.map(Arc::new),
@@ -71,7 +74,8 @@ impl BufferPool {
         buffer
     }
 
-    /// Returns a buffer to the pool. If a frame still refers to its memory, the buffer is handed back to the caller.
+    /// Returns a buffer to the pool. If a frame still refers to its memory, the buffer is handed
+    /// back to the caller.
     pub fn recycle(&self, mut buffer: BytesMut) -> Option<BytesMut> {
         buffer.clear();
         if buffer.capacity() > 0 {
@@ -151,7 +155,10 @@ mod tests {
         assert!(pool.recycle(large).is_none());
         assert_eq!(free_bytes(&pool), 0);
         for _ in 0..100 {
-            assert!(pool.recycle(BytesMut::with_capacity(BUFFER_BYTES)).is_none());
+            assert!(
+                pool.recycle(BytesMut::with_capacity(BUFFER_BYTES))
+                    .is_none()
+            );
         }
         assert_eq!(free_bytes(&pool), FREE_BYTES_MAX);
     }

@@ -1,9 +1,10 @@
-//! A connection: one task that reads requests, starts them in order, and writes the responses in order.
+//! A connection: one task that reads requests, starts them in order, and writes the responses in
+//! order.
 //!
-//! Requests that may overlap are started while others are in flight; all others run alone. Pending responses wait in
-//! `in_flight`. While responses wait for the socket, no further request is started, so a client that does not read
-//! occupies a limited amount of memory. The duration of a loop iteration is limited, so that other connections on the same
-//! thread are not delayed.
+//! Requests that may overlap are started while others are in flight; all others run alone. Pending
+//! responses wait in `in_flight`. While responses wait for the socket, no further request is
+//! started, so a client that does not read occupies a limited amount of memory. The duration of a
+//! loop iteration is limited, so that other connections on the same thread are not delayed.
 
 use std::future::{poll_fn, ready};
 use std::io;
@@ -46,9 +47,14 @@ pub enum Closed {
     MidFrame,
     #[error("broker is shutting down")]
     Shutdown,
-    #[error("incomplete request after {0:?}, while others wait for memory (queued.max.request.bytes)")]
+    #[error(
+        "incomplete request after {0:?}, while others wait for memory (queued.max.request.bytes)"
+    )]
     SlowFrame(Duration),
-    #[error("client read no responses for {0:?}, while others wait for memory (queued.max.request.bytes)")]
+    #[error(
+        "client read no responses for {0:?}, while others wait for memory \
+         (queued.max.request.bytes)"
+    )]
     SlowReader(Duration),
     #[error("idle for {0:?} (connections.max.idle.ms)")]
     Idle(Duration),
@@ -132,7 +138,8 @@ enum Never {}
 
 type CloseReason = fn(Duration) -> Closed;
 
-/// After this time, a connection with further pipelined requests lets the other tasks of its thread run.
+/// After this time, a connection with further pipelined requests lets the other tasks of its thread
+/// run.
 const ITERATION_MAX: Duration = Duration::from_millis(1);
 
 /// Interval at which a slow connection checks whether its memory is needed.
@@ -171,11 +178,13 @@ struct Connection<'a, T> {
 enum Admission {
     /// All complete frames have been started. The next one comes from the socket.
     Reading,
-    /// Complete frames may remain in the buffer, because a limit was reached before all were started.
+    /// Complete frames may remain in the buffer, because a limit was reached before all were
+    /// started.
     Buffered,
     /// This request must wait until no other request is in flight.
     Blocked(Bytes),
-    /// No further request starts. The connection closes with this reason after the pending responses are written.
+    /// No further request starts. The connection closes with this reason after the pending
+    /// responses are written.
     Closing(String),
 }
 
@@ -220,11 +229,16 @@ impl<T: Transport> Connection<'_, T> {
         }
     }
 
-    /// The futures that are awaited in every iteration are reused, because registering a new one costs more than
-    /// polling it.
-    async fn next_event(&mut self, mut alarm: Pin<&mut Sleep>, stopping: Pin<&mut impl Future>) -> Event {
+    /// The futures that are awaited in every iteration are reused, because registering a new one
+    /// costs more than polling it.
+    async fn next_event(
+        &mut self,
+        mut alarm: Pin<&mut Sleep>,
+        stopping: Pin<&mut impl Future>,
+    ) -> Event {
         let may_read = self.may_read();
-        // Deadlines usually move later with each request. If the timer fires early, nothing is due and it is set again.
+        // Deadlines usually move later with each request. If the timer fires early, nothing is due
+        // and it is set again.
         let deadline = self.deadline();
         if deadline < alarm.deadline() {
             alarm.as_mut().reset(deadline);
@@ -238,8 +252,8 @@ impl<T: Transport> Connection<'_, T> {
             loaded = loaded(&mut self.loading), if self.loading.is_some() => Event::Loaded(loaded),
             () = writable(&self.transport), if self.may_write() => Event::Writable,
             () = yield_now(), if is_buffered && self.may_start() => Event::NextTurn,
-            // Wait for memory only if a request could be started; otherwise this branch would always be ready and the
-            // loop would spin.
+            // Wait for memory only if a request could be started; otherwise this branch would
+            // always be ready and the loop would spin.
             () = self.inbound.memory(), if self.inbound.lacks_memory() && self.may_start() => Event::NextTurn,
             _ = self.transport.socket().ready(Interest::READABLE), if may_read => Event::Readable,
             _ = stopping => Event::Stop,
@@ -260,7 +274,9 @@ impl<T: Transport> Connection<'_, T> {
     }
 
     fn may_read(&self) -> bool {
-        matches!(self.admission, Admission::Reading) && !self.inbound.lacks_memory() && self.may_start()
+        matches!(self.admission, Admission::Reading)
+            && !self.inbound.lacks_memory()
+            && self.may_start()
     }
 
     fn read(&mut self) -> Result<(), Closed> {
@@ -294,7 +310,9 @@ impl<T: Transport> Connection<'_, T> {
         }
         while self.may_start() {
             let has_next_frame = started > 0 && self.inbound.has_partial_frame();
-            if has_next_frame && second_at.get_or_insert_with(Instant::now).elapsed() >= ITERATION_MAX {
+            if has_next_frame
+                && second_at.get_or_insert_with(Instant::now).elapsed() >= ITERATION_MAX
+            {
                 break;
             }
             let Some(frame) = self.next_request()? else {
@@ -305,8 +323,8 @@ impl<T: Transport> Connection<'_, T> {
             if !self.in_flight.is_empty() {
                 let may_overlap = self.service.may_overlap(&frame);
                 if self.is_exclusive || !may_overlap {
-                    // A queued Fetch must not complete the waiting Fetch before it early. Otherwise, a client that pipelines
-                    // fetches would poll without delay.
+                    // A queued Fetch must not complete the waiting Fetch before it early.
+                    // Otherwise, a client that pipelines fetches would poll without delay.
                     self.info.next_request.set_waiting(!may_overlap);
                     self.admission = Admission::Blocked(frame);
                     break;
@@ -327,7 +345,10 @@ impl<T: Transport> Connection<'_, T> {
                     self.is_exclusive = matches!(response.then, Next::Mute(_));
                     self.in_flight.push_ready(response);
                 }
-                MaybeReady::Later { future, is_exclusive } => {
+                MaybeReady::Later {
+                    future,
+                    is_exclusive,
+                } => {
                     self.is_exclusive = is_exclusive;
                     self.in_flight.push(future, frame_bytes);
                 }
@@ -354,7 +375,9 @@ impl<T: Transport> Connection<'_, T> {
     fn count_login_memory(&mut self) {
         if let Some(claim) = &self.login {
             let buffer_bytes = self.inbound.shrink();
-            claim.set_buffered(buffer_bytes + self.held_request_bytes() + self.outbound.memory_bytes());
+            claim.set_buffered(
+                buffer_bytes + self.held_request_bytes() + self.outbound.memory_bytes(),
+            );
         }
     }
 
@@ -372,7 +395,8 @@ impl<T: Transport> Connection<'_, T> {
             return Ok(Some(frame));
         }
         let frame = match self.inbound.next_frame() {
-            // The previous frame may have completed the authentication, which raises the size limit.
+            // The previous frame may have completed the authentication, which raises the size
+            // limit.
             Err(FrameError::TooLarge { .. }) if self.login.is_some() => {
                 self.record_login();
                 self.inbound.next_frame()?
@@ -395,8 +419,8 @@ impl<T: Transport> Connection<'_, T> {
                 self.frame_started = Some(self.last_active);
             }
         } else {
-            // The rest of the frame may already be in the socket. The client is not slow while the connection does not
-            // read.
+            // The rest of the frame may already be in the socket. The client is not slow while the
+            // connection does not read.
             self.frame_started = None;
         }
     }
@@ -413,8 +437,8 @@ impl<T: Transport> Connection<'_, T> {
         Ok(())
     }
 
-    /// Starts no request until the responses are written and the throttle time has passed. If several requests in flight
-    /// are throttled, the longest delay applies.
+    /// Starts no request until the responses are written and the throttle time has passed. If
+    /// several requests in flight are throttled, the longest delay applies.
     fn mute(&mut self, throttle_ms: u64) {
         self.is_muted_until_written = true;
         if throttle_ms > 0 {
@@ -484,7 +508,8 @@ impl<T: Transport> Connection<'_, T> {
             .fold(idle, Instant::min)
     }
 
-    /// Returns since when the client has kept request memory in use, and the reason to close its connection for that.
+    /// Returns since when the client has kept request memory in use, and the reason to close its
+    /// connection for that.
     fn slowness(&self) -> Option<(Instant, CloseReason)> {
         match (self.frame_started, self.write_stalled) {
             (Some(since), _) if self.inbound.has_claim() => Some((since, Closed::SlowFrame)),
@@ -512,7 +537,8 @@ impl<T: Transport> Connection<'_, T> {
         }
 
         if now >= self.last_active + self.limits.idle_max {
-            // Waiting requests keep the connection open only while its socket is read, which detects a disconnect.
+            // Waiting requests keep the connection open only while its socket is read, which
+            // detects a disconnect.
             let is_waiting = !self.in_flight.is_empty() && self.may_read();
             if !is_waiting {
                 return Err(Closed::Idle(self.limits.idle_max));
@@ -542,8 +568,8 @@ impl<T: Transport> Connection<'_, T> {
         }
     }
 
-    /// The client may have sent a last request before it disconnected, such as LeaveGroup. Requests in flight are
-    /// completed, within a time limit, although their responses are discarded.
+    /// The client may have sent a last request before it disconnected, such as LeaveGroup. Requests
+    /// in flight are completed, within a time limit, although their responses are discarded.
     fn finish_in_flight(self) {
         let Self {
             in_flight, limits, ..
@@ -554,8 +580,9 @@ impl<T: Transport> Connection<'_, T> {
     }
 }
 
-/// Waits for the shutdown of the server. Each poll of the channel takes a lock that all connections share, so it is only polled to register
-/// the task, and after a change. The future must stay in one task.
+/// Waits for the shutdown of the server. Each poll of the channel takes a lock that all connections
+/// share, so it is only polled to register the task, and after a change. The future must stay in
+/// one task.
 async fn shutdown(mut stop: watch::Receiver<bool>) {
     let (changes, mut is_registered) = (stop.clone(), false);
     let mut stopping = pin!(unconstrained(stop.wait_for(|stopping| *stopping)));
@@ -568,8 +595,8 @@ async fn shutdown(mut stop: watch::Receiver<bool>) {
     .await;
 }
 
-/// Waits until the socket accepts more data, after yielding to other tasks if the transport needs that. Errors are
-/// reported by the next write.
+/// Waits until the socket accepts more data, after yielding to other tasks if the transport needs
+/// that. Errors are reported by the next write.
 async fn writable<T: Transport>(transport: &T) {
     if T::TAKES_TURNS {
         yield_now().await;
@@ -578,9 +605,13 @@ async fn writable<T: Transport>(transport: &T) {
 }
 
 /// Waits for the thread that loads a file range.
-async fn loaded(loading: &mut Option<BlockingTask<io::Result<Option<Bytes>>>>) -> io::Result<Option<Bytes>> {
+async fn loaded(
+    loading: &mut Option<BlockingTask<io::Result<Option<Bytes>>>>,
+) -> io::Result<Option<Bytes>> {
     match loading {
-        Some(handle) => handle.await.unwrap_or_else(|error| Err(io::Error::other(error))),
+        Some(handle) => handle
+            .await
+            .unwrap_or_else(|error| Err(io::Error::other(error))),
         None => Ok(None),
     }
 }

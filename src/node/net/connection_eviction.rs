@@ -1,7 +1,9 @@
-//! Open connections with their last activity, to select those to close when `max.connections` is exceeded.
+//! Open connections with their last activity, to select those to close when `max.connections` is
+//! exceeded.
 //!
-//! Connections that have not completed their TLS handshake or SASL authentication are closed first, unless they are
-//! few and recent. Without that exception, new clients would only displace each other.
+//! Connections that have not completed their TLS handshake or SASL authentication are closed first,
+//! unless they are few and recent. Without that exception, new clients would only displace each
+//! other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
@@ -14,7 +16,8 @@ use futures::task::AtomicWaker;
 use thiserror::Error;
 use tokio::time::Instant;
 
-/// Recent unauthenticated connections may use the connection limit divided by this number before they are closed first.
+/// Recent unauthenticated connections may use the connection limit divided by this number before
+/// they are closed first.
 const LOGINS_PART: usize = 16;
 /// Lower bound for that share.
 const LOGINS_MIN: usize = 64;
@@ -24,9 +27,13 @@ const RECENT_LOGIN: Duration = Duration::from_secs(10);
 /// Reason why a connection is closed for the benefit of others.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum Eviction {
-    #[error("closed as unauthenticated or longest idle: too many are open (max.connections, open files)")]
+    #[error(
+        "closed as unauthenticated or longest idle: too many are open (max.connections, open files)"
+    )]
     TooManyConnections,
-    #[error("the client does not read its responses, and those of all clients take too much memory")]
+    #[error(
+        "the client does not read its responses, and those of all clients take too much memory"
+    )]
     UnreadResponses,
     #[error("the client has not authenticated, and all such clients take too much memory")]
     LoginMemory,
@@ -60,7 +67,10 @@ impl ConnectionActivity {
     pub async fn eviction(&self) -> Eviction {
         poll_fn(|context| {
             self.connection.register(context.waker());
-            self.eviction.get().copied().map_or(Poll::Pending, Poll::Ready)
+            self.eviction
+                .get()
+                .copied()
+                .map_or(Poll::Pending, Poll::Ready)
         })
         .await
     }
@@ -80,10 +90,11 @@ pub struct OpenConnections {
     began: Instant,
     next_id: u64,
     unauthenticated: Unauthenticated,
-    /// Those of the inter-broker listener are separate, so that a flood on another listener does not reach them.
+    /// Those of the inter-broker listener are separate, so that a flood on another listener does
+    /// not reach them.
     protected_unauthenticated: Unauthenticated,
-    /// Other connections that may be closed, by `sorted_ms` and id. Requests do not update this order, because that would
-    /// need a lock.
+    /// Other connections that may be closed, by `sorted_ms` and id. Requests do not update this
+    /// order, because that would need a lock.
     by_activity: BTreeMap<(u64, u64), Arc<ConnectionActivity>>,
     /// Ids of the connections that [`Self::evict`] has selected and that are still open.
     evicted: BTreeSet<u64>,
@@ -150,7 +161,8 @@ impl OpenConnections {
         self.evicted.remove(&activity.id);
     }
 
-    /// Signals connections to close, until `count` are closing. Returns how many were not already closing.
+    /// Signals connections to close, until `count` are closing. Returns how many were not already
+    /// closing.
     pub fn evict(&mut self, count: usize, connections_max: usize) -> usize {
         let logins_max = (connections_max / LOGINS_PART).max(LOGINS_MIN);
         let before = self.evicted.len();
@@ -167,10 +179,16 @@ impl OpenConnections {
         self.evicted.len() - before
     }
 
-    /// Removes the oldest unauthenticated connection, unless it is recent and there are at most `logins_max`.
+    /// Removes the oldest unauthenticated connection, unless it is recent and there are at most
+    /// `logins_max`.
     fn take_unauthenticated(&mut self, logins_max: usize) -> Option<Arc<ConnectionActivity>> {
-        let both = [&mut self.protected_unauthenticated, &mut self.unauthenticated];
-        let larger = both.into_iter().max_by_key(|connections| connections.len())?;
+        let both = [
+            &mut self.protected_unauthenticated,
+            &mut self.unauthenticated,
+        ];
+        let larger = both
+            .into_iter()
+            .max_by_key(|connections| connections.len())?;
         let are_many = larger.len() > logins_max;
 
         let oldest = larger.first_entry()?;

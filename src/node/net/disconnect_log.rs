@@ -25,7 +25,8 @@ impl DisconnectLog {
         }
     }
 
-    /// Returns `None` if the line must be suppressed, otherwise the number of lines suppressed in the previous minute.
+    /// Returns `None` if the line must be suppressed, otherwise the number of lines suppressed in
+    /// the previous minute.
     pub fn admit(&self) -> Option<u32> {
         self.0.admit(Instant::now())
     }

@@ -1,7 +1,8 @@
 //! Pending responses of a connection, in the order of the requests.
 //!
-//! Responses are polled concurrently and returned in order. Most connections have a single request in flight, which is
-//! stored directly; the queue for more needs an allocation and several shared counters per entry.
+//! Responses are polled concurrently and returned in order. Most connections have a single request
+//! in flight, which is stored directly; the queue for more needs an allocation and several shared
+//! counters per entry.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -15,7 +16,8 @@ use ottla_wire::{Body, Response};
 pub struct InFlight {
     /// The oldest pending response.
     first: Option<PendingResponse>,
-    /// Completed responses that wait for the first one or for the socket, with the sizes of their requests.
+    /// Completed responses that wait for the first one or for the socket, with the sizes of their
+    /// requests.
     done: VecDeque<(Response, usize)>,
     others: FuturesOrdered<PendingResponse>,
     request_bytes: usize,
@@ -59,14 +61,21 @@ impl InFlight {
         });
     }
 
-    /// Returns the next response. Without `may_respond`, only runs the requests and never completes: other connections may
-    /// depend on them, because the fetches of followers wake each other.
-    pub fn poll_response(&mut self, may_respond: bool, context: &mut Context<'_>) -> Poll<Option<Response>> {
+    /// Returns the next response. Without `may_respond`, only runs the requests and never
+    /// completes: other connections may depend on them, because the fetches of followers wake each
+    /// other.
+    pub fn poll_response(
+        &mut self,
+        may_respond: bool,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Response>> {
         if may_respond {
             return self.poll_next_unpin(context);
         }
-        if let Some(Poll::Ready((mut response, request_bytes))) =
-            self.first.as_mut().map(|first| Pin::new(first).poll(context))
+        if let Some(Poll::Ready((mut response, request_bytes))) = self
+            .first
+            .as_mut()
+            .map(|first| Pin::new(first).poll(context))
         {
             response.body.iter_mut().for_each(Body::release_buffers);
             self.first = None;
@@ -113,8 +122,9 @@ impl Stream for InFlight {
 struct PendingResponse {
     response: Awaited,
     request_bytes: usize,
-    /// Whether this was the oldest pending response when it was added. Any other response may wait long for earlier
-    /// ones, so it releases the buffers of produce requests as soon as it is complete.
+    /// Whether this was the oldest pending response when it was added. Any other response may wait
+    /// long for earlier ones, so it releases the buffers of produce requests as soon as it is
+    /// complete.
     is_first: bool,
 }
 

@@ -1,9 +1,9 @@
 //! Splits the received bytes into frames: a 4-byte size and the request.
 //!
-//! The buffer grows with the received bytes, not with the announced size, so a client that announces 100 MiB and sends
-//! 1 KiB occupies 1 KiB. A frame is a slice of the buffer. Bytes are copied only if a frame is incomplete at the end of
-//! a buffer, for short frames, so that a long poll does not retain a complete buffer, and after a large frame while
-//! request memory is scarce.
+//! The buffer grows with the received bytes, not with the announced size, so a client that
+//! announces 100 MiB and sends 1 KiB occupies 1 KiB. A frame is a slice of the buffer. Bytes are
+//! copied only if a frame is incomplete at the end of a buffer, for short frames, so that a long
+//! poll does not retain a complete buffer, and after a large frame while request memory is scarce.
 
 use std::sync::Arc;
 
@@ -15,10 +15,11 @@ use super::request_memory::{Claim, SHORT_REQUEST_BYTES};
 
 /// Minimum space for a read.
 const READ_BYTES: usize = 16 << 10;
-/// Space for a read if moving a partial frame within the buffer is enough to get it. One system call then receives many
-/// requests, and their responses are sent together.
+/// Space for a read if moving a partial frame within the buffer is enough to get it. One system
+/// call then receives many requests, and their responses are sent together.
 const PREFERRED_READ_BYTES: usize = 64 << 10;
-/// Space reserved for a partial frame before its bytes arrive. Pages that are not written occupy no memory.
+/// Space reserved for a partial frame before its bytes arrive. Pages that are not written occupy no
+/// memory.
 const CLAIM_BYTES: usize = 256 << 10;
 const SIZE_BYTES: usize = 4;
 /// Frames up to this size are copied out of the buffer.
@@ -27,7 +28,8 @@ const SHORT_FRAME_BYTES: usize = 2 << 10;
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum FrameError {
     #[error(
-        "request of {size} bytes exceeds the limit of {max} bytes (socket.request.max.bytes; before authentication sasl.server.max.receive.size)"
+        "request of {size} bytes exceeds the limit of {max} bytes (socket.request.max.bytes; \
+         before authentication sasl.server.max.receive.size)"
     )]
     TooLarge { size: i64, max: usize },
     #[error("invalid request size {0}")]
@@ -35,7 +37,8 @@ pub enum FrameError {
     #[error("TLS client on a listener without TLS (check security.protocol of the client)")]
     Tls,
     #[error(
-        "HTTP request on a Kafka listener; web console and metrics are served at ottla.console.listeners"
+        "HTTP request on a Kafka listener; web console and metrics are served at \
+         ottla.console.listeners"
     )]
     Http,
 }
@@ -46,7 +49,8 @@ pub struct Inbound {
     buffer: BytesMut,
     pool: Arc<BufferPool>,
     request_bytes_max: usize,
-    /// Memory reserved for the partial frame, if `queued.max.request.bytes` limits it and the frame is not short.
+    /// Memory reserved for the partial frame, if `queued.max.request.bytes` limits it and the frame
+    /// is not short.
     claim: Option<Claim>,
     /// Frames before the authentication have a memory limit of their own, and need no claim.
     is_authenticated: bool,
@@ -76,7 +80,8 @@ impl Inbound {
         self.request_bytes_max = request_bytes_max;
     }
 
-    /// Exchanges a read buffer that holds only a few bytes for one of their size. Returns the size of the buffer.
+    /// Exchanges a read buffer that holds only a few bytes for one of their size. Returns the size
+    /// of the buffer.
     pub fn shrink(&mut self) -> usize {
         if self.buffer.len() <= READ_BYTES {
             self.buffer = BytesMut::from(&self.buffer[..]);
@@ -89,7 +94,8 @@ impl Inbound {
         !self.buffer.is_empty()
     }
 
-    /// Returns the next complete frame without its size, or `None` if it is incomplete or there is no memory for it.
+    /// Returns the next complete frame without its size, or `None` if it is incomplete or there is
+    /// no memory for it.
     pub fn next_frame(&mut self) -> Result<Option<Bytes>, FrameError> {
         let Some(size) = self.announced()? else {
             return Ok(None);
@@ -117,14 +123,16 @@ impl Inbound {
         Ok(frame)
     }
 
-    /// Copies the frame and the remaining bytes, so that neither retains more memory than it is counted with.
+    /// Copies the frame and the remaining bytes, so that neither retains more memory than it is
+    /// counted with.
     fn take_login_frame(&mut self, size: usize) -> Bytes {
         let frame = Bytes::copy_from_slice(&self.buffer.split_to(size));
         self.buffer = BytesMut::from(&self.buffer[..]);
         frame
     }
 
-    /// Reserves memory for the received part of a large request of `size` bytes. Returns false if no memory is available.
+    /// Reserves memory for the received part of a large request of `size` bytes. Returns false if
+    /// no memory is available.
     fn has_memory_for(&mut self, size: usize) -> bool {
         let Some(requests) = &self.pool.requests else {
             return true;
@@ -171,7 +179,8 @@ impl Inbound {
             .is_some_and(|requests| requests.is_scarce())
     }
 
-    /// Returns the limit for the next read. Bytes are claimed after they have arrived, so each connection can exceed the memory limit by one read.
+    /// Returns the limit for the next read. Bytes are claimed after they have arrived, so each
+    /// connection can exceed the memory limit by one read.
     pub fn read_bytes_max(&self) -> usize {
         if self.is_memory_scarce() {
             PREFERRED_READ_BYTES
@@ -180,8 +189,8 @@ impl Inbound {
         }
     }
 
-    /// Returns the buffer with space for the next read. The space grows with the received part of the frame, so a large
-    /// frame needs few reads and an announced size alone reserves no memory.
+    /// Returns the buffer with space for the next read. The space grows with the received part of
+    /// the frame, so a large frame needs few reads and an announced size alone reserves no memory.
     pub fn read_buffer(&mut self) -> &mut BytesMut {
         if !self.is_authenticated {
             self.buffer.reserve(READ_BYTES);
@@ -194,7 +203,9 @@ impl Inbound {
             Ok(Some(size)) => (SIZE_BYTES + size).saturating_sub(self.buffer.len()),
             Ok(None) | Err(_) => 0,
         };
-        let claim = missing.min(self.buffer.len().max(CLAIM_BYTES)).max(READ_BYTES);
+        let claim = missing
+            .min(self.buffer.len().max(CLAIM_BYTES))
+            .max(READ_BYTES);
         if !self.buffer.try_reclaim(claim.max(PREFERRED_READ_BYTES)) {
             self.buffer.reserve(claim);
         }
@@ -303,19 +314,27 @@ mod tests {
     #[test]
     fn sizes_out_of_bounds_are_refused() {
         let mut inbound = Inbound::new(Arc::default(), 10);
-        inbound.read_buffer().extend_from_slice(&11i32.to_be_bytes());
+        inbound
+            .read_buffer()
+            .extend_from_slice(&11i32.to_be_bytes());
         assert_eq!(
             inbound.next_frame(),
             Err(FrameError::TooLarge { size: 11, max: 10 })
         );
         let mut inbound = Inbound::new(Arc::default(), 10);
-        inbound.read_buffer().extend_from_slice(&(-1i32).to_be_bytes());
+        inbound
+            .read_buffer()
+            .extend_from_slice(&(-1i32).to_be_bytes());
         assert_eq!(inbound.next_frame(), Err(FrameError::Negative(-1)));
         let mut inbound = Inbound::new(Arc::default(), 10);
-        inbound.read_buffer().extend_from_slice(&[0x16, 3, 1, 2, 0, 1]);
+        inbound
+            .read_buffer()
+            .extend_from_slice(&[0x16, 3, 1, 2, 0, 1]);
         assert_eq!(inbound.next_frame(), Err(FrameError::Tls));
         let mut inbound = Inbound::new(Arc::default(), 10);
-        inbound.read_buffer().extend_from_slice(b"GET / HTTP/1.1\r\n");
+        inbound
+            .read_buffer()
+            .extend_from_slice(b"GET / HTTP/1.1\r\n");
         assert_eq!(inbound.next_frame(), Err(FrameError::Http));
     }
 

@@ -1,13 +1,15 @@
-//! Network layer: listeners, connections and their limits. It handles frames; a [`ottla_wire::service::Service`] answers them.
+//! Network layer: listeners, connections and their limits. It handles frames; a
+//! [`ottla_wire::service::Service`] answers them.
 //!
-//! Each connection is one task (`connection`). It reads frames into a buffer that grows with the bytes received
-//! ([`inbound`], `buffers`), starts the requests in order, tracks those in flight (`in_flight`), and writes the
-//! responses in order with `sendmsg` and `sendfile` (`outbound`) without blocking on a disk (`page_residency`). The
-//! `transport` is plain TCP or `tls`.
+//! Each connection is one task (`connection`). It reads frames into a buffer that grows with the
+//! bytes received ([`inbound`], `buffers`), starts the requests in order, tracks those in flight
+//! (`in_flight`), and writes the responses in order with `sendmsg` and `sendfile` (`outbound`)
+//! without blocking on a disk (`page_residency`). The `transport` is plain TCP or `tls`.
 //!
-//! `limits` bounds the memory of one connection, `request_memory` that of all requests, `login_memory` that of
-//! unauthenticated clients, and `unsent` that of responses. `admission` limits the number of connections, and
-//! `connection_eviction` selects those to close. `server` binds the listeners and accepts connections.
+//! `limits` bounds the memory of one connection, `request_memory` that of all requests,
+//! `login_memory` that of unauthenticated clients, and `unsent` that of responses. `admission`
+//! limits the number of connections, and `connection_eviction` selects those to close. `server`
+//! binds the listeners and accepts connections.
 
 mod admission;
 mod buffers;

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use super::admission::Admission;
 
-/// Limits of each connection: Kafka's settings where they exist, and memory limits that Kafka does not have.
+/// Limits of each connection: Kafka's settings where they exist, and memory limits that Kafka does
+/// not have.
 #[derive(Clone, Debug)]
 pub struct NetLimits {
     /// `socket.request.max.bytes`
@@ -19,22 +20,24 @@ pub struct NetLimits {
     pub all_login_bytes_max: usize,
     /// `connections.max.idle.ms`
     pub idle_max: Duration,
-    /// While requests wait for memory, close connections that hold some and have been this slow: in sending one request,
-    /// or without accepting a byte of a response.
+    /// While requests wait for memory, close connections that hold some and have been this slow: in
+    /// sending one request, or without accepting a byte of a response.
     pub slow_client_max: Duration,
     /// Maximum number of requests in flight.
     pub in_flight_max: usize,
-    /// Start no further request while those in flight exceed this total size, because they may retain their buffers.
+    /// Start no further request while those in flight exceed this total size, because they may
+    /// retain their buffers.
     pub in_flight_bytes_max: usize,
     /// Start no further request while more response bytes than this wait for the socket.
     pub backlog_bytes_max: usize,
     /// How long a shutdown waits for requests in flight.
     pub drain_max: Duration,
-    /// `socket.send.buffer.bytes` and `socket.receive.buffer.bytes`; `None` for the system's default.
+    /// `socket.send.buffer.bytes` and `socket.receive.buffer.bytes`; `None` for the system's
+    /// default.
     pub send_buffer_bytes: Option<usize>,
     pub receive_buffer_bytes: Option<usize>,
-    /// Send buffer for clients on the same machine if none is configured. Without network latency, a large buffer has
-    /// no benefit, but the kernel would let it grow to megabytes per consumer.
+    /// Send buffer for clients on the same machine if none is configured. Without network latency,
+    /// a large buffer has no benefit, but the kernel would let it grow to megabytes per consumer.
     pub local_send_buffer_bytes: Option<usize>,
     /// `socket.listen.backlog.size`
     pub listen_backlog: i32,

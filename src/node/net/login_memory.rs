@@ -1,7 +1,9 @@
-//! Memory limit for the connections of a listener that have not completed their TLS handshake or SASL authentication.
+//! Memory limit for the connections of a listener that have not completed their TLS handshake or
+//! SASL authentication.
 //!
-//! They do not count towards `queued.max.request.bytes`, so they never delay an authenticated client. Above the limit,
-//! the oldest are closed. Each listener has its own limit, so clients cannot interrupt the logins of other nodes.
+//! They do not count towards `queued.max.request.bytes`, so they never delay an authenticated
+//! client. Above the limit, the oldest are closed. Each listener has its own limit, so clients
+//! cannot interrupt the logins of other nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -83,13 +85,15 @@ impl Holders {
 }
 
 impl LoginClaim {
-    /// Adds memory that the connection keeps until it has authenticated, such as the state of its TLS handshake.
+    /// Adds memory that the connection keeps until it has authenticated, such as the state of its
+    /// TLS handshake.
     pub fn add_retained(&mut self, bytes: usize) {
         self.retained_bytes += bytes;
         self.set_buffered(0);
     }
 
-    /// Records the size of the buffered requests and responses. This may close other connections, or this one.
+    /// Records the size of the buffered requests and responses. This may close other connections,
+    /// or this one.
     pub fn set_buffered(&self, buffered_bytes: usize) {
         let bytes = self.retained_bytes + buffered_bytes;
         let mut holders = self.memory.holders.lock();

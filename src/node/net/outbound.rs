@@ -1,10 +1,11 @@
-//! Responses that are being written to a socket: memory with `sendmsg`, file ranges with `sendfile`, in order.
+//! Responses that are being written to a socket: memory with `sendmsg`, file ranges with
+//! `sendfile`, in order.
 //!
-//! A short range that is in the page cache is read and sent together with the surrounding bytes. The additional copy
-//! costs less than the system calls and packets that it saves.
+//! A short range that is in the page cache is read and sent together with the surrounding bytes.
+//! The additional copy costs less than the system calls and packets that it saves.
 //!
-//! Recently appended records are sent from the memory in which they arrived. What the socket does not accept
-//! immediately is sent from the file, so slow consumers do not retain memory.
+//! Recently appended records are sent from the memory in which they arrived. What the socket does
+//! not accept immediately is sent from the file, so slow consumers do not retain memory.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -23,11 +24,13 @@ use super::page_residency;
 
 /// Maximum number of slices per system call.
 const SLICES_MAX: usize = 64;
-/// Parts up to this size are copied into one slice, which costs less than passing each to the kernel.
+/// Parts up to this size are copied into one slice, which costs less than passing each to the
+/// kernel.
 const SMALL_BYTES: usize = 512;
 /// Maximum size of the buffer for small parts that a connection keeps between responses.
 const KEPT_BYTES_MAX: usize = 2 * SMALL_BYTES;
-/// Maximum total size of the file ranges of one response that are read into memory instead of using `sendfile`. Longer ranges do not benefit.
+/// Maximum total size of the file ranges of one response that are read into memory instead of using
+/// `sendfile`. Longer ranges do not benefit.
 const SHORT_RANGE_BYTES: usize = 64 << 10;
 
 /// Responses that wait for the socket.
@@ -39,8 +42,8 @@ pub struct Outbound {
     bytes: usize,
     /// The next file range to send, if it is not in the page cache.
     cold: Option<FileSlice>,
-    /// Bytes at the front that were just loaded. They are sent without checking the page cache again; otherwise a
-    /// machine that is short of memory could load the same range forever.
+    /// Bytes at the front that were just loaded. They are sent without checking the page cache
+    /// again; otherwise a machine that is short of memory could load the same range forever.
     loaded_bytes: usize,
 }
 
@@ -55,12 +58,16 @@ impl Outbound {
             self.gather();
         }
         if self.small.capacity() == 0 {
-            // Most responses fit completely into this space; without the reservation, the buffer would grow with each
-            // part.
+            // Most responses fit completely into this space; without the reservation, the buffer
+            // would grow with each part.
             self.small.reserve(SMALL_BYTES);
         }
         let is_behind_others = !self.chunks.is_empty();
-        let mut readable_bytes = if is_behind_others { 0 } else { SHORT_RANGE_BYTES };
+        let mut readable_bytes = if is_behind_others {
+            0
+        } else {
+            SHORT_RANGE_BYTES
+        };
         self.small.extend_from_slice(&size.to_be_bytes());
         self.small.extend_from_slice(body.header());
         for chunk in body.into_chunks() {
@@ -110,8 +117,8 @@ impl Outbound {
         self.bytes
     }
 
-    /// Returns the number of unsent bytes in memory, without file ranges. Call this after a write, when all small parts
-    /// are in chunks.
+    /// Returns the number of unsent bytes in memory, without file ranges. Call this after a write,
+    /// when all small parts are in chunks.
     pub fn memory_bytes(&self) -> usize {
         self.chunks
             .iter()
@@ -124,7 +131,8 @@ impl Outbound {
         self.bytes == 0
     }
 
-    /// Returns the file range that must be loaded before writing can continue. Call [`Self::loaded`] afterwards.
+    /// Returns the file range that must be loaded before writing can continue. Call
+    /// [`Self::loaded`] afterwards.
     pub fn missing_pages(&self) -> Option<&FileSlice> {
         self.cold.as_ref()
     }
@@ -141,8 +149,8 @@ impl Outbound {
         }
     }
 
-    /// Writes until everything is written, the socket is full, or the next range is not in the page cache. Returns the
-    /// number of written bytes.
+    /// Writes until everything is written, the socket is full, or the next range is not in the page
+    /// cache. Returns the number of written bytes.
     pub fn write(&mut self, stream: &TcpStream) -> io::Result<usize> {
         let mut written = self.write_small(stream);
         self.gather();
@@ -175,8 +183,9 @@ impl Outbound {
         Ok(written)
     }
 
-    /// Sends the small parts if there is nothing else, which is the most common case, and keeps their buffer for the next
-    /// response. Returns the number of written bytes. Errors recur when the rest is written.
+    /// Sends the small parts if there is nothing else, which is the most common case, and keeps
+    /// their buffer for the next response. Returns the number of written bytes. Errors recur when
+    /// the rest is written.
     fn write_small(&mut self, stream: &TcpStream) -> usize {
         if !self.chunks.is_empty() || self.small.is_empty() {
             return 0;
@@ -194,15 +203,16 @@ impl Outbound {
         sent
     }
 
-    /// Replaces in-memory copies of recently appended records by the corresponding ranges of the log files.
+    /// Replaces in-memory copies of recently appended records by the corresponding ranges of the
+    /// log files.
     pub fn replace_by_file_ranges(&mut self) {
         for chunk in &mut self.chunks {
             chunk.release_buffer();
         }
     }
 
-    /// Passes up to `bytes_max` bytes to `sink` and removes the accepted ones, for transports without `sendfile`.
-    /// Returns 0 if nothing is left or the next range is not in the page cache.
+    /// Passes up to `bytes_max` bytes to `sink` and removes the accepted ones, for transports
+    /// without `sendfile`. Returns 0 if nothing is left or the next range is not in the page cache.
     pub fn write_to(
         &mut self,
         bytes_max: usize,
@@ -266,16 +276,25 @@ fn skip(slice: &mut FileSlice, bytes: usize) {
     slice.len -= bytes;
 }
 
-/// Sends the in-memory chunks at the front of the queue with one system call. `MSG_MORE` announces a following file
-/// range, so that a small header is not sent as a separate packet.
+/// Sends the in-memory chunks at the front of the queue with one system call. `MSG_MORE` announces
+/// a following file range, so that a small header is not sent as a separate packet.
 fn send_memory(chunks: &VecDeque<Chunk>, stream: &TcpStream) -> io::Result<usize> {
     let mut flags = SEND_FLAGS;
     let memory = chunks.iter().map_while(Chunk::memory);
-    let slices: Vec<IoSlice<'_>> = memory.take(SLICES_MAX).map(|bytes| IoSlice::new(bytes)).collect();
+    let slices: Vec<IoSlice<'_>> = memory
+        .take(SLICES_MAX)
+        .map(|bytes| IoSlice::new(bytes))
+        .collect();
     if chunks.len() > slices.len() {
         flags |= SEND_MORE;
     }
-    Ok(sendmsg::<()>(stream.as_raw_fd(), &slices, &[], flags, None)?)
+    Ok(sendmsg::<()>(
+        stream.as_raw_fd(),
+        &slices,
+        &[],
+        flags,
+        None,
+    )?)
 }
 
 /// Returns the in-memory chunks at the front of the queue, up to `bytes_max` bytes.
@@ -291,9 +310,14 @@ fn slices(chunks: &VecDeque<Chunk>, bytes_max: usize) -> Vec<IoSlice<'_>> {
 }
 
 fn send_file(slice: &FileSlice, bytes_max: usize, stream: &TcpStream) -> io::Result<usize> {
-    match platform::send_file(stream, &slice.file, slice.position, slice.len.min(bytes_max))? {
-        // The segment file is shorter than the response size in the header. The header is already sent, so the
-        // connection must be closed.
+    match platform::send_file(
+        stream,
+        &slice.file,
+        slice.position,
+        slice.len.min(bytes_max),
+    )? {
+        // The segment file is shorter than the response size in the header. The header is already
+        // sent, so the connection must be closed.
         0 => Err(io::Error::new(
             io::ErrorKind::UnexpectedEof,
             "segment is shorter than the response",
@@ -317,7 +341,9 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let peer = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (stream, _) = listener.accept().await.unwrap();
-        SockRef::from(&stream).set_send_buffer_size(64 << 10).unwrap();
+        SockRef::from(&stream)
+            .set_send_buffer_size(64 << 10)
+            .unwrap();
         let records: Vec<u8> = (0..bytes).map(|at| (at % 251) as u8).collect();
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(b"before").unwrap();
@@ -346,7 +372,8 @@ mod tests {
         };
         let mut outbound = Outbound::default();
         let mut expected = Vec::new();
-        // The last two ranges of each response are new. The second response waits behind the first one, so it keeps no records in memory.
+        // The last two ranges of each response are new. The second response waits behind the first
+        // one, so it keeps no records in memory.
         for (ranges, unread) in [(23, 1), (4, 5)] {
             let (mut body, mut sent) = (Body::from(Bytes::from_static(b"head")), b"head".to_vec());
             for at in 0..ranges {

@@ -1,6 +1,8 @@
-//! Checks and loads file ranges in the page cache, so that `sendfile` does not block a reactor thread.
+//! Checks and loads file ranges in the page cache, so that `sendfile` does not block a reactor
+//! thread.
 //!
-//! Consumers mostly read recent records, which are in memory. [`load`] reads other ranges on a thread that may block.
+//! Consumers mostly read recent records, which are in memory. [`load`] reads other ranges on a
+//! thread that may block.
 
 use std::fs::File;
 use std::io;
@@ -9,9 +11,11 @@ use bytes::BytesMut;
 use ottla_base::FileSlice;
 use ottla_base::platform::{read_now, read_now_uninit, send_file};
 
-/// Number of bytes that are checked, loaded and sent at a time: the default of `max.partition.fetch.bytes`.
+/// Number of bytes that are checked, loaded and sent at a time: the default of
+/// `max.partition.fetch.bytes`.
 pub const PIECE_BYTES: usize = 1 << 20;
-/// Distance in bytes between the pages that are checked. It equals the default read-ahead of the kernel.
+/// Distance in bytes between the pages that are checked. It equals the default read-ahead of the
+/// kernel.
 const CHECK_STRIDE_BYTES: usize = 128 << 10;
 
 /// Returns the first piece of a range.
@@ -22,8 +26,8 @@ pub fn piece(slice: &FileSlice) -> FileSlice {
     }
 }
 
-/// Returns whether the range can probably be read without blocking, by checking some pages. File systems that do not
-/// support the check are assumed to be fast.
+/// Returns whether the range can probably be read without blocking, by checking some pages. File
+/// systems that do not support the check are assumed to be fast.
 pub fn is_resident(slice: &FileSlice) -> bool {
     let last = slice.len.saturating_sub(1);
     (0..last)
@@ -32,23 +36,24 @@ pub fn is_resident(slice: &FileSlice) -> bool {
         .all(|at| is_byte_resident(slice, slice.position + at as u64))
 }
 
-/// Appends the range to `buffer` if it fits and can be read without blocking. Otherwise leaves the buffer unchanged.
+/// Appends the range to `buffer` if it fits and can be read without blocking. Otherwise leaves the
+/// buffer unchanged.
 #[allow(unsafe_code)]
 pub fn read_resident(slice: &FileSlice, buffer: &mut BytesMut) -> bool {
     let Some(spare) = buffer.spare_capacity_mut().get_mut(..slice.len) else {
         return false;
     };
-    let is_whole =
-        matches!(read_now_uninit(&slice.file, spare, slice.position), Ok(read) if read == slice.len);
+    let is_whole = matches!(read_now_uninit(&slice.file, spare, slice.position), Ok(read) if read == slice.len);
     if is_whole {
-        // SAFETY: the kernel has written this many bytes after the existing ones, within the capacity.
+        // SAFETY: the kernel has written this many bytes after the existing ones, within the
+        // capacity.
         unsafe { buffer.set_len(buffer.len() + slice.len) };
     }
     is_whole
 }
 
-/// Reads a range into the page cache by sending it to `/dev/null`, which copies nothing. Errors are ignored, because
-/// the subsequent `sendfile` reports them.
+/// Reads a range into the page cache by sending it to `/dev/null`, which copies nothing. Errors are
+/// ignored, because the subsequent `sendfile` reports them.
 pub fn load(slice: &FileSlice) {
     let Ok(nowhere) = File::options().write(true).open("/dev/null") else {
         return;

@@ -1,12 +1,14 @@
 //! Memory limit for the requests of all connections together: `queued.max.request.bytes`.
 //!
-//! A request counts with the bytes that have arrived, from the first read until its last part is dropped. Apache Kafka
-//! counts the announced size, so a client can use up the limit by announcing requests without sending them. While the
-//! limit is used up, connections with large requests are not read. If incomplete requests took all of the memory, none
-//! of them could be completed; therefore one request at a time may exceed the limit.
+//! A request counts with the bytes that have arrived, from the first read until its last part is
+//! dropped. Apache Kafka counts the announced size, so a client can use up the limit by announcing
+//! requests without sending them. While the limit is used up, connections with large requests are
+//! not read. If incomplete requests took all of the memory, none of them could be completed;
+//! therefore one request at a time may exceed the limit.
 //!
-//! Unlike in Kafka, short requests are neither counted nor delayed: heartbeats and replica fetches continue while large
-//! requests wait for memory, and a large produce request that waits for its followers cannot block their fetches.
+//! Unlike in Kafka, short requests are neither counted nor delayed: heartbeats and replica fetches
+//! continue while large requests wait for memory, and a large produce request that waits for its
+//! followers cannot block their fetches.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -25,7 +27,8 @@ pub struct RequestMemory {
     bytes_max: i64,
     /// Negative while the limit is exceeded.
     free_bytes: CachePadded<AtomicI64>,
-    /// Every read from a socket needs this. Unlike `free_bytes`, it rarely changes, so it stays in the caches of all cores.
+    /// Every read from a socket needs this. Unlike `free_bytes`, it rarely changes, so it stays in
+    /// the caches of all cores.
     is_scarce: AtomicBool,
     /// Whether a request currently exceeds the limit. Only one at a time may do so.
     is_exceeded: AtomicBool,
@@ -63,7 +66,8 @@ impl RequestMemory {
 
     /// Returns whether a request waits for memory.
     pub fn is_needed(&self) -> bool {
-        // A connection that is throttled does not retry its claim, so it counts as waiting also when memory is free.
+        // A connection that is throttled does not retry its claim, so it counts as waiting also
+        // when memory is free.
         self.waiting.load(Ordering::Relaxed) > 0 && self.free_bytes.load(Ordering::Acquire) <= 0
     }
 
@@ -141,7 +145,8 @@ impl Claim {
     pub async fn memory_available(&self) {
         loop {
             let mut freed = pin!(self.memory.freed.notified());
-            // Register before the check, so that no notification is missed between the check and the wait.
+            // Register before the check, so that no notification is missed between the check and
+            // the wait.
             freed.as_mut().enable();
             if self.has_capacity() {
                 return;
@@ -169,7 +174,10 @@ impl Claim {
 impl Drop for Claim {
     fn drop(&mut self) {
         self.set_waiting(false);
-        let before = self.memory.free_bytes.fetch_add(self.bytes, Ordering::AcqRel);
+        let before = self
+            .memory
+            .free_bytes
+            .fetch_add(self.bytes, Ordering::AcqRel);
         self.memory.update_scarcity();
         if self.may_exceed {
             self.memory.is_exceeded.store(false, Ordering::Release);

@@ -36,10 +36,11 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// All listeners of a node.
 ///
-/// Binding and serving are two steps: if a port is already in use, the startup fails early, and no client is served
-/// before the node is ready. A bound port refuses connections until it is served, as in Apache Kafka. If the kernel
-/// accepted them, clients would wait for a node that is still recovering its logs or waiting for its previous broker
-/// session to end, and would not try the other nodes.
+/// Binding and serving are two steps: if a port is already in use, the startup fails early, and no
+/// client is served before the node is ready. A bound port refuses connections until it is served,
+/// as in Apache Kafka. If the kernel accepted them, clients would wait for a node that is still
+/// recovering its logs or waiting for its previous broker session to end, and would not try the
+/// other nodes.
 pub struct Server {
     bound: Vec<Bound>,
     limits: Arc<NetLimits>,
@@ -75,7 +76,8 @@ impl Server {
         }
     }
 
-    /// Binds all addresses of the listener's host and returns them. The ports refuse connections until [`Self::serve`] is called.
+    /// Binds all addresses of the listener's host and returns them. The ports refuse connections
+    /// until [`Self::serve`] is called.
     pub async fn bind(&mut self, listener: Arc<Listener>) -> Result<Vec<SocketAddr>, ListenError> {
         let bound = self.bind_all(&listener).await;
         bound.map_err(|source| ListenError { listener, source })
@@ -83,10 +85,11 @@ impl Server {
 
     async fn bind_all(&mut self, listener: &Arc<Listener>) -> io::Result<Vec<SocketAddr>> {
         let mut addresses: Vec<SocketAddr> = Vec::new();
-        for mut address in resolve(&listener.host, listener.port, self.limits.is_dual_stack).await? {
+        for mut address in resolve(&listener.host, listener.port, self.limits.is_dual_stack).await?
+        {
             if let (0, Some(first)) = (address.port(), addresses.first()) {
-                // With port 0, the system selects a free port for the first address. The listener's other addresses use
-                // the same port.
+                // With port 0, the system selects a free port for the first address. The listener's
+                // other addresses use the same port.
                 address.set_port(first.port());
             }
             match bind_one(address, &self.limits) {
@@ -97,7 +100,8 @@ impl Server {
                         socket,
                     });
                 }
-                // Machines without IPv6 use only the IPv4 addresses of "localhost" or of an empty host.
+                // Machines without IPv6 use only the IPv4 addresses of "localhost" or of an empty
+                // host.
                 Err(error) if is_absent(&error) && address.is_ipv6() => {
                     debug!(%address, %error, "failed to bind")
                 }
@@ -114,8 +118,8 @@ impl Server {
         }
     }
 
-    /// Accepts connections on the bound listeners that `which` selects. The others can be served later. `identity` returns the keys of
-    /// a TLS listener by name.
+    /// Accepts connections on the bound listeners that `which` selects. The others can be served
+    /// later. `identity` returns the keys of a TLS listener by name.
     ///
     /// # Errors
     /// Fails if another process has started to listen on the port since [`Self::bind`].
@@ -126,8 +130,10 @@ impl Server {
         identity: impl Fn(&str) -> Option<Arc<ArcSwap<Identity>>>,
     ) -> Result<(), ListenError> {
         let signers = Arc::new(Semaphore::new(cores()));
-        let (served, waiting): (Vec<_>, Vec<_>) =
-            self.bound.drain(..).partition(|bound| which(&bound.listener));
+        let (served, waiting): (Vec<_>, Vec<_>) = self
+            .bound
+            .drain(..)
+            .partition(|bound| which(&bound.listener));
         self.bound = waiting;
         for Bound { listener, socket } in served {
             let listener_tls = identity(&listener.name).map(|identity| {
@@ -142,10 +148,11 @@ impl Server {
                 error!(listener = %listener.name, "listener disabled: no TLS key");
                 continue;
             }
-            let socket = listen(socket, self.limits.listen_backlog).map_err(|source| ListenError {
-                listener: listener.clone(),
-                source,
-            })?;
+            let socket =
+                listen(socket, self.limits.listen_backlog).map_err(|source| ListenError {
+                    listener: listener.clone(),
+                    source,
+                })?;
             let acceptor = Acceptor {
                 count: self.counts.of(&listener).clone(),
                 listener,
@@ -196,7 +203,8 @@ struct Acceptor {
     stop: watch::Receiver<bool>,
 }
 
-/// Refused connections count towards no other limit, so a listener closes those beyond this number without a delay.
+/// Refused connections count towards no other limit, so a listener closes those beyond this number
+/// without a delay.
 const DELAYED_CLOSES_MAX: usize = 64;
 
 impl Acceptor {
@@ -289,7 +297,9 @@ impl Acceptor {
         match self.tls.clone() {
             None => connections.spawn(async move {
                 let claim = acceptor.logins.claim(&permit.activity);
-                let closed = acceptor.connect(Plain(stream), info, (&permit, claim)).await;
+                let closed = acceptor
+                    .connect(Plain(stream), info, (&permit, claim))
+                    .await;
                 acceptor
                     .disconnect_log
                     .log(&acceptor.listener.name, peer, &closed);
@@ -351,10 +361,20 @@ impl Acceptor {
         let (service, limits) = (self.service.clone(), self.limits.clone());
         let (buffers, stop) = (self.buffers.clone(), self.stop.clone());
         let info = Arc::new(info);
-        let closed =
-            connection::serve(transport, info.clone(), service, limits, buffers, admitted, stop).await;
+        let closed = connection::serve(
+            transport,
+            info.clone(),
+            service,
+            limits,
+            buffers,
+            admitted,
+            stop,
+        )
+        .await;
         let cause = match &closed {
-            Closed::Frame(FrameError::TooLarge { max, .. }) => Cause::RequestTooLarge { bytes_max: *max },
+            Closed::Frame(FrameError::TooLarge { max, .. }) => {
+                Cause::RequestTooLarge { bytes_max: *max }
+            }
             Closed::Frame(error @ FrameError::Tls) => Cause::Tls {
                 reason: error.to_string(),
             },
@@ -385,8 +405,8 @@ fn tune(stream: &TcpStream, peer: SocketAddr, limits: &NetLimits) -> io::Result<
     Ok(local)
 }
 
-/// An empty host means all addresses, as in `PLAINTEXT://:9092`. So do `[::]` and `0.0.0.0`, because Java's sockets accept
-/// both address families on them.
+/// An empty host means all addresses, as in `PLAINTEXT://:9092`. So do `[::]` and `0.0.0.0`,
+/// because Java's sockets accept both address families on them.
 async fn resolve(host: &str, port: u16, is_dual_stack: bool) -> io::Result<Vec<SocketAddr>> {
     let (ipv4, ipv6) = (
         SocketAddr::from(([0u8; 4], port)),
@@ -406,15 +426,16 @@ async fn resolve(host: &str, port: u16, is_dual_stack: bool) -> io::Result<Vec<S
 
 fn bind_one(address: SocketAddr, limits: &NetLimits) -> io::Result<Socket> {
     let socket = platform::tcp_socket(Domain::for_address(address))?;
-    // With this option, the system could choose the same free port for two processes that have not called `listen` yet.
-    // A fixed port needs it after a restart, while old connections are in TIME_WAIT.
+    // With this option, the system could choose the same free port for two processes that have not
+    // called `listen` yet. A fixed port needs it after a restart, while old connections are in
+    // TIME_WAIT.
     socket.set_reuse_address(address.port() != 0)?;
     if address.is_ipv6() {
         socket.set_only_v6(true)?;
     }
     if let Some(bytes) = limits.receive_buffer_bytes {
-        // The buffer size must be set before `listen`: accepted sockets inherit it, and the TCP window scale is
-        // negotiated in the handshake.
+        // The buffer size must be set before `listen`: accepted sockets inherit it, and the TCP
+        // window scale is negotiated in the handshake.
         socket.set_recv_buffer_size(bytes)?;
     }
     socket.bind(&address.into())?;

@@ -13,23 +13,25 @@ use super::outbound::Outbound;
 use super::page_residency;
 
 pub trait Transport: Send + Sync + 'static {
-    /// Whether writing is so expensive that other connections on the thread must run before it continues.
+    /// Whether writing is so expensive that other connections on the thread must run before it
+    /// continues.
     const TAKES_TURNS: bool;
 
     fn socket(&self) -> &TcpStream;
 
-    /// Appends received data to `buffer`; the read from the socket is limited to `bytes_max`. Returns 0 at the end of the stream, or
-    /// `WouldBlock` if nothing has arrived.
+    /// Appends received data to `buffer`; the read from the socket is limited to `bytes_max`.
+    /// Returns 0 at the end of the stream, or `WouldBlock` if nothing has arrived.
     fn read(&mut self, buffer: &mut BytesMut, bytes_max: usize) -> io::Result<usize>;
 
-    /// Writes until everything is written, the limit of an iteration is reached, the socket is full, or the next range
-    /// is not in the page cache. Returns the number of written bytes.
+    /// Writes until everything is written, the limit of an iteration is reached, the socket is
+    /// full, or the next range is not in the page cache. Returns the number of written bytes.
     fn write(&mut self, outbound: &mut Outbound) -> io::Result<usize>;
 
     /// Returns whether everything taken from [`Outbound`] has been sent.
     fn is_flushed(&self) -> bool;
 
-    /// Loads a file range on a blocking thread: into the page cache, or into memory if the transport writes from there.
+    /// Loads a file range on a blocking thread: into the page cache, or into memory if the
+    /// transport writes from there.
     fn load(piece: &FileSlice) -> io::Result<Option<Bytes>>;
 
     /// Closes the session without blocking. With TLS, this sends a close_notify alert.
@@ -67,15 +69,15 @@ impl Transport for Plain {
     fn close(&mut self) {}
 }
 
-/// Reads at most `free` bytes. If less arrives, the socket counts as drained, which saves the system call that would
-/// only confirm it.
+/// Reads at most `free` bytes. If less arrives, the socket counts as drained, which saves the
+/// system call that would only confirm it.
 pub fn read_some(stream: &TcpStream, buffer: &mut impl BufMut, free: usize) -> io::Result<usize> {
     let mut read = Err(io::ErrorKind::WouldBlock.into());
     let drained = stream.try_io(Interest::READABLE, || {
         read = stream.try_read_buf(buffer);
         match read {
-            // `WouldBlock` clears the readiness of the previous event. Data that arrives after this read triggers a new
-            // event.
+            // `WouldBlock` clears the readiness of the previous event. Data that arrives after this
+            // read triggers a new event.
             Ok(bytes) if (1..free).contains(&bytes) => Err(io::ErrorKind::WouldBlock.into()),
             _ => Ok(()),
         }

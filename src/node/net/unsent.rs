@@ -1,8 +1,9 @@
 //! Memory limit for unsent responses, shared by all connections.
 //!
-//! A connection is counted only while its socket buffer is full, so clients that read their responses cause no overhead. File ranges
-//! for `sendfile` use no memory and are not counted. Above half of the limit, connections with unsent responses process no further
-//! requests. Above the limit, connections are closed, starting with the one whose responses have waited longest.
+//! A connection is counted only while its socket buffer is full, so clients that read their
+//! responses cause no overhead. File ranges for `sendfile` use no memory and are not counted. Above
+//! half of the limit, connections with unsent responses process no further requests. Above the
+//! limit, connections are closed, starting with the one whose responses have waited longest.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -62,7 +63,10 @@ impl UnsentResponses {
     fn limit(&self, backlogs: &mut Backlogs) {
         let mut closed = 0;
         while backlogs.bytes > self.bytes_max {
-            let open = backlogs.by_id.values_mut().filter(|backlog| !backlog.is_closing);
+            let open = backlogs
+                .by_id
+                .values_mut()
+                .filter(|backlog| !backlog.is_closing);
             let Some(longest) = open.min_by_key(|backlog| backlog.since) else {
                 break;
             };
@@ -81,7 +85,8 @@ impl UnsentResponses {
                 closed,
                 bytes_max,
                 held_back,
-                "clients do not read their responses: closed the connections that have waited longest"
+                "clients do not read their responses: closed the connections that have waited \
+                 longest"
             );
         }
     }
@@ -107,7 +112,8 @@ impl Unsent {
         self.id.is_some() && self.all.is_half_full.load(Ordering::Relaxed)
     }
 
-    /// Records that the socket accepted `sent` bytes. `unsent` bytes remain, of which `in_memory` use memory.
+    /// Records that the socket accepted `sent` bytes. `unsent` bytes remain, of which `in_memory`
+    /// use memory.
     pub fn update(
         &mut self,
         sent: usize,
@@ -186,7 +192,8 @@ mod tests {
         update(&mut stuck, 0, 4 * MIB);
         assert!(reading.0.must_drain() && stuck.0.must_drain() && !late.0.must_drain());
         advance(Duration::from_secs(1)).await;
-        // The socket has accepted all previously unsent bytes, and the same amount has been queued again.
+        // The socket has accepted all previously unsent bytes, and the same amount has been queued
+        // again.
         update(&mut reading, 4 * MIB, 4 * MIB);
         update(&mut late, 0, 4 * MIB);
         let is_closed =

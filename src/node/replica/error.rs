@@ -13,7 +13,10 @@ pub enum ReplicaError {
     NotLeader,
     #[error("the log directory of the partition is offline")]
     Offline,
-    #[error("the topic has remote.storage.enable=true, but tiered storage is not configured on this broker")]
+    #[error(
+        "the topic has remote.storage.enable=true, but tiered storage is not configured on this \
+         broker"
+    )]
     Tiered,
     #[error("the records are being downloaded from remote storage")]
     RemotePending,
@@ -48,8 +51,8 @@ pub enum ReplicaError {
 }
 
 impl ReplicaError {
-    /// Returns whether a look-up that must not block needs data that is not in memory. The caller must then repeat it on
-    /// a thread that may block, and must not send the error to the client.
+    /// Returns whether a look-up that must not block needs data that is not in memory. The caller
+    /// must then repeat it on a thread that may block, and must not send the error to the client.
     pub fn would_block(&self) -> bool {
         matches!(
             self,
@@ -58,8 +61,9 @@ impl ReplicaError {
         )
     }
 
-    /// Returns whether opening or truncating the log may succeed later: disk space, file descriptors or memory were
-    /// exhausted, or the topic uses tiered storage, which can be disabled again.
+    /// Returns whether opening or truncating the log may succeed later: disk space, file
+    /// descriptors or memory were exhausted, or the topic uses tiered storage, which can be
+    /// disabled again.
     pub(crate) fn is_transient(&self) -> bool {
         matches!(self, Self::Tiered) || matches!(self, Self::Storage(error) if error.is_transient())
     }
@@ -104,8 +108,8 @@ fn append_code(error: &AppendError) -> ErrorCode {
         AppendError::RecordListTooLarge { .. } => ErrorCode::RecordListTooLarge,
         AppendError::Malformed(_) => ErrorCode::CorruptMessage,
         AppendError::NotAtLogEnd { .. } => ErrorCode::UnknownServerError,
-        // The partition was deleted or moved to another log directory during the append. The client refreshes its
-        // metadata and retries.
+        // The partition was deleted or moved to another log directory during the append. The client
+        // refreshes its metadata and retries.
         AppendError::Closed => ErrorCode::NotLeaderOrFollower,
         AppendError::Storage(_) | AppendError::AfterFailedWrite => ErrorCode::KafkaStorageError,
     }

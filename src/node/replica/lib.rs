@@ -12,8 +12,8 @@
 //! | [`remote`] | interface to tiered storage |
 //! | `metrics` | traffic of the partitions |
 //!
-//! The crate reads the metadata image and never changes it. Its requests to the controller go through traits that the caller
-//! implements.
+//! The crate reads the metadata image and never changes it. Its requests to the controller go
+//! through traits that the caller implements.
 
 mod error;
 mod log_dirs;
@@ -42,7 +42,9 @@ pub use metrics::traffic_average::TrafficRates;
 pub use partition::isr::FollowerFetch;
 pub use partition::purgatory::{self, NewBatch, PartitionWatcher, WaitingReader};
 pub use partition::verification::{self, TransactionVerifier, VerifyTransaction};
-pub use partition::{Acks, FetchPosition, LeaderData, NO_EPOCH, Partition, ReadRequest, StallCause};
+pub use partition::{
+    Acks, FetchPosition, LeaderData, NO_EPOCH, Partition, ReadRequest, StallCause,
+};
 pub use remote::tiered;
 pub use repair::{DEBUGGING_REPLICA_ID, Damage, DamageState, REPAIR_REPLICA_ID, RepairCounts};
 #[cfg(any(test, feature = "test-util"))]

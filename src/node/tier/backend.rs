@@ -1,4 +1,5 @@
-//! Clients for the object stores. The settings of the plugin take precedence over the environment variables of the cloud's tools.
+//! Clients for the object stores. The settings of the plugin take precedence over the environment
+//! variables of the cloud's tools.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -26,16 +27,19 @@ pub fn open(
     backend: &Backend,
     settings: &PluginSettings<'_>,
 ) -> Result<Result<Arc<dyn ObjectStore>, String>, SettingError> {
-    // The HTTP client uses the default provider of the process. The call fails if one is installed already.
+    // The HTTP client uses the default provider of the process. The call fails if one is installed
+    // already.
     let _ = ottla_security::tls::cryptography().install_default();
-    // The tasks and the readers repeat failed operations themselves, and report them. A transfer on a slow link can
-    // fail late, so its duration must not prevent the next attempt.
+    // The tasks and the readers repeat failed operations themselves, and report them. A transfer on
+    // a slow link can fail late, so its duration must not prevent the next attempt.
     let retry = RetryConfig {
         max_retries: 3,
         retry_timeout: Duration::from_secs(3600),
         ..RetryConfig::default()
     };
-    fn shared(store: object_store::Result<impl ObjectStore>) -> Result<Arc<dyn ObjectStore>, String> {
+    fn shared(
+        store: object_store::Result<impl ObjectStore>,
+    ) -> Result<Arc<dyn ObjectStore>, String> {
         Ok(Arc::new(store.map_err(|error| error.to_string())?))
     }
     Ok(match backend {
@@ -72,7 +76,8 @@ pub fn open(
 }
 
 fn s3(bucket: &str, settings: &PluginSettings<'_>) -> Result<AmazonS3Builder, SettingError> {
-    // Not all compatible stores have DeleteObjects. An endpoint with `http://` is always the operator's explicit choice.
+    // Not all compatible stores have DeleteObjects. An endpoint with `http://` is always the
+    // operator's explicit choice.
     let mut builder = AmazonS3Builder::from_env()
         .with_bucket_name(bucket)
         .with_disable_bulk_delete(true)
@@ -100,7 +105,10 @@ fn s3(bucket: &str, settings: &PluginSettings<'_>) -> Result<AmazonS3Builder, Se
         builder = builder.with_virtual_hosted_style_request(!uses_path);
     }
     if settings.flag("storage.aws.certificate.check.enabled")? == Some(false) {
-        builder = builder.with_config(S3Key::Client(ClientConfigKey::AllowInvalidCertificates), "true");
+        builder = builder.with_config(
+            S3Key::Client(ClientConfigKey::AllowInvalidCertificates),
+            "true",
+        );
     }
     if settings.flag("storage.aws.checksum.check.enabled")? == Some(true) {
         builder = builder.with_checksum_algorithm(Checksum::SHA256);
@@ -108,7 +116,8 @@ fn s3(bucket: &str, settings: &PluginSettings<'_>) -> Result<AmazonS3Builder, Se
     Ok(builder)
 }
 
-/// Adds the values of the profile in the files of the AWS command line, unless they are set already.
+/// Adds the values of the profile in the files of the AWS command line, unless they are set
+/// already.
 fn with_profile(mut builder: AmazonS3Builder) -> AmazonS3Builder {
     let profile = std::env::var("AWS_PROFILE").unwrap_or_else(|_| "default".to_owned());
     let section = if profile == "default" {
@@ -116,7 +125,8 @@ fn with_profile(mut builder: AmazonS3Builder) -> AmazonS3Builder {
     } else {
         format!("profile {profile}")
     };
-    let config = aws_file("AWS_CONFIG_FILE", "config").map(|path| read_section(&path, Some(&section)));
+    let config =
+        aws_file("AWS_CONFIG_FILE", "config").map(|path| read_section(&path, Some(&section)));
     for (name, key) in [("region", S3Key::Region), ("endpoint_url", S3Key::Endpoint)] {
         if let Some(value) = config.as_ref().and_then(|config| config.get(name))
             && builder.get_config_value(&key).is_none()
@@ -134,13 +144,17 @@ fn with_profile(mut builder: AmazonS3Builder) -> AmazonS3Builder {
 }
 
 fn is_set(builder: &AmazonS3Builder, keys: [S3Key; 2]) -> bool {
-    keys.iter().any(|key| builder.get_config_value(key).is_some())
+    keys.iter()
+        .any(|key| builder.get_config_value(key).is_some())
 }
 
 fn gcs(settings: &PluginSettings<'_>) -> GoogleCloudStorageBuilder {
     let keys = [
         ("storage.gcs.endpoint.url", GoogleConfigKey::BaseUrl),
-        ("storage.gcs.credentials.json", GoogleConfigKey::ServiceAccountKey),
+        (
+            "storage.gcs.credentials.json",
+            GoogleConfigKey::ServiceAccountKey,
+        ),
         (
             "storage.gcs.credentials.path",
             GoogleConfigKey::ApplicationCredentials,
@@ -151,7 +165,9 @@ fn gcs(settings: &PluginSettings<'_>) -> GoogleCloudStorageBuilder {
         .filter_map(|(name, key)| Some((key, settings.get(name)?)));
     let builder = GoogleCloudStorageBuilder::from_env()
         .with_config(GoogleConfigKey::Client(ClientConfigKey::AllowHttp), "true");
-    values.fold(builder, |builder, (key, value)| builder.with_config(key, value))
+    values.fold(builder, |builder, (key, value)| {
+        builder.with_config(key, value)
+    })
 }
 
 fn azure(settings: &PluginSettings<'_>) -> MicrosoftAzureBuilder {
@@ -185,25 +201,33 @@ fn azure(settings: &PluginSettings<'_>) -> MicrosoftAzureBuilder {
             AzureConfigKey::Endpoint,
         ),
     ];
-    let values = keys
-        .into_iter()
-        .filter_map(|(name, field, key)| Some((key, settings.get(name).or(connection.get(field).copied())?)));
+    let values = keys.into_iter().filter_map(|(name, field, key)| {
+        Some((key, settings.get(name).or(connection.get(field).copied())?))
+    });
     let builder = MicrosoftAzureBuilder::from_env().with_allow_http(true);
-    values.fold(builder, |builder, (key, value)| builder.with_config(key, value))
+    values.fold(builder, |builder, (key, value)| {
+        builder.with_config(key, value)
+    })
 }
 
 /// Returns the path of a file of the AWS command line.
 fn aws_file(variable: &str, name: &str) -> Option<PathBuf> {
     let in_home = || Some(std::env::home_dir()?.join(".aws").join(name));
-    std::env::var_os(variable).map(PathBuf::from).or_else(in_home)
+    std::env::var_os(variable)
+        .map(PathBuf::from)
+        .or_else(in_home)
 }
 
-/// Returns the entries of a section of an INI file, or those of a properties file. An unreadable file has none. Blocks.
+/// Returns the entries of a section of an INI file, or those of a properties file. An unreadable
+/// file has none. Blocks.
 fn read_section(path: &std::path::Path, section: Option<&str>) -> HashMap<String, String> {
     let text = std::fs::read_to_string(path).unwrap_or_default();
     let (mut current, mut entries) = (None, HashMap::new());
     for line in text.lines().map(str::trim) {
-        if let Some(name) = line.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        if let Some(name) = line
+            .strip_prefix('[')
+            .and_then(|rest| rest.strip_suffix(']'))
+        {
             current = Some(name.trim());
         } else if let Some((key, value)) = line.split_once('=').filter(|_| current == section) {
             let key = key
@@ -240,17 +264,28 @@ impl CredentialProvider for CredentialsFile {
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
         let cached = self.cached.lock().clone();
-        if let Some((_, credential)) = cached.filter(|(read_at, _)| read_at.elapsed() < CREDENTIALS_TTL) {
+        if let Some((_, credential)) =
+            cached.filter(|(read_at, _)| read_at.elapsed() < CREDENTIALS_TTL)
+        {
             return Ok(credential);
         }
         let (path, profile) = (self.path.clone(), self.profile.clone());
         let mut entries = spawn_blocking(move || read_section(&path, profile.as_deref())).await?;
-        let [Some(key_id), Some(secret_key), token] =
-            ["aws_access_key_id", "aws_secret_access_key", "aws_session_token"]
-                .map(|key| entries.remove(key))
-        else {
-            let source = format!("{} has no access key, or cannot be read", self.path.display()).into();
-            return Err(object_store::Error::Generic { store: "S3", source });
+        let [Some(key_id), Some(secret_key), token] = [
+            "aws_access_key_id",
+            "aws_secret_access_key",
+            "aws_session_token",
+        ]
+        .map(|key| entries.remove(key)) else {
+            let source = format!(
+                "{} has no access key, or cannot be read",
+                self.path.display()
+            )
+            .into();
+            return Err(object_store::Error::Generic {
+                store: "S3",
+                source,
+            });
         };
         let credential = Arc::new(AwsCredential {
             key_id,

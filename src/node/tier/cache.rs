@@ -1,7 +1,8 @@
-//! A cache of manifests and indexes with a limit in bytes, which evicts the least recently used ones.
+//! A cache of manifests and indexes with a limit in bytes, which evicts the least recently used
+//! ones.
 //!
-//! All readers of a value share one download. It runs to its end even if their requests have ended, so a reader makes progress however
-//! slow the store is.
+//! All readers of a value share one download. It runs to its end even if their requests have ended,
+//! so a reader makes progress however slow the store is.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -63,8 +64,9 @@ impl Reporter {
             tracing::error!(partition = %partition.name(), %error, suppressed, "failed to read from remote storage");
         }
         if is_retry {
-            partition
-                .update_remote_stats(|stats| stats.read_error = error.map(|error| (error.to_string(), now)));
+            partition.update_remote_stats(|stats| {
+                stats.read_error = error.map(|error| (error.to_string(), now))
+            });
         }
     }
 }
@@ -126,7 +128,8 @@ impl<K: Copy + Eq + Hash + Send + 'static, V: Weighted> Cache<K, V> {
         }
     }
 
-    /// Looks up a value, and starts `load` if necessary. Its end wakes the requests that wait for `partition`.
+    /// Looks up a value, and starts `load` if necessary. Its end wakes the requests that wait for
+    /// `partition`.
     pub fn get<F>(&self, key: K, partition: &Arc<Partition>, load: impl FnOnce() -> F) -> Entry<V>
     where
         F: Future<Output = Result<V>> + Send + 'static,
@@ -140,7 +143,9 @@ impl<K: Copy + Eq + Hash + Send + 'static, V: Weighted> Cache<K, V> {
         if let Some(load) = state.loads.get(&key) {
             return Entry::Loading(load.clone(), error);
         }
-        if state.loads.len() >= LOADS_MAX || failed_at.is_some_and(|at| at.elapsed() < RETRY_BACKOFF) {
+        if state.loads.len() >= LOADS_MAX
+            || failed_at.is_some_and(|at| at.elapsed() < RETRY_BACKOFF)
+        {
             return Entry::Failed(error.unwrap_or(TierError::Busy));
         }
         let load = self.spawn(key, partition.clone(), error.is_some(), load().boxed());
@@ -155,8 +160,11 @@ impl<K: Copy + Eq + Hash + Send + 'static, V: Weighted> Cache<K, V> {
         is_retry: bool,
         load: BoxFuture<'static, Result<V>>,
     ) -> Load<V> {
-        let (state, reporter, capacity_bytes) =
-            (self.state.clone(), self.reporter.clone(), self.capacity_bytes);
+        let (state, reporter, capacity_bytes) = (
+            self.state.clone(),
+            self.reporter.clone(),
+            self.capacity_bytes,
+        );
         let task = self.runtime.spawn(async move {
             let wait = reporter.waits.begin(&partition, WaitKind::Read);
             let result = wait.during(without_panic(load)).await.map(Arc::new);

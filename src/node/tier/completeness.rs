@@ -1,6 +1,8 @@
-//! Finds records that a replica of a tiered partition should serve, but has neither on its disk nor in remote storage (decision 41).
+//! Finds records that a replica of a tiered partition should serve, but has neither on its disk nor
+//! in remote storage (decision 41).
 //!
-//! Startup cannot find them: only the metadata topic shows whether missing segments were copied before they were removed.
+//! Startup cannot find them: only the metadata topic shows whether missing segments were copied
+//! before they were removed.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,8 +18,8 @@ use crate::metadata::REQUEST_TIMEOUT;
 use crate::segments::Lineage;
 
 impl Tier {
-    /// Resolves the offset gaps of the local log, and returns the last offsets before it that no remote segment has. The metadata must
-    /// be current.
+    /// Resolves the offset gaps of the local log, and returns the last offsets before it that no
+    /// remote segment has. The metadata must be current.
     pub(crate) async fn compare_with_remote(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
@@ -36,9 +38,10 @@ impl Tier {
         .await?
     }
 
-    /// Fails, and keeps this replica out of the ISR, if in-sync replicas have some of the `missing` offsets on their disks. They have a
-    /// lower local start offset, so two replicas never leave in favor of each other. A leader leaves if there is one such replica. A
-    /// follower leaves only if there are at least `min.insync.replicas`, so that writes with `acks=all` continue.
+    /// Fails, and keeps this replica out of the ISR, if in-sync replicas have some of the `missing`
+    /// offsets on their disks. They have a lower local start offset, so two replicas never leave in
+    /// favor of each other. A leader leaves if there is one such replica. A follower leaves only if
+    /// there are at least `min.insync.replicas`, so that writes with `acks=all` continue.
     pub(crate) async fn compare_with_replicas(
         &self,
         partition: &Partition,
@@ -61,14 +64,19 @@ impl Tier {
             missing.start,
             missing.end - 1
         );
-        let holders = replicas().filter(|(_, start)| start.is_some_and(|start| start < missing.end));
+        let holders =
+            replicas().filter(|(_, start)| start.is_some_and(|start| start < missing.end));
         let required = match partition.log().config().min_insync_replicas {
-            min_isr if !partition.is_leader() => {
-                usize::try_from(min_isr).unwrap_or(1).min(state.replicas.len())
-            }
+            min_isr if !partition.is_leader() => usize::try_from(min_isr)
+                .unwrap_or(1)
+                .min(state.replicas.len()),
             _ => 1,
         };
-        if let Some((id, _)) = holders.clone().next().filter(|_| holders.count() >= required) {
+        if let Some((id, _)) = holders
+            .clone()
+            .next()
+            .filter(|_| holders.count() >= required)
+        {
             partition.set_lacks_uncopied_records(true);
             return Err(TierError::Local(format!(
                 "{offsets}. It stays out of the ISR until broker {id} has copied them as the leader"
@@ -85,7 +93,10 @@ impl Tier {
 
     /// Returns the local start offset of another replica, or `None` if the request fails.
     async fn local_start_on(&self, broker_id: i32, partition: &Partition) -> Option<i64> {
-        let (peer, spec) = (self.metadata.peer(broker_id).ok()?, OffsetSpec::EarliestLocal);
+        let (peer, spec) = (
+            self.metadata.peer(broker_id).ok()?,
+            OffsetSpec::EarliestLocal,
+        );
         let response = peer.list_offset(
             DEBUGGING_REPLICA_ID,
             partition.name(),
@@ -97,13 +108,16 @@ impl Tier {
         (offset >= 0).then_some(offset)
     }
 
-    /// Fails if the log of a leader has offsets that are in neither tier, or if it has lost all its remote segments. Blocks.
+    /// Fails if the log of a leader has offsets that are in neither tier, or if it has lost all its
+    /// remote segments. Blocks.
     pub(crate) fn check_complete(&self, partition: &Partition) -> Result<()> {
         let (log, leader_epoch) = (partition.log(), partition.leader_epoch());
         // The local start offset is read first, because DeleteRecords raises both.
         let (local_start, lineage) = (log.local_start_offset(), Lineage::of(&log));
         self.metadata.with(partition.id(), |segments| {
-            if let Some(offset) = segments.first_missing(log.log_start_offset()..local_start, &lineage) {
+            if let Some(offset) =
+                segments.first_missing(log.log_start_offset()..local_start, &lineage)
+            {
                 return Err(TierError::NoSegment(offset));
             }
             let detached = segments.detached(log.log_start_offset(), leader_epoch, &lineage);

@@ -1,7 +1,7 @@
 //! Copies the sealed segments of a leader to remote storage, one at a time and in order.
 //!
-//! A copy may become the only one, so its batches are verified first. The offset and time indexes are built from them, because the local
-//! ones have no checksum.
+//! A copy may become the only one, so its batches are verified first. The offset and time indexes
+//! are built from them, because the local ones have no checksum.
 
 use std::fs::File;
 use std::io;
@@ -35,7 +35,8 @@ use crate::format::records::{
 use crate::store::{INDEXES, LOG, MANIFEST};
 use crate::upload::{PART_BYTES, PARTS_IN_FLIGHT};
 
-/// Bytes between the entries of the remote indexes. Reads need no more precision, because they download larger ranges.
+/// Bytes between the entries of the remote indexes. Reads need no more precision, because they
+/// download larger ranges.
 const INDEX_INTERVAL_BYTES: u64 = 64 << 10;
 /// Size of a read from a segment file, after which the thread may yield its core.
 const READ_BYTES: usize = 128 << 10;
@@ -63,8 +64,9 @@ struct Source {
     has_offset_gaps: bool,
 }
 
-/// An upload that has failed. The next one uses its id, so that an outage does not fill the metadata topic. A request of the first upload can
-/// still arrive later, so both must write interchangeable objects: with the same contents and the same data key.
+/// An upload that has failed. The next one uses its id, so that an outage does not fill the
+/// metadata topic. A request of the first upload can still arrive later, so both must write
+/// interchangeable objects: with the same contents and the same data key.
 pub struct Attempt {
     record: SegmentRecord,
     key: Option<WrappedKey>,
@@ -93,7 +95,10 @@ pub struct DueSegment {
 
 /// Returns the segments that should be copied now. Blocks.
 pub fn due_segments(log: &Log, config: &RemoteConfig, now_ms: i64) -> Result<Vec<DueSegment>> {
-    let (segments, from) = (log.segments(), log.tiered_end().max(log.local_start_offset()));
+    let (segments, from) = (
+        log.segments(),
+        log.tiered_end().max(log.local_start_offset()),
+    );
     let (mut due, mut later_bytes) = (Vec::new(), log.size_bytes());
     for (segment, next) in segments.iter().zip(segments.iter().skip(1)) {
         later_bytes = later_bytes.saturating_sub(segment.size_bytes());
@@ -149,7 +154,8 @@ impl Tier {
         };
         let current = match attempt.take() {
             Some(previous)
-                if previous.has_contents_of(&new) && state(&previous) == Some(State::CopyStarted) =>
+                if previous.has_contents_of(&new)
+                    && state(&previous) == Some(State::CopyStarted) =>
             {
                 previous
             }
@@ -171,9 +177,14 @@ impl Tier {
         self.metadata
             .write(id, &[MetadataRecord::Update(finished)])
             .await?;
-        match self.metadata.with(id, |segments| segments.state(segment.id)) {
+        match self
+            .metadata
+            .with(id, |segments| segments.state(segment.id))
+        {
             Some(State::CopyFinished) => Ok(stored_bytes),
-            _ => Err(TierError::metadata("the copy was written, but is not committed")),
+            _ => Err(TierError::metadata(
+                "the copy was written, but is not committed",
+            )),
         }
     }
 
@@ -212,7 +223,8 @@ impl Tier {
         }
     }
 
-    /// Returns `None` also if the metadata exceeds the limit. Apache Kafka stops copying in that case.
+    /// Returns `None` also if the metadata exceeds the limit. Apache Kafka stops copying in that
+    /// case.
     fn custom_metadata(&self, name: &ObjectName, stored_bytes: u64) -> Option<Bytes> {
         let bytes_max = self
             .replicas
@@ -240,8 +252,8 @@ impl Tier {
                 .map_err(TierError::Local)
         })
         .await??;
-        let is_useless =
-            segment.size_bytes == 0 || (settings.uses_compression_heuristic && source.starts_compressed);
+        let is_useless = segment.size_bytes == 0
+            || (settings.uses_compression_heuristic && source.starts_compressed);
         let is_compressed = settings.compresses && !is_useless;
         let encoder = ChunkEncoder::new(
             Transform {
@@ -317,19 +329,27 @@ impl Tier {
             (piece, encoder, digest) = spawn_blocking(move || -> Result<_> {
                 let plain = background::run(|| read_piece(&file, position, len, &mut digest))
                     .map_err(TierError::local)?;
-                Ok((encoder.encode(plain).map_err(TierError::Local)?, encoder, digest))
+                Ok((
+                    encoder.encode(plain).map_err(TierError::Local)?,
+                    encoder,
+                    digest,
+                ))
             })
             .await??;
-            // The object does not exist before its last piece is written. The next attempt reports the damage to the repair.
+            // The object does not exist before its last piece is written. The next attempt reports
+            // the damage to the repair.
             if position + len == file_bytes && digest.finalize() != source.checksum {
-                return Err(TierError::local("the segment has changed since it was verified"));
+                return Err(TierError::local(
+                    "the segment has changed since it was verified",
+                ));
             }
             stored_bytes += piece.len() as u64;
             match &mut upload {
                 Some(upload) => upload.write(piece.into()).await?,
                 None => self.store.put(key, piece.into()).await?,
             }
-            // The first pieces only start requests. If other segments are due, these wait even while this one makes progress.
+            // The first pieces only start requests. If other segments are due, these wait even
+            // while this one makes progress.
             let has_progress = position >= PARTS_IN_FLIGHT as u64 * piece_bytes;
             if has_progress
                 && partition
@@ -371,7 +391,8 @@ impl Source {
         let segment = log
             .sealed_segment(base_offset)?
             .filter(|segment| segment.offsets == offsets);
-        let scanned = Self::scan(segment.ok_or_else(|| TierError::local("the segment was removed"))?);
+        let scanned =
+            Self::scan(segment.ok_or_else(|| TierError::local("the segment was removed"))?);
         if scanned
             .as_ref()
             .ok()
@@ -405,7 +426,10 @@ impl Source {
             let (found, bytes) = found.map_err(|error| error.to_string())?;
             let (batch, first_offset) = (found.batch, found.batch.first_offset(bytes));
             if first_offset < next_offset || batch.next_offset() > offsets.end {
-                return Err(format!("the batch at byte {} is out of order", found.position));
+                return Err(format!(
+                    "the batch at byte {} is out of order",
+                    found.position
+                ));
             }
             digest.update(bytes);
             source.has_offset_gaps |= first_offset > next_offset;
@@ -415,12 +439,13 @@ impl Source {
             let relative_offset = ((batch.last_offset() - offsets.start) as i32).to_be_bytes();
             if batch.max_timestamp() > source.max_timestamp_ms {
                 source.max_timestamp_ms = batch.max_timestamp();
-                newest = Some([&source.max_timestamp_ms.to_be_bytes()[..], &relative_offset].concat());
+                newest =
+                    Some([&source.max_timestamp_ms.to_be_bytes()[..], &relative_offset].concat());
             }
             if found.position - indexed_position > INDEX_INTERVAL_BYTES {
-                source
-                    .offset_index
-                    .extend([relative_offset, (found.position as u32).to_be_bytes()].as_flattened());
+                source.offset_index.extend(
+                    [relative_offset, (found.position as u32).to_be_bytes()].as_flattened(),
+                );
                 source.time_index.extend(newest.take().unwrap_or_default());
                 indexed_position = found.position;
                 background::yield_if_due();
@@ -447,7 +472,10 @@ impl Source {
 /// Reads a range of a segment file, and adds it to `digest`.
 fn read_piece(file: &File, position: u64, len: u64, digest: &mut Digest) -> io::Result<Vec<u8>> {
     let mut piece = vec![0; len as usize];
-    for (part, position) in piece.chunks_mut(READ_BYTES).zip((position..).step_by(READ_BYTES)) {
+    for (part, position) in piece
+        .chunks_mut(READ_BYTES)
+        .zip((position..).step_by(READ_BYTES))
+    {
         file.read_exact_at(part, position)?;
         digest.update(part);
         background::yield_if_due();

@@ -31,10 +31,12 @@ use crate::segments::RemoteSegment;
 use crate::store::{INDEXES, LOG};
 use crate::waits::{Wait, Waits};
 
-/// Intervals at which the schedule is checked for leases that have ended, with and without queued downloads.
+/// Intervals at which the schedule is checked for leases that have ended, with and without queued
+/// downloads.
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
-/// An extent is this large only because of a damaged batch length. The default of `socket.request.max.bytes` is 100 MiB.
+/// An extent is this large only because of a damaged batch length. The default of
+/// `socket.request.max.bytes` is 100 MiB.
 const EXTENT_BYTES_MAX: u64 = 256 << 20;
 
 /// A segment and the number of one of its extents.
@@ -48,17 +50,19 @@ pub struct Downloads {
     schedule_changed: Notify,
     download_ended: Notify,
     transaction_indexes: Cache<Uuid, Vec<AbortedTxn>>,
-    /// The aborted transactions that overlap an extent, with the offsets of their markers. A truncation can change them, so the key
-    /// has the number of truncations.
+    /// The aborted transactions that overlap an extent, with the offsets of their markers. A
+    /// truncation can change them, so the key has the number of truncations.
     pub aborted: Cache<(Uuid, usize, u64), Vec<(AbortedRange, i64)>>,
-    /// The remote offsets of a partition that have no abort marker, by local start offset and number of truncations.
+    /// The remote offsets of a partition that have no abort marker, by local start offset and
+    /// number of truncations.
     pub without_aborts: Cache<(TopicIdPartition, i64, u64), Vec<Range<i64>>>,
     /// Has no values. It shares the catch-ups of the readers that find no segment for an offset.
     pub lookups: Cache<(TopicIdPartition, i64), ()>,
     pub index_memory: Budget,
     /// The records in responses that are not sent yet.
     pub response_memory: Budget,
-    /// The part of that memory for one response, so that a client that does not read it leaves the rest to others.
+    /// The part of that memory for one response, so that a client that does not read it leaves the
+    /// rest to others.
     pub response_bytes_max: usize,
     reporter: Arc<Reporter>,
     /// Leaves half of the cores to the local traffic.
@@ -127,16 +131,28 @@ impl Tier {
             let (admitted, has_queue) = {
                 let mut schedule = self.downloads.schedule.lock();
                 if now >= checked_at + BUSY_INTERVAL {
-                    expiring.extend(schedule.expiring(now).map(|download| download.partition.clone()));
+                    expiring.extend(
+                        schedule
+                            .expiring(now)
+                            .map(|download| download.partition.clone()),
+                    );
                     self.waits.expire();
                     checked_at = now;
                 }
                 (schedule.admit(now), schedule.has_queue())
             };
-            admitted.into_iter().for_each(|download| self.start(download));
+            admitted
+                .into_iter()
+                .for_each(|download| self.start(download));
             // The requests that still wait read again, which keeps their downloads in the queue.
-            expiring.iter().for_each(|partition| partition.wake_waiters());
-            let interval = if has_queue { BUSY_INTERVAL } else { IDLE_INTERVAL };
+            expiring
+                .iter()
+                .for_each(|partition| partition.wake_waiters());
+            let interval = if has_queue {
+                BUSY_INTERVAL
+            } else {
+                IDLE_INTERVAL
+            };
             let _ = timeout(interval, self.downloads.schedule_changed.notified()).await;
         }
     }
@@ -156,7 +172,8 @@ impl Tier {
         })
     }
 
-    /// Returns an extent, or queues its download. The end of that wakes the requests that wait for `partition`.
+    /// Returns an extent, or queues its download. The end of that wakes the requests that wait for
+    /// `partition`.
     pub(crate) fn extent(
         &self,
         partition: &Arc<Partition>,
@@ -204,7 +221,8 @@ impl Tier {
         }
     }
 
-    /// Starts the downloads of these extents, as far as the link and the memory have room. Returns whether they have.
+    /// Starts the downloads of these extents, as far as the link and the memory have room. Returns
+    /// whether they have.
     pub(crate) fn read_extents_ahead(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
@@ -229,7 +247,12 @@ impl Tier {
         true
     }
 
-    fn new_download(&self, partition: &Arc<Partition>, layout: &Arc<Layout>, number: usize) -> Download {
+    fn new_download(
+        &self,
+        partition: &Arc<Partition>,
+        layout: &Arc<Layout>,
+        number: usize,
+    ) -> Download {
         Download {
             partition: partition.clone(),
             layout: layout.clone(),
@@ -238,7 +261,8 @@ impl Tier {
         }
     }
 
-    /// The download runs to its end even if its requests have ended, so a reader makes progress however slow the store is.
+    /// The download runs to its end even if its requests have ended, so a reader makes progress
+    /// however slow the store is.
     fn start(self: &Arc<Self>, download: Download) {
         let tier = self.clone();
         self.runtime.spawn(async move {
@@ -256,12 +280,14 @@ impl Tier {
                 .map_or(0, |(extent, _)| extent.batches.len() as u64);
             partition.update_remote_stats(|stats| stats.fetches.record(result.is_ok(), bytes));
             let (downloads, error) = (&tier.downloads, result.as_ref().err().cloned());
-            let is_retry =
-                downloads
-                    .schedule
-                    .lock()
-                    .finish((layout.segment.id, number), result, Instant::now());
-            downloads.reporter.report(&partition, error.as_ref(), is_retry);
+            let is_retry = downloads.schedule.lock().finish(
+                (layout.segment.id, number),
+                result,
+                Instant::now(),
+            );
+            downloads
+                .reporter
+                .report(&partition, error.as_ref(), is_retry);
             partition.wake_waiters();
             downloads.download_ended.notify_waiters();
             downloads.schedule_changed.notify_one();
@@ -273,15 +299,17 @@ impl Tier {
         partition: &Arc<Partition>,
         segment: &Arc<RemoteSegment>,
     ) -> Entry<Vec<AbortedTxn>> {
-        self.downloads.transaction_indexes.get(segment.id, partition, || {
-            let (tier, partition, segment) = (self.clone(), partition.clone(), segment.clone());
-            async move {
-                let layout = tier.layout(&partition, &segment).wait().await?;
-                let index = tier.index(&layout, IndexKind::Transaction).await?;
-                decode_aborted(&index, segment.offsets.clone())
-                    .map_err(TierError::damaged(&layout.name.key(INDEXES)))
-            }
-        })
+        self.downloads
+            .transaction_indexes
+            .get(segment.id, partition, || {
+                let (tier, partition, segment) = (self.clone(), partition.clone(), segment.clone());
+                async move {
+                    let layout = tier.layout(&partition, &segment).wait().await?;
+                    let index = tier.index(&layout, IndexKind::Transaction).await?;
+                    decode_aborted(&index, segment.offsets.clone())
+                        .map_err(TierError::damaged(&layout.name.key(INDEXES)))
+                }
+            })
     }
 
     /// Downloads an index. It is not cached.
@@ -299,7 +327,11 @@ impl Tier {
     }
 
     /// Also returns the duration of the transfer.
-    async fn load_extent(&self, layout: &Arc<Layout>, number: usize) -> Result<(Arc<Extent>, Duration)> {
+    async fn load_extent(
+        &self,
+        layout: &Arc<Layout>,
+        number: usize,
+    ) -> Result<(Arc<Extent>, Duration)> {
         let (positions, offsets) = (layout.positions(number), layout.segment.offsets.clone());
         let on_silence = || {
             self.downloads
@@ -313,15 +345,18 @@ impl Tier {
             .decode(move || Ok(Extent::verified(batches, offsets)))
             .await?;
         let extent = extent.map_err(|why| {
-            let why = format!("in the range from byte {} of the segment: {why}", positions.start);
+            let why = format!(
+                "in the range from byte {} of the segment: {why}",
+                positions.start
+            );
             TierError::damaged(&layout.name.key(LOG))(why)
         })?;
         layout.set_end(number, extent.offsets.end);
         Ok((Arc::new(extent), duration))
     }
 
-    /// Returns a range of the segment file, and the duration of its transfer. The caller must have reserved the memory. Calls `on_silence`
-    /// once if the store sends nothing for a few seconds.
+    /// Returns a range of the segment file, and the duration of its transfer. The caller must have
+    /// reserved the memory. Calls `on_silence` once if the store sends nothing for a few seconds.
     pub(crate) async fn download(
         &self,
         layout: &Arc<Layout>,
@@ -329,8 +364,12 @@ impl Tier {
         on_silence: impl FnOnce(),
     ) -> Result<(Bytes, Duration)> {
         let (key, stored) = (layout.name.key(LOG), layout.decoder.stored_range(&plain));
-        let rate = (self.replicas.config()).get(keys::REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND);
-        self.downloads.pacer.wait(stored.end - stored.start, rate).await;
+        let rate =
+            (self.replicas.config()).get(keys::REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND);
+        self.downloads
+            .pacer
+            .wait(stored.end - stored.start, rate)
+            .await;
         let start = Instant::now();
         let stored = self.store.get_watched(&key, stored, on_silence).await?;
         let (duration, layout) = (start.elapsed(), layout.clone());

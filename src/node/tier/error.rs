@@ -1,4 +1,5 @@
-//! Errors of tiered storage. They can be cloned, because all readers of a download receive its error.
+//! Errors of tiered storage. They can be cloned, because all readers of a download receive its
+//! error.
 
 use std::error::Error;
 use std::ops::Range;
@@ -25,8 +26,9 @@ pub enum TierError {
     #[error("__remote_log_metadata has no segment with offset {0}")]
     NoSegment(i64),
     #[error(
-        "remote storage has offsets {} to {} of an earlier log of this partition, which was lost with a log directory or in an unclean \
-         election. 'ottla tier restore --as' recovers them until the next segment is copied",
+        "remote storage has offsets {} to {} of an earlier log of this partition, which was lost \
+         with a log directory or in an unclean election. 'ottla tier restore --as' recovers them \
+         until the next segment is copied",
         .0.start,
         .0.end - 1
     )]
@@ -84,12 +86,15 @@ impl From<TierError> for ReplicaError {
 
 pub(crate) fn failed(key: &str) -> impl Fn(object_store::Error) -> TierError {
     move |error| match error {
-        object_store::Error::NotFound { .. } => TierError::NotFound { key: key.to_owned() },
+        object_store::Error::NotFound { .. } => TierError::NotFound {
+            key: key.to_owned(),
+        },
         error => store_error(key, &error),
     }
 }
 
-/// The message of the HTTP client lacks the cause, such as a refused connection or an unknown certificate.
+/// The message of the HTTP client lacks the cause, such as a refused connection or an unknown
+/// certificate.
 pub(crate) fn store_error(key: &str, error: &(dyn Error + 'static)) -> TierError {
     let cause = std::iter::successors(Some(error), |error| (*error).source()).last();
     let (mut why, cause) = (error.to_string(), cause.map(ToString::to_string));
@@ -102,13 +107,16 @@ pub(crate) fn store_error(key: &str, error: &(dyn Error + 'static)) -> TierError
     }
 }
 
-/// Returns one line without the credentials of URLs, and without their queries, which can contain a signature.
+/// Returns one line without the credentials of URLs, and without their queries, which can contain a
+/// signature.
 pub(crate) fn summary(message: &str) -> String {
-    let words = message.split_whitespace().map(|word| match word.split_once('?') {
-        Some((url, _)) if url.contains("://") => without_secrets(url),
-        None if word.contains("://") => without_secrets(word),
-        _ => word.to_owned(),
-    });
+    let words = message
+        .split_whitespace()
+        .map(|word| match word.split_once('?') {
+            Some((url, _)) if url.contains("://") => without_secrets(url),
+            None if word.contains("://") => without_secrets(word),
+            _ => word.to_owned(),
+        });
     words
         .collect::<Vec<_>>()
         .join(" ")

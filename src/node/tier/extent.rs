@@ -1,4 +1,5 @@
-//! An extent: the whole batches between two entries of the offset index of a remote segment, verified and in memory.
+//! An extent: the whole batches between two entries of the offset index of a remote segment,
+//! verified and in memory.
 
 use std::ops::Range;
 
@@ -21,9 +22,11 @@ pub struct Extent {
 }
 
 impl Extent {
-    /// Verifies the batches, which must be within `limits`. The checksum does not cover their offsets. Blocks.
+    /// Verifies the batches, which must be within `limits`. The checksum does not cover their
+    /// offsets. Blocks.
     pub fn verified(batches: Bytes, limits: Range<i64>) -> Result<Self, String> {
-        let (mut offsets, mut marks, mut has_transactions) = (limits.start..limits.start, Vec::new(), false);
+        let (mut offsets, mut marks, mut has_transactions) =
+            (limits.start..limits.start, Vec::new(), false);
         let mut marked_position = 0;
         for found in headers_in(&batches) {
             let found = found.map_err(|error| error.to_string())?;
@@ -36,7 +39,9 @@ impl Extent {
             }
             let first_offset = found.batch.first_offset(bytes);
             if first_offset < offsets.end || found.batch.next_offset() > limits.end {
-                return Err(format!("the batch with offset {first_offset} is out of order"));
+                return Err(format!(
+                    "the batch with offset {first_offset} is out of order"
+                ));
             }
             if found.position == 0 {
                 offsets.start = first_offset;
@@ -46,7 +51,8 @@ impl Extent {
                 background::yield_if_due();
             }
             offsets.end = found.batch.next_offset();
-            has_transactions |= matches!(found.batch, AnyBatch::Current(header) if header.is_transactional());
+            has_transactions |=
+                matches!(found.batch, AnyBatch::Current(header) if header.is_transactional());
         }
         Ok(Self {
             batches,
@@ -65,8 +71,8 @@ impl Extent {
         let start = before
             .and_then(|mark| self.marks.get(mark))
             .map_or(0, |(_, position)| *position);
-        let batches =
-            headers_in(self.batches.get(start as usize..).unwrap_or_default()).map_while(Result::ok);
+        let batches = headers_in(self.batches.get(start as usize..).unwrap_or_default())
+            .map_while(Result::ok);
         batches
             .skip_while(move |found| found.batch.last_offset() < offset)
             .map(move |found| PositionedBatch {
@@ -75,7 +81,8 @@ impl Extent {
             })
     }
 
-    /// Returns `len` bytes from `position` on. A small part is copied, so that a response holds at most twice its size.
+    /// Returns `len` bytes from `position` on. A small part is copied, so that a response holds at
+    /// most twice its size.
     pub fn part(&self, position: usize, len: usize) -> Bytes {
         let part = self.batches.slice(position..position + len);
         if 2 * len < self.batches.len() {
@@ -85,7 +92,11 @@ impl Extent {
     }
 
     /// Returns the first record at `offsets` whose timestamp is at least `timestamp`. Blocks.
-    pub fn search(&self, offsets: Range<i64>, timestamp: i64) -> Result<Option<FoundTimestamp>, String> {
+    pub fn search(
+        &self,
+        offsets: Range<i64>,
+        timestamp: i64,
+    ) -> Result<Option<FoundTimestamp>, String> {
         let is_wanted = |offset, time| time >= timestamp && offsets.contains(&offset);
         for found in self
             .batches_from(offsets.start)
@@ -141,7 +152,10 @@ mod tests {
                 (found.first_offset(), found.position),
                 (offset, (offset as u64 - 5) * batch_bytes)
             );
-            assert_eq!(extent.search(0..20, offset).unwrap().unwrap().offset, offset);
+            assert_eq!(
+                extent.search(0..20, offset).unwrap().unwrap().offset,
+                offset
+            );
         }
         assert!(extent.batches_from(15).next().is_none());
     }

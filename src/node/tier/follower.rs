@@ -1,5 +1,5 @@
-//! Start of a follower whose next record the leader has only in remote storage. The follower takes the leader epochs and the producer state
-//! from the end of a remote segment, and fetches the rest.
+//! Start of a follower whose next record the leader has only in remote storage. The follower takes
+//! the leader epochs and the producer state from the end of a remote segment, and fetches the rest.
 
 use std::sync::Arc;
 
@@ -28,9 +28,12 @@ impl Tier {
         position: FetchPosition,
     ) -> Result<LogPrefix> {
         let (id, peer) = (partition.id(), self.metadata.peer(leader)?);
-        let first_fetched = self.first_fetched_offset(&peer, partition, position).await?;
+        let first_fetched = self
+            .first_fetched_offset(&peer, partition, position)
+            .await?;
         self.metadata.catch_up(self.metadata.index_of(id)).await?;
-        // The follower is about to discard its log. The tiered end determines which of its records go to the quarantine.
+        // The follower is about to discard its log. The tiered end determines which of its records
+        // go to the quarantine.
         let (tier, replica) = (self.clone(), partition.clone());
         spawn_blocking(move || tier.update_tiered_end(&replica)).await??;
         let candidates: Vec<_> = self.metadata.with(id, |segments| {
@@ -44,8 +47,13 @@ impl Tier {
                 continue;
             };
             let (node_id, name) = (self.replicas.node_id(), partition.name());
-            let end =
-                peer.end_offset_for_epoch(node_id, name, position.leader_epoch, last.epoch, REQUEST_TIMEOUT);
+            let end = peer.end_offset_for_epoch(
+                node_id,
+                name,
+                position.leader_epoch,
+                last.epoch,
+                REQUEST_TIMEOUT,
+            );
             // After an unclean election, a segment may have records that the leader does not have.
             let (epoch, end_offset) = of_leader(end.await)?;
             if epoch == last.epoch && end_offset >= segment.offsets.end {
@@ -55,8 +63,9 @@ impl Tier {
         Err(TierError::NoSegment(first_fetched - 1))
     }
 
-    /// Returns the offset from which the follower must fetch. With `follower.fetch.last.tiered.offset.enable`, an empty follower also skips
-    /// the local records of the leader that are copied already (KIP-1023).
+    /// Returns the offset from which the follower must fetch. With
+    /// `follower.fetch.last.tiered.offset.enable`, an empty follower also skips the local records
+    /// of the leader that are copied already (KIP-1023).
     async fn first_fetched_offset(
         &self,
         leader: &Peer,
@@ -98,7 +107,8 @@ impl Tier {
         )?;
         let key = layout.name.key(INDEXES);
         if segment.is_restored {
-            // This cluster assigns the same producer ids again. Their first batches could be dropped as duplicates.
+            // This cluster assigns the same producer ids again. Their first batches could be
+            // dropped as duplicates.
             producer_snapshot =
                 only_open_transactions(&producer_snapshot).map_err(TierError::damaged(&key))?;
         }
@@ -113,8 +123,9 @@ impl Tier {
 }
 
 fn of_leader<T>(response: Result<Result<T, ErrorCode>, PeerError>) -> Result<T> {
-    let failed =
-        |why: &dyn std::fmt::Display| TierError::Local(format!("request to the leader failed: {why}"));
+    let failed = |why: &dyn std::fmt::Display| {
+        TierError::Local(format!("request to the leader failed: {why}"))
+    };
     response
         .map_err(|error| failed(&error))?
         .map_err(|code| failed(&code))

@@ -1,4 +1,5 @@
-//! The HTTP client for the object stores. Its timeouts apply to requests without progress, so a slow link fails no transfer.
+//! The HTTP client for the object stores. Its timeouts apply to requests without progress, so a
+//! slow link fails no transfer.
 //!
 //! The client of the library can only limit the duration of a whole upload.
 
@@ -14,8 +15,8 @@ use futures::stream;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Body, Frame, SizeHint};
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse,
-    HttpResponseBody, HttpService,
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
+    HttpResponse, HttpResponseBody, HttpService,
 };
 use object_store::{ClientConfigKey as Key, ClientOptions};
 use ottla_base::background;
@@ -27,7 +28,8 @@ use crate::limits::{STALL_TIMEOUT, stall_timeout};
 
 /// Unit in which the progress of an upload is observed.
 const PIECE_BYTES: usize = 64 << 10;
-/// The largest send buffer that Linux gives a socket by default. The progress of the bytes in it cannot be observed.
+/// The largest send buffer that Linux gives a socket by default. The progress of the bytes in it
+/// cannot be observed.
 const SEND_BUFFER_BYTES: u64 = 4 << 20;
 /// Maximum factor by which uploads that have timed out extend the time for these bytes.
 const SLOWNESS_MAX: u64 = 16;
@@ -55,7 +57,8 @@ impl HttpConnector for Connector {
 fn client(options: &ClientOptions) -> reqwest::Result<reqwest::Client> {
     let option = |key| options.get_config_value(&key);
     let is_set = |key| option(key).is_some_and(|value| value.eq_ignore_ascii_case("true"));
-    let connect_s = option(Key::ConnectTimeout).and_then(|value| value.strip_suffix('s')?.parse().ok());
+    let connect_s =
+        option(Key::ConnectTimeout).and_then(|value| value.strip_suffix('s')?.parse().ok());
     let mut builder = reqwest::Client::builder()
         .user_agent(concat!("ottla/", env!("CARGO_PKG_VERSION")))
         .http1_only()
@@ -83,8 +86,9 @@ struct Service {
     slowness: Slowness,
 }
 
-/// A factor for the time that the bytes in the socket buffer may take. An upload that times out cannot be told from one on a very slow
-/// link, so it doubles the factor for the next attempts. A fast upload resets it.
+/// A factor for the time that the bytes in the socket buffer may take. An upload that times out
+/// cannot be told from one on a very slow link, so it doubles the factor for the next attempts. A
+/// fast upload resets it.
 #[derive(Debug, Default)]
 struct Slowness(AtomicU64);
 
@@ -97,7 +101,9 @@ impl Slowness {
     fn record(&self, factor: u64, size_bytes: u64, duration: Option<Duration>) {
         match duration {
             _ if size_bytes <= PIECE_BYTES as u64 => {}
-            None => self.0.store((2 * factor).min(SLOWNESS_MAX), Ordering::Relaxed),
+            None => self
+                .0
+                .store((2 * factor).min(SLOWNESS_MAX), Ordering::Relaxed),
             Some(duration) if STALL_TIMEOUT + duration < stall_timeout(size_bytes) => {
                 self.0.store(1, Ordering::Relaxed)
             }
@@ -119,7 +125,11 @@ impl HttpService for Service {
         let due = Arc::new(Mutex::new(
             Instant::now() + if is_copy { COPY_TIMEOUT } else { STALL_TIMEOUT },
         ));
-        let (size_bytes, factor, start) = (body.content_length(), self.slowness.factor(), Instant::now());
+        let (size_bytes, factor, start) = (
+            body.content_length(),
+            self.slowness.factor(),
+            Instant::now(),
+        );
         let mut request = reqwest::Request::new(head.method, url);
         *request.headers_mut() = head.headers;
         *request.body_mut() = Some(match body.as_bytes().cloned() {
@@ -138,7 +148,8 @@ impl HttpService for Service {
                 response.as_ref().map(|_| start.elapsed()),
             );
         }
-        // The library does not repeat a request after this kind of error, so the caller reports the first timeout.
+        // The library does not repeat a request after this kind of error, so the caller reports the
+        // first timeout.
         let response = response
             .ok_or_else(|| stalled(HttpErrorKind::Unknown))?
             .map_err(failed)?;
@@ -166,7 +177,9 @@ where
     let frames = stream::try_unfold(body, |mut body| async move {
         background::yield_if_due();
         let frame = timeout(STALL_TIMEOUT, body.frame()).await;
-        let frame = frame.map_err(|_| stalled(HttpErrorKind::Timeout))?.transpose()?;
+        let frame = frame
+            .map_err(|_| stalled(HttpErrorKind::Timeout))?
+            .transpose()?;
         Ok::<_, HttpError>(frame.map(|frame| (frame, body)))
     });
     HttpResponseBody::new(StreamBody::new(frames))
@@ -214,7 +227,8 @@ impl Body for ObservedBody {
         background::yield_if_due();
         let len = self.current.len().min(PIECE_BYTES);
         self.taken_bytes += len as u64;
-        let extended = Instant::now() + stall_timeout(self.factor * self.taken_bytes.min(SEND_BUFFER_BYTES));
+        let extended =
+            Instant::now() + stall_timeout(self.factor * self.taken_bytes.min(SEND_BUFFER_BYTES));
         let piece = self.current.split_to(len);
         let mut due = self.due.lock();
         *due = extended.max(*due);
@@ -250,7 +264,8 @@ mod tests {
 
     const PAUSE: Duration = Duration::from_secs(20);
 
-    /// Simulates a store that takes this number of pieces of a request of ten, with a pause after each. It responds only to all ten.
+    /// Simulates a store that takes this number of pieces of a request of ten, with a pause after
+    /// each. It responds only to all ten.
     async fn upload(pieces: usize) -> (Option<usize>, Duration) {
         let (start, body) = (Instant::now(), vec![0; 10 * PIECE_BYTES]);
         let due = Arc::new(Mutex::new(start + STALL_TIMEOUT));
@@ -258,7 +273,14 @@ mod tests {
         let store = async {
             let mut received_bytes = 0;
             for _ in 0..pieces {
-                received_bytes += body.frame().await.unwrap().unwrap().into_data().unwrap().len();
+                received_bytes += body
+                    .frame()
+                    .await
+                    .unwrap()
+                    .unwrap()
+                    .into_data()
+                    .unwrap()
+                    .len();
                 sleep(PAUSE).await;
             }
             if body.size_hint().exact() != Some(0) {
@@ -313,7 +335,9 @@ mod tests {
             slowness: Slowness::default(),
         };
         let request = hyper::Request::put(format!("http://{}/key", store.local_addr().unwrap()));
-        let response = service.call(request.body(vec![0; 2 << 20].into()).unwrap()).await;
+        let response = service
+            .call(request.body(vec![0; 2 << 20].into()).unwrap())
+            .await;
         assert_eq!(
             response.err().map(|error| error.kind()),
             Some(HttpErrorKind::Unknown)
@@ -323,10 +347,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_download_times_out_only_without_progress() {
         for (last_pause, expected) in [(PAUSE, Ok(6)), (2 * PAUSE, Err(HttpErrorKind::Timeout))] {
-            let frames = stream::iter([PAUSE; 5].into_iter().chain([last_pause])).then(|pause| async move {
-                sleep(pause).await;
-                Ok(Frame::data(Bytes::from_static(b"x")))
-            });
+            let frames =
+                stream::iter([PAUSE; 5].into_iter().chain([last_pause])).then(|pause| async move {
+                    sleep(pause).await;
+                    Ok(Frame::data(Bytes::from_static(b"x")))
+                });
             let body = with_stall_timeout(StreamBody::new(Box::pin(frames)))
                 .bytes()
                 .await;

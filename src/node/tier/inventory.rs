@@ -1,4 +1,5 @@
-//! The contents of the store, and their comparison with `__remote_log_metadata`. These functions run in `ottla tier`, outside of a broker.
+//! The contents of the store, and their comparison with `__remote_log_metadata`. These functions
+//! run in `ottla tier`, outside of a broker.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::Range;
@@ -20,7 +21,8 @@ pub(crate) const REQUESTS_IN_FLIGHT: usize = 16;
 /// An object in the directory of a topic, while a restore copies its segments.
 pub(crate) const INCOMPLETE: &str = "/ottla-restore-incomplete";
 
-/// A topic that has a directory in the store. Topics that had the same name at different times have different ids.
+/// A topic that has a directory in the store. Topics that had the same name at different times have
+/// different ids.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StoredTopic {
     pub name: String,
@@ -86,7 +88,8 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// Applies the value of a record, and returns the id of its segment. Like a broker, ignores a record that cannot be decoded.
+    /// Applies the value of a record, and returns the id of its segment. Like a broker, ignores a
+    /// record that cannot be decoded.
     pub fn apply(&mut self, value: &[u8]) -> Option<Uuid> {
         let record = MetadataRecord::decode(value).ok()??;
         let (partition, id) = (record.partition(), record.segment_id());
@@ -111,7 +114,10 @@ impl Catalog {
 
     /// Returns the ranges of offsets that the readable segments of a partition cover.
     pub fn offsets(&self, topic_id: Uuid, partition: i32) -> Vec<Range<i64>> {
-        let segments = self.partitions.get(&TopicIdPartition { topic_id, partition });
+        let segments = self.partitions.get(&TopicIdPartition {
+            topic_id,
+            partition,
+        });
         merged(
             segments
                 .into_iter()
@@ -121,7 +127,10 @@ impl Catalog {
     }
 
     pub(crate) fn state(&self, topic_id: Uuid, partition: i32, segment: Uuid) -> Option<State> {
-        let id = TopicIdPartition { topic_id, partition };
+        let id = TopicIdPartition {
+            topic_id,
+            partition,
+        };
         self.partitions.get(&id)?.state(segment)
     }
 }
@@ -166,7 +175,9 @@ impl RemoteStore {
         let prefix = &self.settings.key_prefix;
         let parent = prefix.rsplit_once('/').map_or("", |(parent, _)| parent);
         let directories = self.directories(parent).await?;
-        let names = directories.iter().filter_map(|key| key.strip_prefix(prefix));
+        let names = directories
+            .iter()
+            .filter_map(|key| key.strip_prefix(prefix));
         Ok(names.filter_map(StoredTopic::of_directory).collect())
     }
 
@@ -186,7 +197,9 @@ impl RemoteStore {
                 && let Some(size) = listing.segments.entry(segment).or_default().get_mut(suffix)
             {
                 *size = Some(object.size);
-                listing.modified_ms = listing.modified_ms.max(object.last_modified.timestamp_millis());
+                listing.modified_ms = listing
+                    .modified_ms
+                    .max(object.last_modified.timestamp_millis());
             }
         }
         Ok(listing)
@@ -200,8 +213,9 @@ impl RemoteStore {
         )
     }
 
-    /// Compares the objects of a topic with `catalog`. Brokers may copy and delete segments meanwhile, so the caller must then read the
-    /// new metadata records, and call [`Comparison::ignore`]. If `is_disabled`, the topic is no longer tiered, and all its
+    /// Compares the objects of a topic with `catalog`. Brokers may copy and delete segments
+    /// meanwhile, so the caller must then read the new metadata records, and call
+    /// [`Comparison::ignore`]. If `is_disabled`, the topic is no longer tiered, and all its
     /// segments should be deleted.
     pub async fn compare(
         &self,
@@ -225,9 +239,14 @@ impl RemoteStore {
                 Some(state) if is_disabled || state == State::DeleteStarted => &mut undeleted,
                 Some(_) => continue,
             };
-            let found = SUFFIXES.iter().zip(sizes).filter(|(_, size)| size.is_some());
+            let found = SUFFIXES
+                .iter()
+                .zip(sizes)
+                .filter(|(_, size)| size.is_some());
             findings.extend(
-                found.map(|(suffix, _)| finding(self.key_of(topic, *segment, suffix), *segment, None)),
+                found.map(|(suffix, _)| {
+                    finding(self.key_of(topic, *segment, suffix), *segment, None)
+                }),
             );
         }
         let mut unlisted = Vec::new();
@@ -242,13 +261,18 @@ impl RemoteStore {
                     start_offset: segment.offsets.start,
                     id: segment.id,
                 };
-                let (sizes, name) = (stored.get(&key).copied(), self.name(*id, &segments.name, segment));
+                let (sizes, name) = (
+                    stored.get(&key).copied(),
+                    self.name(*id, &segments.name, segment),
+                );
                 let absent = SUFFIXES
                     .iter()
                     .zip(sizes.unwrap_or_default())
                     .filter(|(_, size)| size.is_none());
                 unlisted.extend(
-                    absent.map(|(suffix, _)| finding(name.key(suffix), key, Some(segment.offsets.end))),
+                    absent.map(|(suffix, _)| {
+                        finding(name.key(suffix), key, Some(segment.offsets.end))
+                    }),
                 );
             }
         }
@@ -270,7 +294,9 @@ impl RemoteStore {
                 found => found.map(|_| None),
             }
         };
-        let confirmed = stream::iter(unlisted).map(confirm).buffered(REQUESTS_IN_FLIGHT);
+        let confirmed = stream::iter(unlisted)
+            .map(confirm)
+            .buffered(REQUESTS_IN_FLIGHT);
         Ok(confirmed
             .try_collect::<Vec<_>>()
             .await?
@@ -286,7 +312,8 @@ fn split_id(name: &str) -> Option<(&str, Uuid)> {
     Some((text.strip_suffix('-')?, uuid_from_string(id)?))
 }
 
-/// Parses `/<partition>/<start offset>-<segment id>.<suffix>`, and returns the position of the suffix in [`SUFFIXES`].
+/// Parses `/<partition>/<start offset>-<segment id>.<suffix>`, and returns the position of the
+/// suffix in [`SUFFIXES`].
 fn parse_key(key: &str) -> Option<(SegmentKey, usize)> {
     let (partition, file) = key.strip_prefix('/')?.split_once('/')?;
     let (stem, suffix) = file.split_once('.')?;
@@ -310,7 +337,8 @@ mod tests {
             (&*topic.name, &*topic.directory()),
             ("a-b", "a-b--Gs4gNwrQNCQxbCw9sKi-w")
         );
-        let (segment, suffix) = parse_key("/3/00000000000000000060--Gs4gNwrQNCQxbCw9sKi-w.log").unwrap();
+        let (segment, suffix) =
+            parse_key("/3/00000000000000000060--Gs4gNwrQNCQxbCw9sKi-w.log").unwrap();
         assert_eq!(
             (segment.partition, segment.start_offset, segment.id),
             (3, 60, topic.id)

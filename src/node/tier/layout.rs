@@ -18,11 +18,13 @@ use crate::schedule::Cost;
 use crate::segments::RemoteSegment;
 use crate::store::MANIFEST;
 
-/// Size of an extent if the object equals the segment file. By default, a fetch reads this much of a partition.
+/// Size of an extent if the object equals the segment file. By default, a fetch reads this much of
+/// a partition.
 pub const EXTENT_BYTES: u64 = 1 << 20;
 /// Size of an extent with large chunks, unless one chunk is larger.
 const CHUNKED_EXTENT_BYTES_MAX: u64 = 16 << 20;
-/// Where the entries of the offset index are farther apart, the batches are downloaded once to find their boundaries.
+/// Where the entries of the offset index are farther apart, the batches are downloaded once to find
+/// their boundaries.
 const INDEX_DISTANCE_BYTES_MAX: u64 = 16 << 20;
 
 pub struct Layout {
@@ -34,13 +36,15 @@ pub struct Layout {
     extents: Box<[ExtentBounds]>,
 }
 
-/// The offsets are relative to the start of the segment. A segment of 1 GiB has a thousand extents, so the fields are small.
+/// The offsets are relative to the start of the segment. A segment of 1 GiB has a thousand extents,
+/// so the fields are small.
 #[derive(Default)]
 struct ExtentBounds {
     position: u32,
     /// The last offset of the first batch.
     indexed_offset: u32,
-    /// 0 until the extent was downloaded. With it, a reader does not need the previous extent to find the next batch.
+    /// 0 until the extent was downloaded. With it, a reader does not need the previous extent to
+    /// find the next batch.
     end_offset: AtomicU32,
 }
 
@@ -86,7 +90,8 @@ impl Layout {
 
     pub fn cost(&self, positions: &Range<u64>) -> Cost {
         let stored = self.decoder.stored_range(positions);
-        let (stored_bytes, kept_bytes) = (stored.end - stored.start, positions.end - positions.start);
+        let (stored_bytes, kept_bytes) =
+            (stored.end - stored.start, positions.end - positions.start);
         let is_decoded = !self.decoder.transform.is_identity();
         Cost {
             stored_bytes,
@@ -95,7 +100,8 @@ impl Layout {
         }
     }
 
-    /// Two neighbouring extents both download the chunk at their boundary, so an extent has several chunks.
+    /// Two neighbouring extents both download the chunk at their boundary, so an extent has several
+    /// chunks.
     pub fn extent_bytes(&self) -> u64 {
         let chunk_bytes = if self.decoder.transform.is_identity() {
             0
@@ -112,8 +118,9 @@ impl Weighted for Layout {
     }
 }
 
-/// Selects the `entries` at which extents start, so that these have at most `extent_bytes` where the entries permit it. Ignores entries that
-/// are out of order, because the offset index has no checksum.
+/// Selects the `entries` at which extents start, so that these have at most `extent_bytes` where
+/// the entries permit it. Ignores entries that are out of order, because the offset index has no
+/// checksum.
 fn select_starts(
     entries: impl Iterator<Item = (i64, u64)>,
     first: (i64, u64),
@@ -171,7 +178,8 @@ impl Tier {
             }
         }
         let starts = select_starts(entries.into_iter(), first, end, extent_bytes);
-        let layout = Arc::into_inner(layout).ok_or_else(|| TierError::local("the layout is still in use"))?;
+        let layout = Arc::into_inner(layout)
+            .ok_or_else(|| TierError::local("the layout is still in use"))?;
         let bounds = |(offset, position): (i64, u64)| {
             Some(ExtentBounds {
                 position: position.try_into().ok()?,
@@ -191,7 +199,8 @@ impl Tier {
         manifest: &[u8],
     ) -> Result<Layout> {
         let key = name.key(MANIFEST);
-        let manifest: Manifest = serde_json::from_slice(manifest).map_err(TierError::damaged(&key))?;
+        let manifest: Manifest =
+            serde_json::from_slice(manifest).map_err(TierError::damaged(&key))?;
         let cipher = manifest
             .encryption
             .map(|wrapped| self.store.keys.open(&wrapped))
@@ -200,8 +209,8 @@ impl Tier {
             is_compressed: manifest.compression,
             cipher: cipher.map_err(TierError::damaged(&key))?,
         };
-        let decoder =
-            ChunkDecoder::new(&manifest.chunk_index, transform).map_err(TierError::damaged(&key))?;
+        let decoder = ChunkDecoder::new(&manifest.chunk_index, transform)
+            .map_err(TierError::damaged(&key))?;
         if decoder.file_bytes != u64::from(segment.size_bytes) {
             return Err(TierError::damaged(&key)(
                 "the size of the segment differs from its metadata",
@@ -216,8 +225,8 @@ impl Tier {
         })
     }
 
-    /// Returns the last offset and the position of a batch in each piece of a range that the offset index does not divide. Ends at an invalid
-    /// header, which the download of its extent reports.
+    /// Returns the last offset and the position of a batch in each piece of a range that the offset
+    /// index does not divide. Ends at an invalid header, which the download of its extent reports.
     async fn scan_starts(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
@@ -232,7 +241,8 @@ impl Tier {
                 .acquire(layout.cost(&piece).peak_bytes)
                 .await;
             let (bytes, _) = self.download(layout, piece.clone(), || ()).await?;
-            // A header at the end of the piece is incomplete, and becomes the first one of the next piece.
+            // A header at the end of the piece is incomplete, and becomes the first one of the next
+            // piece.
             while let Some(rest) = bytes
                 .get((position - piece.start) as usize..)
                 .filter(|rest| rest.len() >= HEADER_BYTES)
@@ -257,13 +267,17 @@ mod tests {
 
     #[test]
     fn extents_do_not_exceed_their_size_where_the_index_permits() {
-        let select =
-            |entries: &[(i64, u64)]| select_starts(entries.iter().copied(), (0, 0), (100, 1000), 300);
+        let select = |entries: &[(i64, u64)]| {
+            select_starts(entries.iter().copied(), (0, 0), (100, 1000), 300)
+        };
         let dense = (1..10)
             .map(|step| (10 * step, 100 * step as u64))
             .collect::<Vec<_>>();
         assert_eq!(select(&dense), [(0, 0), (30, 300), (60, 600), (90, 900)]);
-        assert_eq!(select(&[(10, 100), (80, 800)]), [(0, 0), (10, 100), (80, 800)]);
+        assert_eq!(
+            select(&[(10, 100), (80, 800)]),
+            [(0, 0), (10, 100), (80, 800)]
+        );
         assert_eq!(select(&[]), [(0, 0)]);
         assert_eq!(
             select(&[(200, 10), (10, 2000), (50, 500), (40, 600), (60, 400)]),

@@ -1,11 +1,16 @@
-//! Tiered storage (KIP-405): copies sealed segments to an object store, serves reads from it, and applies retention to it.
+//! Tiered storage (KIP-405): copies sealed segments to an object store, serves reads from it, and
+//! applies retention to it.
 //!
-//! The objects have the format of Aiven's `RemoteStorageManager` 1.1.1, and their metadata that of Kafka's topic `__remote_log_metadata`.
-//! The partitions use this crate only through [`RemoteTier`](ottla_replica::remote::RemoteTier).
+//! The objects have the format of Aiven's `RemoteStorageManager` 1.1.1, and their metadata that of
+//! Kafka's topic `__remote_log_metadata`. The partitions use this crate only through
+//! [`RemoteTier`](ottla_replica::remote::RemoteTier).
 //!
-//! Reading order: `format` (objects and records), `segments` (the remote segments of a partition, and which of them belong to a log),
-//! `metadata` (the topic), `store`, `backend`, `http`, `signing` and `transfers` (the object store), `tasks` (which partitions need work), `maintenance` (retention and
-//! deletion), `completeness`, `copy` and `upload`, `read`, `layout` and `extent`, `download`, `schedule` and `cache`, `follower`, `waits`, `inventory` and `restore`.
+//! Reading order: `format` (objects and records), `segments` (the remote segments of a partition,
+//! and which of them belong to a log), `metadata` (the topic), `store`, `backend`, `http`,
+//! `signing` and `transfers` (the object store), `tasks` (which partitions need work),
+//! `maintenance` (retention and deletion), `completeness`, `copy` and `upload`, `read`, `layout`
+//! and `extent`, `download`, `schedule` and `cache`, `follower`, `waits`, `inventory` and
+//! `restore`.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -77,7 +82,8 @@ pub struct Tier {
 }
 
 impl Tier {
-    /// Connects the partitions of `replicas` to the store. Without `peers`, this must be the only broker. Must be called on the runtime.
+    /// Connects the partitions of `replicas` to the store. Without `peers`, this must be the only
+    /// broker. Must be called on the runtime.
     pub fn new(
         store: RemoteStore,
         replicas: Arc<ReplicaManager>,
@@ -92,10 +98,18 @@ impl Tier {
         let interval_ms = config.get(keys::REMOTE_LOG_MANAGER_TASK_INTERVAL_MS);
         let topic = store.settings.metadata_topic;
         let tier = Arc::new(Self {
-            metadata: RemoteMetadata::new(topic, replicas.clone(), controller, peers, clock.clone()),
+            metadata: RemoteMetadata::new(
+                topic,
+                replicas.clone(),
+                controller,
+                peers,
+                clock.clone(),
+            ),
             downloads: Downloads::new(memory_bytes, &waits),
             waits,
-            uploads: Semaphore::new((memory_bytes / copy::memory_bytes(&store.settings)).max(1) as usize),
+            uploads: Semaphore::new(
+                (memory_bytes / copy::memory_bytes(&store.settings)).max(1) as usize
+            ),
             upload_pacer: Pacer::default(),
             runtime: Handle::current(),
             interval: Duration::from_millis(interval_ms.min(i32::MAX.into()).unsigned_abs()),

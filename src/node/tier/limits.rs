@@ -17,12 +17,14 @@ const UNOBSERVED_BYTES_PER_SECOND: u64 = 128 << 10;
 /// A transfer that takes longer shows that too many share the link.
 const SLOW_TRANSFER: Duration = Duration::from_secs(10);
 
-/// Returns the time after which a request fails if it shows no progress while it transfers these bytes.
+/// Returns the time after which a request fails if it shows no progress while it transfers these
+/// bytes.
 pub fn stall_timeout(unobserved_bytes: u64) -> Duration {
     STALL_TIMEOUT + Duration::from_secs(unobserved_bytes / UNOBSERVED_BYTES_PER_SECOND)
 }
 
-/// Calls `on_silence` once if `progress` is not notified for a few seconds, plus the time for the bytes that show no progress.
+/// Calls `on_silence` once if `progress` is not notified for a few seconds, plus the time for the
+/// bytes that show no progress.
 pub async fn watch<T>(
     request: impl Future<Output = T>,
     progress: &Notify,
@@ -38,7 +40,8 @@ pub async fn watch<T>(
     request.await
 }
 
-/// The bytes in flight in one direction. Their limit grows while the transfers are fast, and is halved by each slow one.
+/// The bytes in flight in one direction. Their limit grows while the transfers are fast, and is
+/// halved by each slow one.
 pub struct InFlight {
     bytes: u64,
     limit_bytes: u64,
@@ -74,7 +77,9 @@ impl InFlight {
             Some(duration) if duration > SLOW_TRANSFER => {
                 self.limit_bytes = (self.limit_bytes / 2).max(self.limit_bytes_min)
             }
-            Some(duration) if duration < SLOW_TRANSFER / 2 && 2 * self.bytes >= self.limit_bytes => {
+            Some(duration)
+                if duration < SLOW_TRANSFER / 2 && 2 * self.bytes >= self.limit_bytes =>
+            {
                 self.limit_bytes += bytes
             }
             _ => {}
@@ -142,7 +147,8 @@ impl Drop for Transfer<'_> {
 /// Spreads transfers over time, so that they keep a rate.
 #[derive(Default)]
 pub struct Pacer {
-    /// The time at which the previous transfers are paid for, and the rate for which that was calculated.
+    /// The time at which the previous transfers are paid for, and the rate for which that was
+    /// calculated.
     next: Mutex<Option<(Instant, i64)>>,
 }
 
@@ -190,7 +196,10 @@ impl Budget {
     }
 
     pub fn try_acquire(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
-        self.kib.clone().try_acquire_many_owned(self.permits(bytes)).ok()
+        self.kib
+            .clone()
+            .try_acquire_many_owned(self.permits(bytes))
+            .ok()
     }
 
     fn permits(&self, bytes: u64) -> u32 {
@@ -207,7 +216,8 @@ mod tests {
 
     use super::*;
 
-    /// Runs 40 transfers of one byte that each take `duration`. Returns the number in flight when the last one starts.
+    /// Runs 40 transfers of one byte that each take `duration`. Returns the number in flight when
+    /// the last one starts.
     async fn concurrency(link: &Link, duration: Duration) -> u32 {
         let (running, last) = (Cell::new(0), Cell::new(0));
         let request = async || {

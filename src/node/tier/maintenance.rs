@@ -1,8 +1,8 @@
-//! The periodic work of a tiered partition. Every replica learns which of its segments are copied. The leader also applies total
-//! retention, deletes segments and copies new ones.
+//! The periodic work of a tiered partition. Every replica learns which of its segments are copied.
+//! The leader also applies total retention, deletes segments and copies new ones.
 //!
-//! A segment is deleted in three steps: the log start offset passes it, its state becomes DeleteStarted, and its objects are removed.
-//! Any leader can continue after any of them.
+//! A segment is deleted in three steps: the log start offset passes it, its state becomes
+//! DeleteStarted, and its objects are removed. Any leader can continue after any of them.
 
 use std::sync::Arc;
 
@@ -37,7 +37,9 @@ pub struct Progress {
 
 impl Progress {
     pub fn awaited_transaction(&self) -> Option<i64> {
-        self.transaction.as_ref().map(|(first_offset, _)| *first_offset)
+        self.transaction
+            .as_ref()
+            .map(|(first_offset, _)| *first_offset)
     }
 }
 
@@ -53,7 +55,8 @@ impl Tier {
         if is_current.is_ok() && partition.is_leader() {
             self.continue_after_restore(partition).await?;
         }
-        // An incomplete leader copies nothing. A replica of Apache Kafka would take later copies as a proof of the earlier ones.
+        // An incomplete leader copies nothing. A replica of Apache Kafka would take later copies as
+        // a proof of the earlier ones.
         if is_current.is_ok() {
             let missing = self.compare_with_remote(partition).await?;
             self.compare_with_replicas(partition, missing).await?;
@@ -89,7 +92,8 @@ impl Tier {
         spawn_blocking(move || tier.check_complete(&partition)).await?
     }
 
-    /// Deletes some segments, and copies `next`. Returns whether there may be more work. `deletion` is the result of the last deletion.
+    /// Deletes some segments, and copies `next`. Returns whether there may be more work. `deletion`
+    /// is the result of the last deletion.
     async fn step(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
@@ -109,7 +113,8 @@ impl Tier {
         if deletion.is_ok() {
             *deletion = self.expire(partition).await;
         }
-        let Some(next) = next.filter(|next| next.offsets.end > partition.log().log_start_offset()) else {
+        let Some(next) = next.filter(|next| next.offsets.end > partition.log().log_start_offset())
+        else {
             return Ok(*deletion == Ok(true));
         };
         let copied = self
@@ -118,10 +123,16 @@ impl Tier {
         let bytes = *copied.as_ref().unwrap_or(&0);
         partition.update_remote_stats(|stats| stats.copies.record(copied.is_ok(), bytes));
         copied?;
-        self.check_progress(partition, next.offsets.start).map(|()| true)
+        self.check_progress(partition, next.offsets.start)
+            .map(|()| true)
     }
 
-    fn track_transaction(&self, partition: &Partition, next: Option<&DueSegment>, progress: &mut Progress) {
+    fn track_transaction(
+        &self,
+        partition: &Partition,
+        next: Option<&DueSegment>,
+        progress: &mut Progress,
+    ) {
         let log = partition.log();
         // Without an open transaction, the last stable offset is at least this high watermark.
         let (high_watermark, first_offset) = (log.high_watermark(), log.last_stable_offset());
@@ -135,16 +146,17 @@ impl Tier {
         }
     }
 
-    /// Fails if a finished copy does not count for the log, which would otherwise copy the segment again and again.
+    /// Fails if a finished copy does not count for the log, which would otherwise copy the segment
+    /// again and again.
     fn check_progress(&self, partition: &Partition, base_offset: i64) -> Result<()> {
         let log = partition.log();
         let (from, lineage) = (log.tiered_end().max(base_offset), Lineage::of(&log));
-        let end = self
-            .metadata
-            .with(partition.id(), |segments| segments.tiered_end(from, &lineage));
-        (end > from)
-            .then_some(())
-            .ok_or_else(|| TierError::local("the copied segment does not match the leader epochs of the log"))
+        let end = self.metadata.with(partition.id(), |segments| {
+            segments.tiered_end(from, &lineage)
+        });
+        (end > from).then_some(()).ok_or_else(|| {
+            TierError::local("the copied segment does not match the leader epochs of the log")
+        })
     }
 
     /// Updates the log and the metrics from the metadata. Returns the next segment to copy. Blocks.
@@ -183,8 +195,9 @@ impl Tier {
         Ok(due.into_iter().next())
     }
 
-    /// Fails if the newest segments are all missing, as they are with a wrong bucket or prefix. Copies would then be unreadable for the other
-    /// brokers, and deletions would leave the objects behind.
+    /// Fails if the newest segments are all missing, as they are with a wrong bucket or prefix.
+    /// Copies would then be unreadable for the other brokers, and deletions would leave the objects
+    /// behind.
     async fn verify_store(&self, partition: &Partition, will_copy: bool) -> Result<()> {
         self.store.check_root().await?;
         let (id, log_start) = (partition.id(), partition.log().log_start_offset());
@@ -206,7 +219,12 @@ impl Tier {
         for segment in newest {
             match self
                 .store
-                .size_bytes(&self.store.name(id, partition.name(), &segment).key(MANIFEST))
+                .size_bytes(
+                    &self
+                        .store
+                        .name(id, partition.name(), &segment)
+                        .key(MANIFEST),
+                )
                 .await
             {
                 Err(error @ TierError::NotFound { .. }) => {
@@ -217,12 +235,14 @@ impl Tier {
         }
         missing.map_or(Ok(()), |(error, end)| {
             Err(TierError::Local(format!(
-                "{error}. Check the bucket and the key prefix, or the mount of the file system. If the objects are lost, delete the records before offset {end}"
+                "{error}. Check the bucket and the key prefix, or the mount of the file system. \
+                 If the objects are lost, delete the records before offset {end}"
             )))
         })
     }
 
-    /// Fails if the directory of a file system is empty although other partitions have segments. It is then not mounted, or not shared.
+    /// Fails if the directory of a file system is empty although other partitions have segments. It
+    /// is then not mounted, or not shared.
     async fn verify_empty_directory(&self) -> Result<()> {
         for index in self.metadata.indexes() {
             self.metadata.catch_up(index).await?;
@@ -235,7 +255,8 @@ impl Tier {
             };
             if ids.iter().any(has_segments) && self.store.is_empty_directory().await? {
                 return Err(TierError::Local(format!(
-                    "{} is empty, but the cluster has remote segments. Mount the file system that all brokers share. If the objects are lost, create any file in the directory",
+                    "{} is empty, but the cluster has remote segments. Mount the file system that \
+                     all brokers share. If the objects are lost, create any file in the directory",
                     self.store
                 )));
             }
@@ -243,24 +264,29 @@ impl Tier {
         Ok(())
     }
 
-    /// Applies total retention, and deletes some of the obsolete segments. Returns whether it has deleted any.
+    /// Applies total retention, and deletes some of the obsolete segments. Returns whether it has
+    /// deleted any.
     async fn expire(self: &Arc<Self>, partition: &Arc<Partition>) -> Result<bool> {
         let (id, tier, replica) = (partition.id(), self.clone(), partition.clone());
         let obsolete = spawn_blocking(move || -> Result<_> {
             tier.advance_log_start(&replica)?;
             let (log, leader_epoch) = (replica.log(), replica.leader_epoch());
             let log_start = log.log_start_offset();
-            let (lineage, oldest_timestamp_ms) = (Lineage::of(&log), tier.oldest_timestamp_ms(&log.config()));
-            // The log start offset may never pass the records that an unclean election has discarded.
+            let (lineage, oldest_timestamp_ms) =
+                (Lineage::of(&log), tier.oldest_timestamp_ms(&log.config()));
+            // The log start offset may never pass the records that an unclean election has
+            // discarded.
             let is_discarded_and_old = |segment: &RemoteSegment| {
                 segment.max_timestamp_ms < oldest_timestamp_ms
                     && lineage.common_end(segment) <= log_start.max(segment.offsets.start)
             };
             Ok(tier.metadata.with(id, |segments| {
                 let expired = segments.finished();
-                let expired = expired
-                    .filter(|segment| segment.offsets.end <= log_start || is_discarded_and_old(segment));
-                // This broker may not know that it has lost the leadership to a replica with a shorter log.
+                let expired = expired.filter(|segment| {
+                    segment.offsets.end <= log_start || is_discarded_and_old(segment)
+                });
+                // This broker may not know that it has lost the leadership to a replica with a
+                // shorter log.
                 expired
                     .chain(segments.redundant_copies(log_start, &lineage))
                     .filter(|segment| !segment.is_after_epoch(leader_epoch))
@@ -281,7 +307,9 @@ impl Tier {
     /// Returns the time before which records have expired, or −1.
     fn oldest_timestamp_ms(&self, config: &LogConfig) -> i64 {
         match config.retention_ms {
-            retention_ms @ 0.. if config.cleanup_delete => self.clock.now_ms().saturating_sub(retention_ms),
+            retention_ms @ 0.. if config.cleanup_delete => {
+                self.clock.now_ms().saturating_sub(retention_ms)
+            }
             _ => -1,
         }
     }
@@ -300,9 +328,12 @@ impl Tier {
             local_bytes: only_local.map(|segment| segment.size_bytes()).sum(),
         };
         let start = self.metadata.with(partition.id(), |segments| {
-            let start = segments.deleted_before(log.log_start_offset()..log.local_start_offset(), &lineage);
+            let start =
+                segments.deleted_before(log.log_start_offset()..log.local_start_offset(), &lineage);
             let expired_end = retention.expired_end(&segments.of_log(start..tiered_end, &lineage));
-            expired_end.filter(|_| config.cleanup_delete).unwrap_or(start)
+            expired_end
+                .filter(|_| config.cleanup_delete)
+                .unwrap_or(start)
         });
         let start = start.min(log.high_watermark());
         if start > log.log_start_offset() {
@@ -333,7 +364,8 @@ impl Tier {
         Ok(())
     }
 
-    /// Removes the objects of some of the segments whose deletion has started. Returns whether there were any.
+    /// Removes the objects of some of the segments whose deletion has started. Returns whether
+    /// there were any.
     pub(crate) async fn finish_deletions(&self, id: TopicIdPartition) -> Result<bool> {
         let (name, started) = self.metadata.with(id, |segments| {
             let started = segments.unfinished(State::DeleteStarted).take(DELETE_BATCH);
@@ -356,7 +388,9 @@ impl Tier {
         started: &[Arc<RemoteSegment>],
     ) -> Result<()> {
         self.store.prepare_deletions().await?;
-        let names = started.iter().map(|segment| self.store.name(id, name, segment));
+        let names = started
+            .iter()
+            .map(|segment| self.store.name(id, name, segment));
         let delete = |name: ObjectName| async move {
             let mut missing = Vec::new();
             for key in SUFFIXES.map(|suffix| name.key(suffix)) {

@@ -1,8 +1,9 @@
 //! Reads and writes `__remote_log_metadata`.
 //!
-//! The state of a metadata partition is the replay of its committed records. It advances only in [`RemoteMetadata::catch_up`], so a broker
-//! without tiered partitions reads nothing. Partitions that this broker leads are accessed directly. For the others, it is a client on the
-//! inter-broker listener.
+//! The state of a metadata partition is the replay of its committed records. It advances only in
+//! [`RemoteMetadata::catch_up`], so a broker without tiered partitions reads nothing. Partitions
+//! that this broker leads are accessed directly. For the others, it is a client on the inter-broker
+//! listener.
 
 use std::collections::HashMap;
 use std::os::unix::fs::FileExt as _;
@@ -78,19 +79,22 @@ enum Fetched {
     OutOfRange { log_start_offset: i64 },
 }
 
-/// Fails if `__remote_log_metadata` exists with another number of partitions than the configured one. The metadata of most segments would
-/// then not be found. Also fails if the topic may be in another cluster.
+/// Fails if `__remote_log_metadata` exists with another number of partitions than the configured
+/// one. The metadata of most segments would then not be found. Also fails if the topic may be in
+/// another cluster.
 pub fn check_metadata_topic(config: &BrokerConfig, image: &Image) -> Result<(), SettingError> {
     let Some(settings) = TieredSettings::of(config)? else {
         return Ok(());
     };
     let plugin = PluginSettings::of_metadata(config);
-    let keys = ["common.client", "producer", "consumer"].map(|client| format!("{client}.bootstrap.servers"));
+    let keys = ["common.client", "producer", "consumer"]
+        .map(|client| format!("{client}.bootstrap.servers"));
     if let Some(key) = keys.iter().find(|key| plugin.get(key).is_some())
         && image.topics.by_name(TOPIC).is_none()
     {
         let why = format!(
-            "Ottla uses only {TOPIC} of its own cluster, which does not exist. If this setting names this cluster, remove it"
+            "Ottla uses only {TOPIC} of its own cluster, which does not exist. If this setting \
+             names this cluster, remove it"
         );
         return Err(plugin.error(key, why));
     }
@@ -99,7 +103,10 @@ pub fn check_metadata_topic(config: &BrokerConfig, image: &Image) -> Result<(), 
 }
 
 fn conflict(settings: MetadataTopicSettings, image: &Image) -> Option<String> {
-    let (found, expected) = (image.topics.by_name(TOPIC)?.partitions.len(), settings.partitions);
+    let (found, expected) = (
+        image.topics.by_name(TOPIC)?.partitions.len(),
+        settings.partitions,
+    );
     (found != expected as usize).then(|| {
         format!(
             "{TOPIC} has {found} partitions, but the configured number is {expected}. Set \
@@ -140,7 +147,8 @@ impl RemoteMetadata {
 
     /// Returns the metadata partitions that this broker leads.
     pub fn led(&self) -> impl Iterator<Item = i32> {
-        self.indexes().filter(|index| self.local_leader(*index).is_some())
+        self.indexes()
+            .filter(|index| self.local_leader(*index).is_some())
     }
 
     /// Calls `read` with the known segments of a partition. It must not take long.
@@ -151,7 +159,10 @@ impl RemoteMetadata {
             .map(|found| found.segments.read());
         match all.as_ref().and_then(|all| all.get(&id)) {
             Some(segments) => read(segments),
-            None => read(&PartitionSegments::new(TopicPartition::new("", id.partition))),
+            None => read(&PartitionSegments::new(TopicPartition::new(
+                "",
+                id.partition,
+            ))),
         }
     }
 
@@ -163,8 +174,8 @@ impl RemoteMetadata {
         })
     }
 
-    /// Applies the records of a metadata partition that were committed before the call. Concurrent calls share their requests. After a
-    /// failure, some of the records may be applied.
+    /// Applies the records of a metadata partition that were committed before the call. Concurrent
+    /// calls share their requests. After a failure, some of the records may be applied.
     pub async fn catch_up(&self, index: i32) -> Result<()> {
         let called_at = Instant::now();
         let partition = self
@@ -182,11 +193,13 @@ impl RemoteMetadata {
         let started_at = Instant::now();
         let committed_end = self.committed_end(index).await;
         let result = loop {
-            let (batches, high_watermark) = match self.next_batches(index, partition, &mut position).await {
-                Ok(Some(found)) => found,
-                done => break done.map(drop),
-            };
-            // The lock moves to the thread, so that a cancelled call cannot leave records applied without their offset.
+            let (batches, high_watermark) =
+                match self.next_batches(index, partition, &mut position).await {
+                    Ok(Some(found)) => found,
+                    done => break done.map(drop),
+                };
+            // The lock moves to the thread, so that a cancelled call cannot leave records applied
+            // without their offset.
             let (segments, before) = (partition.segments.clone(), position.offset);
             position = spawn_blocking(move || {
                 replay(&segments, &batches, &mut position.offset);
@@ -207,28 +220,40 @@ impl RemoteMetadata {
                 .ok_or_else(|| TierError::metadata(ErrorCode::OffsetNotAvailable))
         });
         position.last = Some((started_at, result.clone()));
-        partition.is_loaded.fetch_or(result.is_ok(), Ordering::AcqRel);
+        partition
+            .is_loaded
+            .fetch_or(result.is_ok(), Ordering::AcqRel);
         result
     }
 
-    /// Returns whether this broker knows all remote segments for which it has deleted local ones of the partition.
+    /// Returns whether this broker knows all remote segments for which it has deleted local ones of
+    /// the partition.
     pub fn is_loaded(&self, id: TopicIdPartition) -> bool {
         let partition = self.partitions.get(self.index_of(id) as usize);
         partition.is_some_and(|partition| partition.is_loaded.load(Ordering::Acquire))
     }
 
-    /// Returns the high watermark. Unlike a fetch, fails while that of a new leader may be below that of the previous one.
+    /// Returns the high watermark. Unlike a fetch, fails while that of a new leader may be below
+    /// that of the previous one.
     async fn committed_end(&self, index: i32) -> Result<i64> {
         self.topic_id().await?;
         match self.leader(index, &self.readers)? {
             Leader::Local(partition) => {
-                partition.check_offsets_available().map_err(TierError::metadata)?;
+                partition
+                    .check_offsets_available()
+                    .map_err(TierError::metadata)?;
                 Ok(partition.log().high_watermark())
             }
             Leader::Remote(peer) => {
                 let name = TopicPartition::new(TOPIC, index);
                 let latest = peer
-                    .list_offset(CONSUMER, &name, NO_EPOCH, OffsetSpec::Latest, REQUEST_TIMEOUT)
+                    .list_offset(
+                        CONSUMER,
+                        &name,
+                        NO_EPOCH,
+                        OffsetSpec::Latest,
+                        REQUEST_TIMEOUT,
+                    )
                     .await;
                 Ok(latest
                     .map_err(TierError::metadata)?
@@ -296,7 +321,12 @@ impl RemoteMetadata {
             high_watermark: None,
         };
         let fetch = Fetch {
-            version_max: self.replicas.image().features.metadata_version().fetch_version(),
+            version_max: self
+                .replicas
+                .image()
+                .features
+                .metadata_version()
+                .fetch_version(),
             cluster_id: None,
             replica_id: CONSUMER,
             replica_epoch: -1,
@@ -323,13 +353,22 @@ impl RemoteMetadata {
         }
         let name = TopicPartition::new(TOPIC, id.partition);
         let start = peer
-            .list_offset(CONSUMER, &name, NO_EPOCH, OffsetSpec::Earliest, REQUEST_TIMEOUT)
+            .list_offset(
+                CONSUMER,
+                &name,
+                NO_EPOCH,
+                OffsetSpec::Earliest,
+                REQUEST_TIMEOUT,
+            )
             .await;
-        let (log_start_offset, _) = start.map_err(TierError::metadata)?.map_err(TierError::metadata)?;
+        let (log_start_offset, _) = start
+            .map_err(TierError::metadata)?
+            .map_err(TierError::metadata)?;
         Ok(Fetched::OutOfRange { log_start_offset })
     }
 
-    /// Commits records about a partition, and applies them. After a failure, they may still be committed.
+    /// Commits records about a partition, and applies them. After a failure, they may still be
+    /// committed.
     pub async fn write(&self, id: TopicIdPartition, records: &[MetadataRecord]) -> Result<()> {
         let (index, now_ms) = (self.index_of(id), self.clock.now_ms());
         let mut builder = BatchBuilder::new(BatchOptions::default());
@@ -402,42 +441,53 @@ impl RemoteMetadata {
             .partition(TOPIC, index)
             .map(|state| state.leader);
         let leader = leader.filter(|leader| *leader != self.replicas.node_id());
-        self.peer_of(leader.unwrap_or(-1), peers).map(Leader::Remote)
+        self.peer_of(leader.unwrap_or(-1), peers)
+            .map(Leader::Remote)
     }
 
     /// Returns the id of the topic, which is created if it does not exist.
     async fn topic_id(&self) -> Result<Uuid> {
         let image = self.replicas.image();
         if let Some(topic) = image.topics.by_name(TOPIC) {
-            return conflict(self.settings, &image).map_or(Ok(topic.id), |why| Err(TierError::Metadata(why)));
+            return conflict(self.settings, &image)
+                .map_or(Ok(topic.id), |why| Err(TierError::Metadata(why)));
         }
         let configs = [
             ("cleanup.policy", "delete".to_owned()),
             ("retention.ms", self.settings.retention_ms.to_string()),
-            // Kafka leaves this to the default of the brokers, with which retention could delete the metadata of live segments.
+            // Kafka leaves this to the default of the brokers, with which retention could delete
+            // the metadata of live segments.
             ("retention.bytes", "-1".to_owned()),
             (
                 "min.insync.replicas",
                 self.settings.min_insync_replicas.to_string(),
             ),
             ("remote.storage.enable", "false".to_owned()),
-            // A local segment is deleted once its record is committed, so that record must survive a power failure.
+            // A local segment is deleted once its record is committed, so that record must survive
+            // a power failure.
             ("flush.messages", "1".to_owned()),
         ];
         let topic = CreateTopic {
             name: TOPIC.to_owned(),
             partitions: self.settings.partitions,
             replication_factor: self.settings.replication_factor,
-            configs: configs.map(|(key, value)| (key.to_owned(), Some(value))).into(),
+            configs: configs
+                .map(|(key, value)| (key.to_owned(), Some(value)))
+                .into(),
             ..CreateTopic::default()
         };
-        let created = self.controller.create_topics(vec![topic], None, unlimited).await;
+        let created = self
+            .controller
+            .create_topics(vec![topic], None, unlimited)
+            .await;
         for (_, result) in created.map_err(TierError::metadata)? {
             if let Some(problem) = result
                 .err()
                 .filter(|problem| problem.code != ErrorCode::TopicAlreadyExists)
             {
-                return Err(TierError::Metadata(format!("it cannot be created: {problem}")));
+                return Err(TierError::Metadata(format!(
+                    "it cannot be created: {problem}"
+                )));
             }
         }
         let mut images = self.controller.published();
@@ -474,7 +524,8 @@ fn read_local(partition: &Partition, offset: i64) -> Result<Fetched> {
     })
 }
 
-/// Applies the intact batches at the start of `batches`, and advances `offset`. Skips records that cannot be decoded.
+/// Applies the intact batches at the start of `batches`, and advances `offset`. Skips records that
+/// cannot be decoded.
 fn replay(segments: &Segments, mut batches: &[u8], offset: &mut i64) {
     while let Ok(header) = AnyBatch::parse(batches)
         && let Some(bytes) = batches.split_off(..header.size_bytes())
@@ -489,7 +540,10 @@ fn replay(segments: &Segments, mut batches: &[u8], offset: &mut i64) {
                 Ok(Some(decoded)) => {
                     let partition = decoded.partition();
                     let new = || {
-                        PartitionSegments::new(TopicPartition::new(&*partition.topic, partition.partition))
+                        PartitionSegments::new(TopicPartition::new(
+                            &*partition.topic,
+                            partition.partition,
+                        ))
                     };
                     segments
                         .write()

@@ -1,7 +1,8 @@
 //! Reads of consumers, and lookups by timestamp.
 //!
-//! A read never waits for the store. It queues the downloads that it needs, and the request waits like one at the log end. A reader
-//! that continues through several extents starts the download of the following ones.
+//! A read never waits for the store. It queues the downloads that it needs, and the request waits
+//! like one at the log end. A reader that continues through several extents starts the download of
+//! the following ones.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,7 +13,9 @@ use futures::future::BoxFuture;
 use ottla_replica::remote::{RemoteReader, RemoteTier, RemoteWait, WaitKind};
 use ottla_replica::{FetchPosition, Partition, ReplicaError};
 use ottla_storage::batch_iter::PositionedBatch;
-use ottla_storage::{AbortedRange, FoundTimestamp, LogPrefix, ReadBound, ReadError, ReadOptions, ReadResult};
+use ottla_storage::{
+    AbortedRange, FoundTimestamp, LogPrefix, ReadBound, ReadError, ReadOptions, ReadResult,
+};
 use ottla_tasks::spawn_blocking;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -75,7 +78,8 @@ impl RemoteTier for Tier {
                 .metadata
                 .with(partition.id(), |segments| segments.find(offset, &lineage))
             else {
-                // A repair needs a definite response. It would otherwise wait for this replica forever.
+                // A repair needs a definite response. It would otherwise wait for this replica
+                // forever.
                 if options.bound == ReadBound::LogEnd && is_loaded {
                     return Err(self.missing_from(partition, offset, &lineage).into());
                 }
@@ -112,7 +116,8 @@ impl RemoteTier for Tier {
         position: FetchPosition,
     ) -> BoxFuture<'static, Result<LogPrefix, ReplicaError>> {
         let wait = self.waits.begin(&partition, WaitKind::Follower);
-        let prefix = wait.during(async move { self.prefix_for_follower(&partition, leader, position).await });
+        let prefix = wait
+            .during(async move { self.prefix_for_follower(&partition, leader, position).await });
         prefix
             .map(|prefix| prefix.map_err(|error| ReplicaError::Remote(error.to_string())))
             .boxed()
@@ -165,7 +170,12 @@ impl Tier {
     }
 
     /// Returns the error for offsets that are in neither tier.
-    fn missing_from(&self, partition: &Partition, first_offset: i64, lineage: &Lineage) -> ReadError {
+    fn missing_from(
+        &self,
+        partition: &Partition,
+        first_offset: i64,
+        lineage: &Lineage,
+    ) -> ReadError {
         let local_start = partition.log().local_start_offset();
         let later = self.metadata.with(partition.id(), |segments| {
             segments.of_log(first_offset..local_start, lineage)
@@ -205,7 +215,10 @@ impl Tier {
             self.downloads.release((segment.id, previous));
         }
         // The offset index has no checksum, so it may point past the batch.
-        while start > 0 && !layout.ends_before(start, offset) && extent(start)?.offsets.start > offset {
+        while start > 0
+            && !layout.ends_before(start, offset)
+            && extent(start)?.offsets.start > offset
+        {
             start -= 1;
         }
         for number in start..layout.extent_count() {
@@ -246,12 +259,18 @@ impl Tier {
             .map_or(size_bytes, |batch| batch.position as usize);
         let first_bytes = first.batch.size_bytes();
         result.first_batch_too_large = first_bytes > options.max_bytes && !options.min_one_batch;
-        let bytes_max = read_bytes_max(options, reader, first_bytes, self.downloads.response_bytes_max);
+        let bytes_max = read_bytes_max(
+            options,
+            reader,
+            first_bytes,
+            self.downloads.response_bytes_max,
+        );
         let Some(bytes_max) = bytes_max.filter(|_| position < end_position) else {
             return Ok(result);
         };
         if options.bound == ReadBound::LastStable && extent.has_transactions {
-            // The outcome of all transactions in the extent must be known. That is only delayed on a follower or a new leader.
+            // The outcome of all transactions in the extent must be known. That is only delayed on
+            // a follower or a new leader.
             if result.last_stable_offset < extent.offsets.end.min(result.log_end_offset) {
                 return Err(ReplicaError::RemotePending);
             }
@@ -263,7 +282,8 @@ impl Tier {
         }
         result.has_more = true;
         let len = bytes_max.min(end_position - position);
-        // Clients that do not read their responses must not stop the others, so each response has some records.
+        // Clients that do not read their responses must not stop the others, so each response has
+        // some records.
         let records = match self.downloads.response_memory.try_acquire(len as u64) {
             Some(_memory) => Bytes::from_owner(Counted {
                 records: extent.part(position, len),
@@ -274,7 +294,10 @@ impl Tier {
             }
             None => return Ok(result),
         };
-        let (key, read_end) = ((found.layout.segment.id, found.number), position + records.len());
+        let (key, read_end) = (
+            (found.layout.segment.id, found.number),
+            position + records.len(),
+        );
         let window = (self.downloads.schedule.lock()).record_read(
             key,
             2 * read_end >= size_bytes,
@@ -316,8 +339,11 @@ impl Tier {
                 .metadata
                 .with(partition.id(), |segments| segments.find(offset, &lineage))
         {
-            let (tier, partition, layout) =
-                (self.clone(), partition.clone(), self.layout(partition, &segment));
+            let (tier, partition, layout) = (
+                self.clone(),
+                partition.clone(),
+                self.layout(partition, &segment),
+            );
             self.runtime.spawn(async move {
                 if let Ok(layout) = layout.wait().await {
                     let first = layout.extent_of(offset);
@@ -361,7 +387,8 @@ impl Tier {
         })
     }
 
-    /// Returns the aborted transactions with records at `offsets`, and the offsets of their markers. A marker may be in any later segment.
+    /// Returns the aborted transactions with records at `offsets`, and the offsets of their
+    /// markers. A marker may be in any later segment.
     async fn collect_aborted(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
@@ -373,7 +400,8 @@ impl Tier {
         loop {
             tokio::task::yield_now().await;
             offset = offset.max(log.log_start_offset());
-            let next = without_aborts.get(without_aborts.partition_point(|range| range.end <= offset));
+            let next =
+                without_aborts.get(without_aborts.partition_point(|range| range.end <= offset));
             offset = next
                 .filter(|range| range.start <= offset)
                 .map_or(offset, |range| range.end);
@@ -392,7 +420,8 @@ impl Tier {
                     .any(|range| range.first_undecided_offset < upper && range.next_offset > offset)
                 {
                     return Err(TierError::local(
-                        "the outcome of a transaction is unknown until the damaged local records are repaired",
+                        "the outcome of a transaction is unknown until the damaged local records \
+                         are repaired",
                     ));
                 }
                 let entries = spawn_blocking(move || local.aborted_entries(offset, upper)).await?;
@@ -403,7 +432,10 @@ impl Tier {
                 (offset..i64::MAX, Arc::new(entries?))
             };
             let mut is_complete = markers.end == i64::MAX;
-            for txn in entries.iter().filter(|txn| markers.contains(&txn.last_offset)) {
+            for txn in entries
+                .iter()
+                .filter(|txn| markers.contains(&txn.last_offset))
+            {
                 if txn.first_offset < offsets.end {
                     found.push((
                         AbortedRange {
@@ -413,8 +445,10 @@ impl Tier {
                         txn.last_offset,
                     ));
                 }
-                // A last stable offset above the marker may be damaged, so it does not end the search.
-                is_complete |= (offsets.end..=txn.last_offset + 1).contains(&txn.last_stable_offset);
+                // A last stable offset above the marker may be damaged, so it does not end the
+                // search.
+                is_complete |=
+                    (offsets.end..=txn.last_offset + 1).contains(&txn.last_stable_offset);
             }
             if is_complete {
                 return Ok(found);
@@ -462,14 +496,15 @@ impl Tier {
         let mut floor = offsets.start;
         if layout.extent_count() > 1 {
             let index = self.index(&layout, IndexKind::Timestamp).await?;
-            let older =
-                time_entries(&index, segment.offsets.start).take_while(|(largest, _)| *largest < timestamp);
+            let older = time_entries(&index, segment.offsets.start)
+                .take_while(|(largest, _)| *largest < timestamp);
             floor = older.last().map_or(floor, |(_, offset)| offset.max(floor));
         }
         for number in layout.extent_of(floor)..layout.extent_count() {
             let extent = self.wait_for_extent(partition, &layout, number).await?;
             let (offsets, key) = (offsets.clone(), layout.name.key(LOG));
-            // The search has its own reference, so the extent stays in memory only until another download needs the space.
+            // The search has its own reference, so the extent stays in memory only until another
+            // download needs the space.
             self.downloads
                 .schedule
                 .lock()

@@ -1,7 +1,8 @@
 //! Restores the segments in the store as a new topic (decision 35).
 //!
-//! `ottla tier restore` copies the objects to the directory of the new topic, and writes their metadata. These segments have no broker id.
-//! A leader whose log is empty continues after them, like a new follower.
+//! `ottla tier restore` copies the objects to the directory of the new topic, and writes their
+//! metadata. These segments have no broker id. A leader whose log is empty continues after them,
+//! like a new follower.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -19,7 +20,9 @@ use crate::error::{Result, TierError};
 use crate::format::chunks::stored_bytes;
 use crate::format::indexes::decode_epochs;
 use crate::format::manifest::{Description, IndexKind, Manifest};
-use crate::format::records::{MetadataRecord, SegmentRecord, State, UpdateRecord, metadata_partition};
+use crate::format::records::{
+    MetadataRecord, SegmentRecord, State, UpdateRecord, metadata_partition,
+};
 use crate::inventory::{
     Catalog, INCOMPLETE, Listing, ObjectSizes, REQUESTS_IN_FLIGHT, SegmentKey, StoredTopic,
 };
@@ -48,7 +51,8 @@ pub struct SourceSegment {
 }
 
 impl RestorePlan {
-    /// Returns a leader epoch above those of all records. Clients reject a leader whose epoch is below that of a record.
+    /// Returns a leader epoch above those of all records. Clients reject a leader whose epoch is
+    /// below that of a record.
     pub fn leader_epoch(&self) -> i32 {
         let segments = self.partitions.values().flatten();
         let epochs = segments.flat_map(|segment| &segment.record.epochs);
@@ -58,7 +62,8 @@ impl RestorePlan {
             .unwrap_or(0)
     }
 
-    /// Returns the ranges of offsets that the segments of a partition cover. There are several if segments are missing.
+    /// Returns the ranges of offsets that the segments of a partition cover. There are several if
+    /// segments are missing.
     pub fn offsets(&self, partition: i32) -> Vec<Range<i64>> {
         let segments = self.partitions.get(&partition).into_iter().flatten();
         merged(segments.map(|segment| segment.key.start_offset..segment.end_offset))
@@ -84,7 +89,8 @@ impl SourceSegment {
         sizes.is_some_and(|sizes| sizes.iter().all(Option::is_some))
     }
 
-    /// Returns the partition of the metadata topic, which has `partitions`, and the value of the record that starts or finishes the copy.
+    /// Returns the partition of the metadata topic, which has `partitions`, and the value of the
+    /// record that starts or finishes the copy.
     pub fn metadata_record(
         &self,
         target: &StoredTopic,
@@ -117,7 +123,10 @@ impl SourceSegment {
         let name = TopicPartition::new(&*target.name, partition);
         SegmentRecord {
             id: segment_id(
-                TopicIdPartition { topic_id, partition },
+                TopicIdPartition {
+                    topic_id,
+                    partition,
+                },
                 &name,
                 self.key_in(topic_id).id,
             ),
@@ -144,18 +153,26 @@ fn in_state(segment: SegmentRecord, is_finished: bool) -> MetadataRecord {
 impl Catalog {
     /// Returns the offset at which the leader of a restored partition continues.
     pub fn restored_end(&self, topic_id: Uuid, partition: i32) -> Option<i64> {
-        let segments = self.partitions.get(&TopicIdPartition { topic_id, partition })?;
+        let segments = self.partitions.get(&TopicIdPartition {
+            topic_id,
+            partition,
+        })?;
         segments.last_restored().map(|segment| segment.offsets.end)
     }
 }
 
 impl RemoteStore {
-    /// Reads the manifests of a topic. A segment without one was not uploaded completely, or is being deleted.
+    /// Reads the manifests of a topic. A segment without one was not uploaded completely, or is
+    /// being deleted.
     pub async fn plan_restore(&self, topic: &StoredTopic, listing: Listing) -> Result<RestorePlan> {
         let stored = listing.segments.into_iter();
         let stored = stored.filter(|(_, [manifest, ..])| manifest.is_some());
-        let segments = stream::iter(stored).map(|(key, sizes)| self.source_segment(topic, key, sizes));
-        let (mut segments, mut plan) = (segments.buffered(REQUESTS_IN_FLIGHT), RestorePlan::default());
+        let segments =
+            stream::iter(stored).map(|(key, sizes)| self.source_segment(topic, key, sizes));
+        let (mut segments, mut plan) = (
+            segments.buffered(REQUESTS_IN_FLIGHT),
+            RestorePlan::default(),
+        );
         while let Some(segment) = segments.next().await {
             match segment {
                 Ok(segment) => plan
@@ -175,8 +192,13 @@ impl RemoteStore {
         Ok(plan)
     }
 
-    /// Removes the segments that an unclean election has discarded, and those whose offsets other segments cover.
-    async fn retain_lineage(&self, topic: &StoredTopic, segments: &mut Vec<SourceSegment>) -> Result<()> {
+    /// Removes the segments that an unclean election has discarded, and those whose offsets other
+    /// segments cover.
+    async fn retain_lineage(
+        &self,
+        topic: &StoredTopic,
+        segments: &mut Vec<SourceSegment>,
+    ) -> Result<()> {
         let mut all = PartitionSegments::new(TopicPartition::new("", 0));
         for segment in segments.iter() {
             [false, true]
@@ -189,7 +211,8 @@ impl RemoteStore {
         let Some(last) = last else {
             return Ok(());
         };
-        let [manifest_key, key] = [MANIFEST, INDEXES].map(|suffix| self.key_of(topic, last.key, suffix));
+        let [manifest_key, key] =
+            [MANIFEST, INDEXES].map(|suffix| self.key_of(topic, last.key, suffix));
         let manifest = self.read_manifest(&manifest_key).await?;
         let cipher = manifest
             .encryption
@@ -237,9 +260,11 @@ impl RemoteStore {
         key: SegmentKey,
         sizes: ObjectSizes,
     ) -> Result<SourceSegment> {
-        let [manifest_key, indexes_key, log_key] = SUFFIXES.map(|suffix| self.key_of(topic, key, suffix));
+        let [manifest_key, indexes_key, log_key] =
+            SUFFIXES.map(|suffix| self.key_of(topic, key, suffix));
         let manifest = self.read_manifest(&manifest_key).await?;
-        let log_bytes = stored_bytes(&manifest.chunk_index).map_err(TierError::damaged(&manifest_key))?;
+        let log_bytes =
+            stored_bytes(&manifest.chunk_index).map_err(TierError::damaged(&manifest_key))?;
         let [_, indexes, log] = sizes;
         for (key, size, expected) in [
             (indexes_key, indexes, manifest.segment_indexes.end()),
@@ -258,8 +283,9 @@ impl RemoteStore {
         let record = manifest
             .segment_record()
             .filter(|record| record.start_offset == key.start_offset);
-        let mut record = record
-            .ok_or_else(|| TierError::damaged(&manifest_key)("it has no valid offsets and leader epochs"))?;
+        let mut record = record.ok_or_else(|| {
+            TierError::damaged(&manifest_key)("it has no valid offsets and leader epochs")
+        })?;
         (record.id.id, record.broker_id) = (key.id, RESTORED_BROKER_ID);
         Ok(SourceSegment {
             key,
@@ -299,10 +325,17 @@ impl RemoteStore {
 }
 
 impl Tier {
-    /// Moves an empty log to the end of the restored segments. Their list is complete once the copies of the topic are enabled.
-    pub(crate) async fn continue_after_restore(self: &Arc<Self>, partition: &Arc<Partition>) -> Result<()> {
+    /// Moves an empty log to the end of the restored segments. Their list is complete once the
+    /// copies of the topic are enabled.
+    pub(crate) async fn continue_after_restore(
+        self: &Arc<Self>,
+        partition: &Arc<Partition>,
+    ) -> Result<()> {
         let (id, log) = (partition.id(), partition.log());
-        let is_enabled = log.config().remote.is_some_and(|remote| !remote.is_copy_disabled);
+        let is_enabled = log
+            .config()
+            .remote
+            .is_some_and(|remote| !remote.is_copy_disabled);
         if !is_enabled || log.local_start_offset() < log.log_end_offset() {
             return Ok(());
         }
@@ -319,10 +352,12 @@ impl Tier {
         };
         let (tier, partition) = (self.clone(), partition.clone());
         spawn_blocking(move || {
-            let segments = tier
-                .metadata
-                .with(id, |segments| segments.of_log(0..lineage.end_offset, &lineage));
-            let (first, _) = segments.first().ok_or(TierError::NoSegment(last.offsets.start))?;
+            let segments = tier.metadata.with(id, |segments| {
+                segments.of_log(0..lineage.end_offset, &lineage)
+            });
+            let (first, _) = segments
+                .first()
+                .ok_or(TierError::NoSegment(last.offsets.start))?;
             Ok(partition.continue_after_remote(first.offsets.start, &prefix)?)
         })
         .await?

@@ -1,8 +1,10 @@
-//! Decides which extents are downloaded, and which stay in memory. Pure bookkeeping: the caller passes the time, and runs the downloads.
+//! Decides which extents are downloaded, and which stay in memory. Pure bookkeeping: the caller
+//! passes the time, and runs the downloads.
 //!
-//! A cache that evicts for each new download would, with more readers than memory, evict extents before they are read. So a download
-//! waits in a queue instead, until the link has room and its memory is free. An extent is protected from eviction by a lease, which each
-//! read renews, and which ends soon after the last batch is read.
+//! A cache that evicts for each new download would, with more readers than memory, evict extents
+//! before they are read. So a download waits in a queue instead, until the link has room and its
+//! memory is free. An extent is protected from eviction by a lease, which each read renews, and
+//! which ends soon after the last batch is read.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
@@ -19,10 +21,12 @@ use crate::limits::{Budget, InFlight};
 
 /// Time for which an extent or a queued download is kept after a request for it.
 pub const LEASE: Duration = Duration::from_secs(2);
-/// Lease after the last batch is read. A fetch reads again if another of its partitions needs the disk.
+/// Lease after the last batch is read. A fetch reads again if another of its partitions needs the
+/// disk.
 const FINAL_LEASE: Duration = Duration::from_millis(250);
-/// Lease for a reader that has missed the previous download of the extent. It is also the maximum for all leases of an extent together,
-/// and the time after which an unused extent is dropped, unless a reader has waited for it and has not read it yet.
+/// Lease for a reader that has missed the previous download of the extent. It is also the maximum
+/// for all leases of an extent together, and the time after which an unused extent is dropped,
+/// unless a reader has waited for it and has not read it yet.
 const LONG_LEASE: Duration = Duration::from_secs(30);
 /// Time after which an unused extent is evicted even for a read-ahead.
 const ABANDONED: Duration = Duration::from_secs(10);
@@ -30,7 +34,8 @@ const ABANDONED: Duration = Duration::from_secs(10);
 pub const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// Maximum number of queued downloads, and of extents in memory.
 const SLOTS_MAX: NonZero<usize> = NonZero::new(4096).unwrap();
-/// Limit for the read-ahead, relative to the extents that the reader has read. It is wasted when the reader stops.
+/// Limit for the read-ahead, relative to the extents that the reader has read. It is wasted when
+/// the reader stops.
 const READ_AHEAD_PERCENT: usize = 30;
 const IN_FLIGHT_BYTES_FIRST: u64 = 8 << 20;
 const IN_FLIGHT_BYTES_MIN: u64 = 2 << 20;
@@ -42,8 +47,8 @@ pub struct Schedule<K, J, V> {
     in_flight: InFlight,
     slots: HashMap<K, Slot<J, V>>,
     queue: VecDeque<K>,
-    /// Time of the last request for a queued download. Leases end relative to it, so that the queued downloads of a reader that has
-    /// paused do not evict its other extents.
+    /// Time of the last request for a queued download. Leases end relative to it, so that the
+    /// queued downloads of a reader that has paused do not evict its other extents.
     demanded_at: Option<Instant>,
     /// The extents that were requested, and were dropped before any read.
     missed: LruCache<K, ()>,
@@ -111,7 +116,9 @@ impl<J, V> Slot<J, V> {
     /// Returns `None` unless the extent is in memory.
     fn lease_end(&self) -> Option<Instant> {
         match self.stage {
-            Stage::Ready(_, loaded_at) => Some((self.used_at + self.lease()).min(loaded_at + LONG_LEASE)),
+            Stage::Ready(_, loaded_at) => {
+                Some((self.used_at + self.lease()).min(loaded_at + LONG_LEASE))
+            }
             _ => None,
         }
     }
@@ -122,7 +129,8 @@ impl<J, V> Slot<J, V> {
     }
 
     fn is_done(&self, now: Instant) -> bool {
-        matches!(self.usage, Usage::Finished | Usage::Released) && self.used_at + self.lease() <= now
+        matches!(self.usage, Usage::Finished | Usage::Released)
+            && self.used_at + self.lease() <= now
     }
 }
 
@@ -141,8 +149,15 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         }
     }
 
-    /// Returns an extent and renews its lease, or queues its download. Call [`Self::admit`] afterwards if `job` was called.
-    pub fn request(&mut self, key: K, cost: Cost, now: Instant, job: impl FnOnce() -> J) -> Lookup<V> {
+    /// Returns an extent and renews its lease, or queues its download. Call [`Self::admit`]
+    /// afterwards if `job` was called.
+    pub fn request(
+        &mut self,
+        key: K,
+        cost: Cost,
+        now: Instant,
+        job: impl FnOnce() -> J,
+    ) -> Lookup<V> {
         let (error, failed_at) = self.failures.get(&key).cloned().unzip();
         if let Some(slot) = self.slots.get_mut(&key) {
             slot.used_at = now;
@@ -183,8 +198,9 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         self.slots.contains_key(&key)
     }
 
-    /// Returns whether the caller must start the download of an extent that no reader needs yet. It leaves half of the limit for the bytes
-    /// in flight, and a quarter of the memory, to other downloads.
+    /// Returns whether the caller must start the download of an extent that no reader needs yet. It
+    /// leaves half of the limit for the bytes in flight, and a quarter of the memory, to other
+    /// downloads.
     pub fn read_ahead(&mut self, key: K, cost: Cost, window: usize, now: Instant) -> bool {
         if self.contains(key)
             || self.failures.contains(&key)
@@ -205,7 +221,8 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         true
     }
 
-    /// Returns the queued downloads that the caller must start now. Drops the downloads and the extents that are no longer requested.
+    /// Returns the queued downloads that the caller must start now. Drops the downloads and the
+    /// extents that are no longer requested.
     pub fn admit(&mut self, now: Instant) -> Vec<J> {
         self.drop_unused(now);
         let (mut admitted, demanded_at) = (Vec::new(), self.demanded_at);
@@ -239,13 +256,16 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
 
     /// Returns the queued downloads that are dropped unless their readers repeat the request soon.
     pub fn expiring(&self, now: Instant) -> impl Iterator<Item = &J> {
-        self.slots.values().filter_map(move |slot| match &slot.stage {
-            Stage::Queued(job) if slot.used_at + slot.lease() <= now + LEASE / 2 => Some(job),
-            _ => None,
-        })
+        self.slots
+            .values()
+            .filter_map(move |slot| match &slot.stage {
+                Stage::Queued(job) if slot.used_at + slot.lease() <= now + LEASE / 2 => Some(job),
+                _ => None,
+            })
     }
 
-    /// Stops counting a download that receives nothing as bytes in flight, so that objects that hang do not block the others.
+    /// Stops counting a download that receives nothing as bytes in flight, so that objects that
+    /// hang do not block the others.
     pub fn record_silence(&mut self, key: K) {
         if let Some(slot) = self.slots.get_mut(&key) {
             self.in_flight
@@ -253,7 +273,8 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         }
     }
 
-    /// Stores the result of a download, with the duration of its transfer. Returns whether the previous attempt had failed.
+    /// Stores the result of a download, with the duration of its transfer. Returns whether the
+    /// previous attempt had failed.
     pub fn finish(&mut self, key: K, result: Result<(V, Duration)>, now: Instant) -> bool {
         let is_retry = self.failures.pop(&key).is_some();
         let Some(mut slot) = self.slots.remove(&key) else {
@@ -274,8 +295,8 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         is_retry
     }
 
-    /// Records a read of a requested extent. Returns the number of extents to read ahead, at most once for each extent. The window
-    /// doubles only if the reader was faster than the download.
+    /// Records a read of a requested extent. Returns the number of extents to read ahead, at most
+    /// once for each extent. The window doubles only if the reader was faster than the download.
     pub fn record_read(&mut self, key: K, is_past_middle: bool, is_at_end: bool) -> Option<usize> {
         let slot = self.slots.get_mut(&key)?;
         slot.usage = if is_at_end {
@@ -327,8 +348,9 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         self.in_flight.start(cost.stored_bytes);
     }
 
-    /// Evicts extents, in the order in which their leases end, until at most `bytes_max` are used. Evicts none if that is impossible.
-    /// The extents that a reader still expects are the last ones.
+    /// Evicts extents, in the order in which their leases end, until at most `bytes_max` are used.
+    /// Evicts none if that is impossible. The extents that a reader still expects are the last
+    /// ones.
     fn shrink_to(&mut self, bytes_max: u64, is_evictable: impl Fn(&Slot<J, V>) -> bool) -> bool {
         if self.used_bytes <= bytes_max {
             return true;
@@ -378,7 +400,8 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
     }
 }
 
-/// The number of consecutive extents that have been read, by partition and by the offset at which they end.
+/// The number of consecutive extents that have been read, by partition and by the offset at which
+/// they end.
 pub struct Sequences<P>(LruCache<(P, i64), usize>);
 
 impl<P: Eq + Hash> Default for Sequences<P> {
@@ -388,7 +411,8 @@ impl<P: Eq + Hash> Default for Sequences<P> {
 }
 
 impl<P: Copy + Eq + Hash> Sequences<P> {
-    /// Records the read of an extent with these offsets. Returns the largest read-ahead, in extents.
+    /// Records the read of an extent with these offsets. Returns the largest read-ahead, in
+    /// extents.
     pub fn extend(&mut self, partition: P, offsets: &Range<i64>) -> usize {
         let extents = self.0.pop(&(partition, offsets.start)).unwrap_or(0) + 1;
         self.0.put((partition, offsets.end), extents);
@@ -506,7 +530,10 @@ mod tests {
         simulation.step();
         // Only the unread extents remain.
         assert_eq!(
-            (simulation.schedule.used_bytes, simulation.schedule.slots.len()),
+            (
+                simulation.schedule.used_bytes,
+                simulation.schedule.slots.len()
+            ),
             (3 * MIB, 3)
         );
     }
@@ -591,7 +618,9 @@ mod tests {
             let admitted = simulation.schedule.admit(simulation.now);
             rounds.push(admitted.len());
             for key in admitted {
-                simulation.schedule.finish(key, Ok(((), slow)), simulation.now);
+                simulation
+                    .schedule
+                    .finish(key, Ok(((), slow)), simulation.now);
             }
         }
         assert_eq!(rounds, [8, 2, 2]);
@@ -601,7 +630,8 @@ mod tests {
     fn read_ahead_yields_to_readers_and_grows_only_for_fast_ones() {
         let mut simulation = Simulation::new(4);
         let now = simulation.now;
-        let started = [0, 1, 2, 3].map(|number| simulation.schedule.read_ahead((0, number), COST, 4, now));
+        let started =
+            [0, 1, 2, 3].map(|number| simulation.schedule.read_ahead((0, number), COST, 4, now));
         assert_eq!(started, [true, true, true, false]);
         assert!(!simulation.is_ready((0, 0)));
         for (number, window) in [(0, 8), (1, 4)] {

@@ -1,8 +1,9 @@
-//! The remote segments of a partition, as a state machine over the records of `__remote_log_metadata`, and the decisions that depend on them.
+//! The remote segments of a partition, as a state machine over the records of
+//! `__remote_log_metadata`, and the decisions that depend on them.
 //!
-//! Segments can overlap, because each leader copies its own files. After an unclean election, they can also contain records that the log
-//! no longer has. A record with the same offset and leader epoch is the same record, so the [`Lineage`] of a log shows which segments
-//! belong to it.
+//! Segments can overlap, because each leader copies its own files. After an unclean election, they
+//! can also contain records that the log no longer has. A record with the same offset and leader
+//! epoch is the same record, so the [`Lineage`] of a log shows which segments belong to it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -55,9 +56,12 @@ impl From<SegmentRecord> for RemoteSegment {
 }
 
 impl RemoteSegment {
-    /// Returns whether only a successor of the leader in `leader_epoch` can have copied the segment.
+    /// Returns whether only a successor of the leader in `leader_epoch` can have copied the
+    /// segment.
     pub fn is_after_epoch(&self, leader_epoch: i32) -> bool {
-        self.epochs.last().is_some_and(|last| last.epoch > leader_epoch)
+        self.epochs
+            .last()
+            .is_some_and(|last| last.epoch > leader_epoch)
     }
 }
 
@@ -79,8 +83,8 @@ impl Lineage {
 
     /// Returns the offset up to which the records of a segment are those of this log.
     ///
-    /// The records before the first known epoch cannot be compared. They are accepted, so that the loss of the leader epoch checkpoint
-    /// does not lose the remote records.
+    /// The records before the first known epoch cannot be compared. They are accepted, so that the
+    /// loss of the leader epoch checkpoint does not lose the remote records.
     pub fn common_end(&self, segment: &RemoteSegment) -> i64 {
         let ends = segment.epochs.iter().skip(1).map(|next| next.start_offset);
         let epochs = segment.epochs.iter().zip(ends.chain([segment.offsets.end]));
@@ -91,7 +95,8 @@ impl Lineage {
                 .epochs
                 .get(next)
                 .map_or(self.end_offset, |next| next.start_offset);
-            let is_common = own.is_none_or(|own| own.epoch == entry.epoch) && entry.start_offset < own_end;
+            let is_common =
+                own.is_none_or(|own| own.epoch == entry.epoch) && entry.start_offset < own_end;
             is_common.then_some(end.min(own_end))
         });
         let end = common_ends.max().unwrap_or(segment.offsets.start);
@@ -139,7 +144,9 @@ impl PartitionSegments {
         match record {
             MetadataRecord::Segment(record) => {
                 let is_valid = (0..=record.end_offset).contains(&record.start_offset);
-                if is_valid && record.state == State::CopyStarted as i8 && self.state(record.id.id).is_none()
+                if is_valid
+                    && record.state == State::CopyStarted as i8
+                    && self.state(record.id.id).is_none()
                 {
                     self.unfinished
                         .insert(record.id.id, (State::CopyStarted, Arc::new(record.into())));
@@ -184,18 +191,26 @@ impl PartitionSegments {
         self.finished.values()
     }
 
-    /// Returns the restored segment with the newest records. A segment with higher offsets was discarded by an unclean election, so the
-    /// result is `None` once any segment is deleted.
+    /// Returns the restored segment with the newest records. A segment with higher offsets was
+    /// discarded by an unclean election, so the result is `None` once any segment is deleted.
     pub fn last_restored(&self) -> Option<&Arc<RemoteSegment>> {
         let restored = self
             .finished()
             .take_while(|segment| segment.is_restored && self.deleted_end == 0);
-        restored.max_by_key(|segment| (segment.epochs.last().map(|last| last.epoch), segment.offsets.end))
+        restored.max_by_key(|segment| {
+            (
+                segment.epochs.last().map(|last| last.epoch),
+                segment.offsets.end,
+            )
+        })
     }
 
     /// Returns the segments that are being copied, or those that are being deleted.
     pub fn unfinished(&self, state: State) -> impl Iterator<Item = &Arc<RemoteSegment>> {
-        let in_state = self.unfinished.values().filter(move |(found, _)| *found == state);
+        let in_state = self
+            .unfinished
+            .values()
+            .filter(move |(found, _)| *found == state);
         in_state.map(|(_, segment)| segment)
     }
 
@@ -215,10 +230,11 @@ impl PartitionSegments {
         })
     }
 
-    /// Returns the first offset from `local_start` on that has no remote copy. A segment counts only if all its records belong to the log,
-    /// because a new follower continues at its end.
+    /// Returns the first offset from `local_start` on that has no remote copy. A segment counts
+    /// only if all its records belong to the log, because a new follower continues at its end.
     pub fn tiered_end(&self, local_start: i64, lineage: &Lineage) -> i64 {
-        let is_complete = |segment: &&Arc<RemoteSegment>| lineage.common_end(segment) == segment.offsets.end;
+        let is_complete =
+            |segment: &&Arc<RemoteSegment>| lineage.common_end(segment) == segment.offsets.end;
         let mut end = local_start;
         while let Some(segment) = self.containing(end).find(is_complete) {
             end = segment.offsets.end;
@@ -226,7 +242,8 @@ impl PartitionSegments {
         end
     }
 
-    /// Returns the segments of the log with records at `offsets`, except those that add nothing to the previous ones.
+    /// Returns the segments of the log with records at `offsets`, except those that add nothing to
+    /// the previous ones.
     pub fn of_log(&self, offsets: Range<i64>, lineage: &Lineage) -> Vec<Located> {
         let mut found: Vec<Located> = Vec::new();
         for segment in self
@@ -236,7 +253,8 @@ impl PartitionSegments {
             let end = lineage.common_end(segment);
             let covered_end = found.last().map_or(offsets.start, |(_, end)| *end);
             if end > covered_end.max(segment.offsets.start) {
-                let replaces = |(last, _): &mut Located| last.offsets.start >= segment.offsets.start;
+                let replaces =
+                    |(last, _): &mut Located| last.offsets.start >= segment.offsets.start;
                 found.pop_if(replaces);
                 found.push((segment.clone(), end));
             }
@@ -244,7 +262,8 @@ impl PartitionSegments {
         found
     }
 
-    /// Returns the ranges of the log whose segments have no abort marker, in order. Offsets without a segment are in none of them.
+    /// Returns the ranges of the log whose segments have no abort marker, in order. Offsets without
+    /// a segment are in none of them.
     pub fn without_aborts(&self, offsets: Range<i64>, lineage: &Lineage) -> Vec<Range<i64>> {
         let segments = self.of_log(offsets.clone(), lineage).into_iter();
         let without = segments.filter(|(segment, _)| !segment.may_have_aborts);
@@ -275,10 +294,19 @@ impl PartitionSegments {
         (!missing.is_empty()).then_some(missing)
     }
 
-    /// Returns the offsets of the segments from `log_start` on, if none of them belongs to the log of the leader in `leader_epoch`.
-    /// Restored segments do not count, because the log is empty until the restore ends.
-    pub fn detached(&self, log_start: i64, leader_epoch: i32, lineage: &Lineage) -> Option<Range<i64>> {
-        let retained = || self.finished().filter(|segment| segment.offsets.end > log_start);
+    /// Returns the offsets of the segments from `log_start` on, if none of them belongs to the log
+    /// of the leader in `leader_epoch`. Restored segments do not count, because the log is empty
+    /// until the restore ends.
+    pub fn detached(
+        &self,
+        log_start: i64,
+        leader_epoch: i32,
+        lineage: &Lineage,
+    ) -> Option<Range<i64>> {
+        let retained = || {
+            self.finished()
+                .filter(|segment| segment.offsets.end > log_start)
+        };
         if retained().any(|segment| lineage.common_end(segment) > segment.offsets.start) {
             return None;
         }
@@ -288,8 +316,9 @@ impl PartitionSegments {
             .reduce(|all, next| all.start..all.end.max(next.end))
     }
 
-    /// Returns the unfinished copies whose records are deleted, or are in finished segments. Any other one may be the only copy: it may be
-    /// finished in a record that this broker has not read yet.
+    /// Returns the unfinished copies whose records are deleted, or are in finished segments. Any
+    /// other one may be the only copy: it may be finished in a record that this broker has not read
+    /// yet.
     pub fn redundant_copies(
         &self,
         log_start: i64,
@@ -301,8 +330,9 @@ impl PartitionSegments {
         })
     }
 
-    /// Returns the offset below which the records are known to be deleted. The log start offset of a new leader can be lower, because it is
-    /// checkpointed and replicated with a delay. Missing segments alone prove nothing: their metadata could be lost.
+    /// Returns the offset below which the records are known to be deleted. The log start offset of
+    /// a new leader can be lower, because it is checkpointed and replicated with a delay. Missing
+    /// segments alone prove nothing: their metadata could be lost.
     pub fn deleted_before(&self, remote: Range<i64>, lineage: &Lineage) -> i64 {
         let segments = self.of_log(remote.clone(), lineage);
         let first_readable = segments
@@ -328,8 +358,9 @@ impl Retention {
         expired.map(|(_, end)| *end).last()
     }
 
-    /// Returns the highest end of a segment after which the log still has `bytes`. The copies of different leaders can overlap, and the
-    /// size of an overlap is unknown. So only disjoint segments count, and only those that belong to the log completely.
+    /// Returns the highest end of a segment after which the log still has `bytes`. The copies of
+    /// different leaders can overlap, and the size of an overlap is unknown. So only disjoint
+    /// segments count, and only those that belong to the log completely.
     fn surplus_end(&self, segments: &[Located]) -> Option<i64> {
         let limit_bytes = u64::try_from(self.bytes).ok()?;
         let (mut kept_bytes, mut kept_start) = (self.local_bytes, i64::MAX);
@@ -355,9 +386,10 @@ mod tests {
     use crate::format::records::{SegmentEpoch, SegmentId};
 
     fn lineage(epochs: &[(i32, i64)], end_offset: i64) -> Lineage {
-        let epochs = epochs
-            .iter()
-            .map(|&(epoch, start_offset)| EpochStart { epoch, start_offset });
+        let epochs = epochs.iter().map(|&(epoch, start_offset)| EpochStart {
+            epoch,
+            start_offset,
+        });
         Lineage {
             epochs: epochs.collect(),
             end_offset,
@@ -380,13 +412,15 @@ mod tests {
         }));
     }
 
-    /// Returns finished segments with these epochs and end offsets. The ids count from 0, and the timestamps are the end offsets.
+    /// Returns finished segments with these epochs and end offsets. The ids count from 0, and the
+    /// timestamps are the end offsets.
     fn finished(list: &[(&[(i32, i64)], i64)]) -> PartitionSegments {
         let mut segments = PartitionSegments::new(TopicPartition::new("t", 0));
         for (number, (epochs, end)) in (0..).zip(list) {
-            let entries = epochs
-                .iter()
-                .map(|&(epoch, start_offset)| SegmentEpoch { epoch, start_offset });
+            let entries = epochs.iter().map(|&(epoch, start_offset)| SegmentEpoch {
+                epoch,
+                start_offset,
+            });
             segments.apply(MetadataRecord::Segment(SegmentRecord {
                 id: id(number),
                 start_offset: epochs[0].1,
@@ -430,9 +464,15 @@ mod tests {
     #[test]
     fn segments_are_detached_only_if_the_log_has_none_of_them() {
         let segments = finished(&[(&[(1, 0)], 10), (&[(1, 10)], 20)]);
-        assert_eq!(segments.detached(0, 2, &lineage(&[(2, 0)], 30)), Some(0..20));
+        assert_eq!(
+            segments.detached(0, 2, &lineage(&[(2, 0)], 30)),
+            Some(0..20)
+        );
         assert_eq!(segments.detached(0, 2, &lineage(&[], 0)), Some(0..20));
-        assert_eq!(segments.detached(0, 2, &lineage(&[(1, 0), (2, 5)], 30)), None);
+        assert_eq!(
+            segments.detached(0, 2, &lineage(&[(1, 0), (2, 5)], 30)),
+            None
+        );
         assert_eq!(segments.detached(20, 2, &lineage(&[(2, 20)], 30)), None);
         // An outdated leader sees the segments of its successor.
         assert_eq!(segments.detached(0, 0, &lineage(&[(0, 0)], 0)), None);
@@ -465,7 +505,12 @@ mod tests {
 
     #[test]
     fn overlapping_segments_are_counted_once() {
-        let segments = finished(&[(&[(0, 0)], 10), (&[(0, 0)], 12), (&[(0, 2)], 11), (&[(0, 8)], 20)]);
+        let segments = finished(&[
+            (&[(0, 0)], 10),
+            (&[(0, 0)], 12),
+            (&[(0, 2)], 11),
+            (&[(0, 8)], 20),
+        ]);
         assert_eq!(
             numbers(segments.of_log(0..20, &lineage(&[(0, 0)], 30))),
             [(1, 12), (3, 20)]
@@ -485,12 +530,18 @@ mod tests {
             Arc::make_mut(segment).may_have_aborts = segment.offsets.start == 20;
         }
         let log = lineage(&[(0, 0), (1, 55)], 70);
-        assert_eq!(segments.without_aborts(0..70, &log), [0..20, 30..40, 50..55]);
+        assert_eq!(
+            segments.without_aborts(0..70, &log),
+            [0..20, 30..40, 50..55]
+        );
     }
 
     #[test]
     fn segments_survive_the_loss_of_their_leader_epochs() {
-        let (segments, log) = (finished(&[(&[(0, 0), (1, 5)], 10)]), lineage(&[(3, 10)], 20));
+        let (segments, log) = (
+            finished(&[(&[(0, 0), (1, 5)], 10)]),
+            lineage(&[(3, 10)], 20),
+        );
         assert_eq!(numbers(segments.find(2, &log)), [(0, 10)]);
         assert_eq!(segments.deleted_before(0..10, &log), 0);
     }
@@ -512,7 +563,11 @@ mod tests {
         let mut segments = finished(&[(&[(0, 0)], 10)]);
         update(&mut segments, 0, State::DeleteFinished);
         assert_eq!(segments.finished().count(), 1);
-        for state in [State::DeleteStarted, State::CopyFinished, State::DeleteStarted] {
+        for state in [
+            State::DeleteStarted,
+            State::CopyFinished,
+            State::DeleteStarted,
+        ] {
             update(&mut segments, 0, state);
             assert_eq!(segments.state(Uuid::nil()), Some(State::DeleteStarted));
         }

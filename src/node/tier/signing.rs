@@ -1,4 +1,5 @@
-//! Hashes for the signatures of S3 requests. The library's own provider hashes a part of 8 MiB without yielding the core.
+//! Hashes for the signatures of S3 requests. The library's own provider hashes a part of 8 MiB
+//! without yielding the core.
 
 use object_store::Result;
 use object_store::client::{
@@ -15,7 +16,10 @@ pub struct YieldingSha256;
 impl CryptoProvider for YieldingSha256 {
     fn digest(&self, algorithm: DigestAlgorithm) -> Result<Box<dyn DigestContext>> {
         match algorithm {
-            DigestAlgorithm::Sha256 => Ok(Box::new(Digest(digest::Context::new(&digest::SHA256), None))),
+            DigestAlgorithm::Sha256 => Ok(Box::new(Digest(
+                digest::Context::new(&digest::SHA256),
+                None,
+            ))),
             _ => Err(unsupported()),
         }
     }
@@ -50,7 +54,9 @@ impl DigestContext for Digest {
     }
 
     fn finish(&mut self) -> Result<&[u8]> {
-        Ok(digest::Digest::as_ref(self.1.insert(self.0.clone().finish())))
+        Ok(digest::Digest::as_ref(
+            self.1.insert(self.0.clone().finish()),
+        ))
     }
 }
 

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use futures::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _, stream};
 use object_store::path::Path;
 use object_store::{
-    Attribute, Attributes, GetOptions, GetResultPayload, ObjectMeta, ObjectStore, ObjectStoreExt as _,
-    PutMultipartOptions, PutOptions,
+    Attribute, Attributes, GetOptions, GetResultPayload, ObjectMeta, ObjectStore,
+    ObjectStoreExt as _, PutMultipartOptions, PutOptions,
 };
 use ottla_base::ids::{random_id, uuid_to_string};
 use ottla_base::{TopicIdPartition, TopicPartition};
@@ -44,7 +44,8 @@ const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 const INDEX_BYTES_MAX: u32 = 256 << 20;
 /// Smaller uploads do not wait for the parts of other segments.
 const LINK_BYTES_MIN: u64 = 1 << 20;
-/// An empty directory in the root of a file system, which shows that it is mounted while it has no objects.
+/// An empty directory in the root of a file system, which shows that it is mounted while it has no
+/// objects.
 const MOUNT_SENTINEL: &str = "ottla-mounted";
 /// Each request to a file system occupies a thread of the blocking pool, which the logs also need.
 const FILE_REQUESTS_MAX: usize = 32;
@@ -56,7 +57,8 @@ pub struct RemoteStore {
     file_requests: Arc<Semaphore>,
     uploads: Arc<Link>,
     transfers: Arc<Transfers>,
-    /// Keys of probes that may still exist. The next deletions use them again, so that they do not accumulate.
+    /// Keys of probes that may still exist. The next deletions use them again, so that they do not
+    /// accumulate.
     failed_probes: Mutex<Vec<String>>,
     pub(crate) settings: TieredSettings,
     pub(crate) keys: KeyRing,
@@ -76,7 +78,8 @@ impl fmt::Display for RemoteStore {
 }
 
 impl RemoteStore {
-    /// Returns `None` if tiered storage is disabled. Sends no request, so that a broker also starts during an outage. Blocks.
+    /// Returns `None` if tiered storage is disabled. Sends no request, so that a broker also starts
+    /// during an outage. Blocks.
     pub fn open(config: &BrokerConfig) -> Result<Option<Self>, SettingError> {
         Self::open_with(config, true)
     }
@@ -94,7 +97,8 @@ impl RemoteStore {
             *creates_root &= is_broker;
         }
         let plugin = PluginSettings::of_storage(config);
-        let invalid = |key: &str, why: String| match config.raw_value(keys::OTTLA_TIERED_URL.name()) {
+        let invalid = |key: &str, why: String| match config.raw_value(keys::OTTLA_TIERED_URL.name())
+        {
             Some(_) => config.locate(SettingError::new(keys::OTTLA_TIERED_URL.name(), why)),
             None => plugin.error(key, why),
         };
@@ -108,7 +112,8 @@ impl RemoteStore {
         let attributes = class.map(|class| (Attribute::StorageClass, class.to_owned()));
         let transfers = match settings.backend {
             Backend::FileSystem { .. } => Transfers::default(),
-            _ => Transfers::start().map_err(|error| invalid("storage.backend.class", error.to_string()))?,
+            _ => Transfers::start()
+                .map_err(|error| invalid("storage.backend.class", error.to_string()))?,
         };
         Ok(Some(Self {
             transfers: Arc::new(transfers),
@@ -133,12 +138,14 @@ impl RemoteStore {
         self.delete(&key).await.and(read.map(drop))
     }
 
-    /// Fails if the directory of a file system is missing. A write would create it again, and a deletion would find nothing.
+    /// Fails if the directory of a file system is missing. A write would create it again, and a
+    /// deletion would find nothing.
     pub(crate) async fn check_root(&self) -> Result<()> {
         self.is_empty_directory().await.map(drop)
     }
 
-    /// Returns whether the store is a file system whose directory has no entries. Fails if that cannot be read.
+    /// Returns whether the store is a file system whose directory has no entries. Fails if that
+    /// cannot be read.
     pub(crate) async fn is_empty_directory(&self) -> Result<bool> {
         let Backend::FileSystem { root, .. } = &self.settings.backend else {
             return Ok(false);
@@ -148,17 +155,18 @@ impl RemoteStore {
             tokio::fs::read_dir(directory).await?.next_entry().await
         });
         let first = read.await.and_then(|read| read);
-        first
-            .map(|first| first.is_none())
-            .map_err(|error| TierError::local(format!("{} is not available: {error}", root.display())))
+        first.map(|first| first.is_none()).map_err(|error| {
+            TierError::local(format!("{} is not available: {error}", root.display()))
+        })
     }
 
-    /// Fails if the directory of a file system is missing or empty. Deletions would then succeed, although the file system that has the
-    /// objects may not be mounted.
+    /// Fails if the directory of a file system is missing or empty. Deletions would then succeed,
+    /// although the file system that has the objects may not be mounted.
     pub(crate) async fn prepare_deletions(&self) -> Result<()> {
         if self.is_empty_directory().await? {
             return Err(TierError::Local(format!(
-                "{self} is empty, but the metadata lists segments. Mount the file system that all brokers share. If the objects are lost, create any file in the directory"
+                "{self} is empty, but the metadata lists segments. Mount the file system that all \
+                 brokers share. If the objects are lost, create any file in the directory"
             )));
         }
         self.mark_mounted().await;
@@ -179,8 +187,8 @@ impl RemoteStore {
         matches!(self.settings.backend, Backend::FileSystem { .. })
     }
 
-    /// Limits the number and the duration of the requests to a file system, which shows no progress while it transfers `bytes`. After a
-    /// timeout, a request keeps its permit until it ends.
+    /// Limits the number and the duration of the requests to a file system, which shows no progress
+    /// while it transfers `bytes`. After a timeout, a request keeps its permit until it ends.
     async fn on_file_system<T: Send + 'static>(
         &self,
         bytes: u64,
@@ -266,7 +274,8 @@ impl RemoteStore {
         self.get_watched(key, range, || ()).await
     }
 
-    /// Like [`Self::get_range`]. Calls `on_silence` once if the store sends nothing for a few seconds.
+    /// Like [`Self::get_range`]. Calls `on_silence` once if the store sends nothing for a few
+    /// seconds.
     pub(crate) async fn get_watched(
         &self,
         key: &str,
@@ -297,13 +306,22 @@ impl RemoteStore {
     async fn get_after(&self, key: &str, position: u64, len: u64) -> Result<Bytes> {
         // A range must start inside the object.
         let bytes = self
-            .get_at_most(key, position.saturating_sub(1)..position + len, Arc::default())
+            .get_at_most(
+                key,
+                position.saturating_sub(1)..position + len,
+                Arc::default(),
+            )
             .await?;
         Ok(bytes.slice(bytes.len().min(1)..))
     }
 
     /// Notifies `progress` whenever bytes arrive over the network.
-    async fn get_at_most(&self, key: &str, range: Range<u64>, progress: Arc<Notify>) -> Result<Bytes> {
+    async fn get_at_most(
+        &self,
+        key: &str,
+        range: Range<u64>,
+        progress: Arc<Notify>,
+    ) -> Result<Bytes> {
         self.transfer(
             key,
             range.end.saturating_sub(range.start),
@@ -312,9 +330,9 @@ impl RemoteStore {
                     .get_opts(&path, GetOptions::new().with_range(Some(range)))
                     .await?;
                 found.payload = match found.payload {
-                    GetResultPayload::Stream(parts) => {
-                        GetResultPayload::Stream(parts.inspect(move |_| progress.notify_one()).boxed())
-                    }
+                    GetResultPayload::Stream(parts) => GetResultPayload::Stream(
+                        parts.inspect(move |_| progress.notify_one()).boxed(),
+                    ),
                     file => file,
                 };
                 found.bytes().await
@@ -341,7 +359,10 @@ impl RemoteStore {
             match kind {
                 // Reads verify it against the batches, so its damage need not fail them.
                 IndexKind::Offset => Ok(Bytes::new()),
-                _ => self.get_after(key, ranges.end(), CHECKSUMS_BYTES as u64).await,
+                _ => {
+                    self.get_after(key, ranges.end(), CHECKSUMS_BYTES as u64)
+                        .await
+                }
             }
         };
         let (stored, checksums) = tokio::try_join!(self.get_range(key, range.bytes()), checksums)?;
@@ -353,7 +374,10 @@ impl RemoteStore {
     }
 
     pub(crate) async fn size_bytes(&self, key: &str) -> Result<u64> {
-        let found = self.request(key, |objects, path| async move { objects.head(&path).await });
+        let found = self.request(
+            key,
+            |objects, path| async move { objects.head(&path).await },
+        );
         Ok(found.await?.size)
     }
 
@@ -363,7 +387,11 @@ impl RemoteStore {
             objects.list_with_delimiter(Some(&path)).await
         });
         let listed = listed.await.map_err(|error| self.of_bucket(error))?;
-        Ok(listed.common_prefixes.into_iter().map(String::from).collect())
+        Ok(listed
+            .common_prefixes
+            .into_iter()
+            .map(String::from)
+            .collect())
     }
 
     /// Returns the objects below a directory.
@@ -375,12 +403,12 @@ impl RemoteStore {
     /// Copies an object inside the store.
     pub(crate) async fn copy(&self, from: &str, to: &str) -> Result<()> {
         let target = path(to)?;
-        // On a file system, a copy is a hard link and a rename. If the target is the same inode, the rename leaves the temporary link behind.
+        // On a file system, a copy is a hard link and a rename. If the target is the same inode,
+        // the rename leaves the temporary link behind.
         self.remove(to).await?;
-        self.request(
-            from,
-            |objects, path| async move { objects.copy(&path, &target).await },
-        )
+        self.request(from, |objects, path| async move {
+            objects.copy(&path, &target).await
+        })
         .await?;
         // Azure can complete a copy after its response.
         let (expected, found) = tokio::try_join!(self.size_bytes(from), self.size_bytes(to))?;
@@ -390,7 +418,10 @@ impl RemoteStore {
     }
 
     pub(crate) async fn put(&self, key: &str, bytes: Bytes) -> Result<()> {
-        let (options, size_bytes) = (PutOptions::from(self.attributes.clone()), bytes.len() as u64);
+        let (options, size_bytes) = (
+            PutOptions::from(self.attributes.clone()),
+            bytes.len() as u64,
+        );
         let written = self.transfer(key, size_bytes, |objects, path| async move {
             objects.put_opts(&path, bytes.into(), options).await
         });
@@ -404,7 +435,9 @@ impl RemoteStore {
     /// Explains the status 404 for a request that needs no object.
     fn of_bucket(&self, error: TierError) -> TierError {
         match error {
-            TierError::NotFound { .. } => TierError::Local(format!("the bucket of {self} does not exist")),
+            TierError::NotFound { .. } => {
+                TierError::Local(format!("the bucket of {self} does not exist"))
+            }
             error => error,
         }
     }
@@ -432,8 +465,9 @@ impl RemoteStore {
 
     /// Completes the deletion of the objects for which [`Self::remove`] has returned false.
     ///
-    /// The status 404 is also the response for a missing bucket, and that of a gateway without a route. Only the deletion of an existing
-    /// object proves that requests reach the bucket. That probe has a random key, because several brokers may delete the same objects.
+    /// The status 404 is also the response for a missing bucket, and that of a gateway without a
+    /// route. Only the deletion of an existing object proves that requests reach the bucket. That
+    /// probe has a random key, because several brokers may delete the same objects.
     pub(crate) async fn confirm_deletions(&self, keys: Vec<String>) -> Result<()> {
         let left_over = self.failed_probes.lock().pop();
         if self.is_file_system() || (keys.is_empty() && left_over.is_none()) {
@@ -470,20 +504,25 @@ impl RemoteStore {
         let is_removed = self.remove(key).await?;
         is_removed.then_some(()).ok_or_else(|| TierError::Store {
             key: key.to_owned(),
-            why: "the store reports that the object does not exist, although it was just written".to_owned(),
+            why: "the store reports that the object does not exist, although it was just written"
+                .to_owned(),
         })
     }
 
     /// Returns false if the store reports that the object does not exist.
     pub(crate) async fn remove(&self, key: &str) -> Result<bool> {
         if let Backend::FileSystem { root, .. } = &self.settings.backend {
-            // A crash during an upload leaves a temporary file. The crate `object_store` appends a number to its name, and can
-            // neither list nor delete such files.
+            // A crash during an upload leaves a temporary file. The crate `object_store` appends a
+            // number to its name, and can neither list nor delete such files.
             let file = root.join(key).display().to_string();
             let removed = self.on_file_system(0, async move {
                 for number in 0.. {
                     // Copies count from 0, and uploads from 1.
-                    if tokio::fs::remove_file(format!("{file}#{number}")).await.is_err() && number > 0 {
+                    if tokio::fs::remove_file(format!("{file}#{number}"))
+                        .await
+                        .is_err()
+                        && number > 0
+                    {
                         break;
                     }
                 }
@@ -491,7 +530,10 @@ impl RemoteStore {
             removed.await.map_err(|error| store_error(key, &error))?;
         }
         match self
-            .request(key, |objects, path| async move { objects.delete(&path).await })
+            .request(
+                key,
+                |objects, path| async move { objects.delete(&path).await },
+            )
             .await
         {
             Err(TierError::NotFound { .. }) => Ok(false),
@@ -510,13 +552,18 @@ fn path(key: &str) -> Result<Path> {
     })
 }
 
-/// Reads the key pairs. Checks that the one for new segments decrypts its own data keys, because the segments would be lost otherwise.
-fn key_ring(settings: &TieredSettings, plugin: &PluginSettings<'_>) -> Result<KeyRing, SettingError> {
+/// Reads the key pairs. Checks that the one for new segments decrypts its own data keys, because
+/// the segments would be lost otherwise.
+fn key_ring(
+    settings: &TieredSettings,
+    plugin: &PluginSettings<'_>,
+) -> Result<KeyRing, SettingError> {
     let mut ring = KeyRing::default();
     for pair in &settings.key_pairs {
         let read = |(key, path): &(String, std::path::PathBuf)| {
-            std::fs::read_to_string(path)
-                .map_err(|error| plugin.error(key, format!("cannot read {}: {error}", path.display())))
+            std::fs::read_to_string(path).map_err(|error| {
+                plugin.error(key, format!("cannot read {}: {error}", path.display()))
+            })
         };
         let public = PublicKey::from_public_key_pem(read(&pair.public)?.trim());
         let public = public.map_err(|error| {

@@ -1,7 +1,9 @@
-//! Background tasks of tiered storage: one for each tiered partition, one for each partition whose remote segments are deleted, one that
-//! completes interrupted deletions, and one that starts the downloads.
+//! Background tasks of tiered storage: one for each tiered partition, one for each partition whose
+//! remote segments are deleted, one that completes interrupted deletions, and one that starts the
+//! downloads.
 //!
-//! The task of a partition is replaced when its leader epoch or its configuration changes, which also cancels an upload.
+//! The task of a partition is replaced when its leader epoch or its configuration changes, which
+//! also cancels an upload.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -103,10 +105,16 @@ impl TierTasks {
         }
     }
 
-    /// Cancels all tasks. First waits briefly until the deletions of topics are recorded, because no broker would resume them otherwise.
+    /// Cancels all tasks. First waits briefly until the deletions of topics are recorded, because
+    /// no broker would resume them otherwise.
     pub async fn stop(&self) {
-        if timeout(STOP_TIMEOUT, self.unrecorded.closed()).await.is_err() {
-            tracing::warn!("objects of deleted topics may remain in remote storage; see 'ottla tier check'");
+        if timeout(STOP_TIMEOUT, self.unrecorded.closed())
+            .await
+            .is_err()
+        {
+            tracing::warn!(
+                "objects of deleted topics may remain in remote storage; see 'ottla tier check'"
+            );
         }
         self.running.lock().take();
     }
@@ -115,9 +123,11 @@ impl TierTasks {
     fn assign(&self, running: &mut Running, image: &Image, id: TopicIdPartition) {
         let previous = running.partitions.remove(&id);
         let assignment = self.tier.replicas.get(&id).and_then(|partition| {
-            let (leader_epoch, config) = (partition.leader_epoch(), partition.log().config().remote);
+            let (leader_epoch, config) =
+                (partition.leader_epoch(), partition.log().config().remote);
             let topic = &partition.name().topic;
-            // Tiered storage can only be disabled together with the deletion. That continues if its setting is removed afterwards.
+            // Tiered storage can only be disabled together with the deletion. That continues if its
+            // setting is removed afterwards.
             let is_disabled = || {
                 (previous.is_some() || is_set(image, topic, DELETE_ON_DISABLE))
                     && !is_set(image, topic, ENABLE)
@@ -149,26 +159,31 @@ impl TierTasks {
         }
     }
 
-    /// Deletes the segments of deleted topics. That a topic is missing in an image is no proof of a deletion, because the image may be old.
+    /// Deletes the segments of deleted topics. That a topic is missing in an image is no proof of a
+    /// deletion, because the image may be old.
     fn delete_topics(&self, running: &mut Running, previous: &Image, delta: &Delta) {
         let node_id = self.tier.replicas.node_id();
         for topic in delta.deleted_topics.values() {
-            let is_tiered =
-                is_set(previous, &topic.name, ENABLE) || is_set(previous, &topic.name, DELETE_ON_DISABLE);
+            let is_tiered = is_set(previous, &topic.name, ENABLE)
+                || is_set(previous, &topic.name, DELETE_ON_DISABLE);
             for (index, state) in topic.partitions.iter() {
                 let id = TopicIdPartition {
                     topic_id: topic.id,
                     partition: *index,
                 };
-                let metadata = previous.partition(REMOTE_LOG_METADATA_TOPIC, self.tier.metadata.index_of(id));
-                // The leader of the metadata partition takes over if the leader of the partition is offline. It also finds the segments
-                // of a topic that has lost these settings.
+                let metadata =
+                    previous.partition(REMOTE_LOG_METADATA_TOPIC, self.tier.metadata.index_of(id));
+                // The leader of the metadata partition takes over if the leader of the partition is
+                // offline. It also finds the segments of a topic that has lost these settings.
                 let delay = match metadata {
                     _ if is_tiered && state.leader == node_id => Duration::ZERO,
                     Some(metadata) if metadata.leader == node_id => self.tier.interval,
                     _ => continue,
                 };
-                let (tier, name) = (self.tier.clone(), TopicPartition::new(topic.name.clone(), *index));
+                let (tier, name) = (
+                    self.tier.clone(),
+                    TopicPartition::new(topic.name.clone(), *index),
+                );
                 let unrecorded = delay.is_zero().then(|| self.unrecorded.subscribe());
                 self.spawn(running, async move {
                     sleep(delay).await;
@@ -180,14 +195,19 @@ impl TierTasks {
         }
     }
 
-    fn spawn(&self, running: &mut Running, task: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
+    fn spawn(
+        &self,
+        running: &mut Running,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> AbortHandle {
         running
             .tasks
             .spawn_on(critical("tiered storage", task), &self.runtime)
     }
 }
 
-/// Returns the partitions whose task may be affected by `delta`. `assigned` are those that have one.
+/// Returns the partitions whose task may be affected by `delta`. `assigned` are those that have
+/// one.
 fn changed_partitions<'a>(
     image: &Image,
     delta: &Delta,
@@ -203,7 +223,10 @@ fn changed_partitions<'a>(
     }
     let mut add_all =
         |topic: &Topic| changed.extend(topic.partitions.keys().map(|index| id(topic.id, index)));
-    delta.deleted_topics.values().for_each(|topic| add_all(topic));
+    delta
+        .deleted_topics
+        .values()
+        .for_each(|topic| add_all(topic));
     let configured = delta
         .configs
         .iter()
@@ -211,7 +234,8 @@ fn changed_partitions<'a>(
     configured
         .filter_map(|resource| image.topics.by_name(&resource.name))
         .for_each(|topic| add_all(topic));
-    // The defaults of a broker can change the limits of a tiered topic, but not whether a topic is tiered.
+    // The defaults of a broker can change the limits of a tiered topic, but not whether a topic is
+    // tiered.
     if delta
         .configs
         .iter()
@@ -222,7 +246,8 @@ fn changed_partitions<'a>(
     changed
 }
 
-/// Resolves when the transaction that starts at `first_offset` has ended. Never resolves without one.
+/// Resolves when the transaction that starts at `first_offset` has ended. Never resolves without
+/// one.
 async fn transaction_end(partition: &Partition, first_offset: Option<i64>) {
     let Some(first_offset) = first_offset else {
         return std::future::pending().await;
@@ -248,7 +273,8 @@ impl Backoff {
     /// Logs a failure and waits, for at most `interval`.
     async fn after(&mut self, error: &TierError, partition: &TopicPartition, interval: Duration) {
         self.0 += 1;
-        if self.0 >= FIRST_REPORTED_FAILURE && (self.0 == FIRST_REPORTED_FAILURE || self.0.is_multiple_of(10))
+        if self.0 >= FIRST_REPORTED_FAILURE
+            && (self.0 == FIRST_REPORTED_FAILURE || self.0.is_multiple_of(10))
         {
             tracing::error!(%partition, %error, failures = self.0, "tiered storage task failed; retrying");
         }
@@ -277,7 +303,8 @@ impl Tier {
                 }
                 Err(error) => {
                     if backoff.0 + 1 >= FIRST_REPORTED_FAILURE {
-                        partition.update_remote_stats(|stats| stats.error = Some(error.to_string()));
+                        partition
+                            .update_remote_stats(|stats| stats.error = Some(error.to_string()));
                     }
                     backoff.after(&error, partition.name(), self.interval).await;
                 }
@@ -285,13 +312,17 @@ impl Tier {
         }
     }
 
-    /// Deletes the segments of a topic whose tiered storage is disabled. It may be enabled again while this broker is cut off from the
-    /// controller, so segments that are newer than this task are kept.
+    /// Deletes the segments of a topic whose tiered storage is disabled. It may be enabled again
+    /// while this broker is cut off from the controller, so segments that are newer than this task
+    /// are kept.
     async fn run_disabled(self: Arc<Self>, partition: Arc<Partition>) {
         partition.clear_remote_stats();
         partition.set_lacks_uncopied_records(false);
-        let (leader_epoch, started_ms, mut backoff) =
-            (partition.leader_epoch(), self.clock.now_ms(), Backoff::default());
+        let (leader_epoch, started_ms, mut backoff) = (
+            partition.leader_epoch(),
+            self.clock.now_ms(),
+            Backoff::default(),
+        );
         if !partition.is_leader() {
             return;
         }
@@ -311,7 +342,8 @@ impl Tier {
         };
         self.record_deletion(partition.id(), partition.name(), is_older)
             .await;
-        self.complete_deletion(partition.id(), partition.name()).await;
+        self.complete_deletion(partition.id(), partition.name())
+            .await;
     }
 
     async fn record_deletion(
@@ -338,7 +370,8 @@ impl Tier {
         Ok(())
     }
 
-    /// Removes the objects whose deletion was started by a broker that has stopped since, if their topic is deleted or no longer tiered.
+    /// Removes the objects whose deletion was started by a broker that has stopped since, if their
+    /// topic is deleted or no longer tiered.
     async fn finish_interrupted_deletions(self: Arc<Self>) {
         loop {
             sleep(self.interval).await;

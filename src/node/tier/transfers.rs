@@ -1,4 +1,5 @@
-//! Threads for the requests to an object store. Signing, encrypting and copying megabytes would delay the requests of clients.
+//! Threads for the requests to an object store. Signing, encrypting and copying megabytes would
+//! delay the requests of clients.
 
 use std::io;
 use std::panic::resume_unwind;
@@ -12,7 +13,8 @@ use tokio::task::JoinSet;
 /// Enough for the network of the largest machines.
 const THREADS_MAX: usize = 8;
 
-/// A runtime for [`background`] work. The default has none, and runs each request in the task of its caller.
+/// A runtime for [`background`] work. The default has none, and runs each request in the task of
+/// its caller.
 #[derive(Default)]
 pub struct Transfers(Option<Runtime>);
 
@@ -27,7 +29,10 @@ impl Transfers {
     }
 
     /// Runs a request, and the connection that it opens. Dropping the future cancels it.
-    pub async fn run<T: Send + 'static>(&self, request: impl Future<Output = T> + Send + 'static) -> T {
+    pub async fn run<T: Send + 'static>(
+        &self,
+        request: impl Future<Output = T> + Send + 'static,
+    ) -> T {
         let Some(runtime) = &self.0 else {
             return request.await;
         };

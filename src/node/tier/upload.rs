@@ -41,7 +41,10 @@ impl Upload {
         };
         Self {
             key: key.to_owned(),
-            parts: Some(WriteMultipart::new_with_chunk_size(Box::new(limited), PART_BYTES)),
+            parts: Some(WriteMultipart::new_with_chunk_size(
+                Box::new(limited),
+                PART_BYTES,
+            )),
         }
     }
 
@@ -66,7 +69,9 @@ impl Upload {
 
 impl Drop for Upload {
     fn drop(&mut self) {
-        if let (Some(parts), Ok(runtime)) = (self.parts.take(), tokio::runtime::Handle::try_current()) {
+        if let (Some(parts), Ok(runtime)) =
+            (self.parts.take(), tokio::runtime::Handle::try_current())
+        {
             runtime.spawn(parts.abort());
         }
     }
@@ -91,7 +96,10 @@ impl MultipartUpload for Limited {
     fn put_part(&mut self, part: PutPayload) -> UploadPart {
         let (link, bytes) = (self.link.clone(), part.content_length() as u64);
         self.size_bytes += bytes;
-        let request = in_time(self.needs_timeouts.then_some(bytes), self.upload.put_part(part));
+        let request = in_time(
+            self.needs_timeouts.then_some(bytes),
+            self.upload.put_part(part),
+        );
         let transfers = self.transfers.clone();
         async move { link.transfer(bytes, transfers.run(request)).await }.boxed()
     }

@@ -1,4 +1,5 @@
-//! The work that waits for the store or for a transaction, for the status commands, the health check and the metrics.
+//! The work that waits for the store or for a transaction, for the status commands, the health
+//! check and the metrics.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,7 +15,8 @@ use crate::error::Result;
 
 /// Shorter waits are normal, and are not reported.
 const REPORTED_MIN: Duration = Duration::from_secs(5);
-/// Time for which failed work counts as waiting. The next attempt, if there is one, starts within this time.
+/// Time for which failed work counts as waiting. The next attempt, if there is one, starts within
+/// this time.
 const FAILURE_TTL: Duration = Duration::from_secs(60);
 
 type Key = (TopicIdPartition, WaitKind);
@@ -38,7 +40,8 @@ pub struct Wait {
 }
 
 impl Entry {
-    /// Returns the time up to which the work is known to have waited, or `None` if it no longer does.
+    /// Returns the time up to which the work is known to have waited, or `None` if it no longer
+    /// does.
     fn waited_until(&self, now: Instant) -> Option<Instant> {
         let failed_at = self.failure.as_ref().map(|(_, at)| *at);
         (self.attempts > 0)
@@ -79,13 +82,17 @@ impl Waits {
     /// Removes the entries of work that has ended.
     pub fn expire(&self) {
         let now = Instant::now();
-        self.0.lock().retain(|_, entry| entry.waited_until(now).is_some());
+        self.0
+            .lock()
+            .retain(|_, entry| entry.waited_until(now).is_some());
     }
 
     pub fn reported(&self) -> Vec<RemoteWait> {
         let (now, entries) = (Instant::now(), self.0.lock());
         let report = |((_, kind), entry): (&Key, &Entry)| {
-            let duration = entry.waited_until(now)?.saturating_duration_since(entry.since);
+            let duration = entry
+                .waited_until(now)?
+                .saturating_duration_since(entry.since);
             (duration >= REPORTED_MIN).then(|| RemoteWait {
                 partition: entry.name.clone(),
                 kind: *kind,
@@ -168,7 +175,10 @@ mod tests {
             sleep(2 * REPORTED_MIN).await;
             assert_eq!(reported(&waits), []);
             begin(&waits).end(&failure);
-            assert_eq!(reported(&waits), [(2 * REPORTED_MIN, Some("denied".to_owned()))]);
+            assert_eq!(
+                reported(&waits),
+                [(2 * REPORTED_MIN, Some("denied".to_owned()))]
+            );
             if has_success {
                 begin(&waits).end(&Ok(()));
             } else {

@@ -1,8 +1,8 @@
-//! Client for the active controller. Requests are sent to the current leader of the metadata log and retried if the
-//! leader changes.
+//! Client for the active controller. Requests are sent to the current leader of the metadata log
+//! and retried if the leader changes.
 //!
-//! Responses on a connection arrive in request order. Requests that must not wait for others, such as heartbeats, need
-//! their own [`ActiveController`].
+//! Responses on a connection arrive in request order. Requests that must not wait for others, such
+//! as heartbeats, need their own [`ActiveController`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +17,11 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::fetch::error;
 use super::{Peer, PeerError, PeerSettings};
 
-/// Delay before a request is retried, for example when a controller is no longer the leader and the new one is not yet
-/// known.
+/// Delay before a request is retried, for example when a controller is no longer the leader and the
+/// new one is not yet known.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How long to wait for the response of a controller that was re-elected while the request was in flight.
+/// How long to wait for the response of a controller that was re-elected while the request was in
+/// flight.
 const REELECTED_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Leader of the metadata quorum and its address.
@@ -48,8 +49,8 @@ impl ActiveController {
         }
     }
 
-    /// Sets the time after which a request without a response is retried on a new connection. By default, a single
-    /// attempt may use the whole time limit of the call.
+    /// Sets the time after which a request without a response is retried on a new connection. By
+    /// default, a single attempt may use the whole time limit of the call.
     pub fn with_request_timeout(self, request_timeout: Duration) -> Self {
         Self {
             request_timeout,
@@ -57,8 +58,9 @@ impl ActiveController {
         }
     }
 
-    /// Repeats the request until the active controller responds or `limit` expires. If a response is lost, the request
-    /// can be executed twice. `code_of` returns the error code of a response, to detect NOT_CONTROLLER.
+    /// Repeats the request until the active controller responds or `limit` expires. If a response
+    /// is lost, the request can be executed twice. `code_of` returns the error code of a response,
+    /// to detect NOT_CONTROLLER.
     pub(super) async fn call_until_response<C: PeerRequest>(
         &self,
         request: &C,
@@ -90,7 +92,8 @@ impl ActiveController {
                 Err(error @ (PeerError::UnsupportedVersion { .. } | PeerError::Wire { .. })) => {
                     return Err(error);
                 }
-                // The deadline interrupted this retry, so the error of the previous attempt is more informative.
+                // The deadline interrupted this retry, so the error of the previous attempt is more
+                // informative.
                 Err(error) if Instant::now() >= deadline => failure.unwrap_or(error),
                 Err(error) => error,
             };
@@ -103,7 +106,8 @@ impl ActiveController {
         }
     }
 
-    /// Waits until there is a connection to the leader or the attempt has failed, at most for `limit`.
+    /// Waits until there is a connection to the leader or the attempt has failed, at most for
+    /// `limit`.
     pub(super) async fn connect(&self, limit: Duration) {
         let mut leader = self.leader.clone();
         let connected = async {
@@ -158,13 +162,15 @@ impl ActiveController {
     }
 }
 
-/// Waits until another controller is the leader, because the previous one may never respond. If the same controller is
-/// re-elected, it may have received the request after its election, and an immediate retry would execute the request
-/// twice. In this case, the function first allows some time for the response to arrive.
+/// Waits until another controller is the leader, because the previous one may never respond. If the
+/// same controller is re-elected, it may have received the request after its election, and an
+/// immediate retry would execute the request twice. In this case, the function first allows some
+/// time for the response to arrive.
 async fn replaced(leader: &mut watch::Receiver<Option<Leader>>, leader_id: i32) {
     if leader.changed().await.is_err() {
         return std::future::pending().await;
     }
-    let is_another = |now: &Option<Leader>| now.as_ref().is_some_and(|leader| leader.id != leader_id);
+    let is_another =
+        |now: &Option<Leader>| now.as_ref().is_some_and(|leader| leader.id != leader_id);
     let _ = timeout(REELECTED_WAIT_MAX, leader.wait_for(is_another)).await;
 }

@@ -1,5 +1,5 @@
-//! Connections to the other brokers: one per broker, created on first use and replaced when the broker's address or
-//! registration changes.
+//! Connections to the other brokers: one per broker, created on first use and replaced when the
+//! broker's address or registration changes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -39,7 +39,8 @@ impl BrokerPeers {
         }
     }
 
-    /// Reserves each large response in `memory` before it is read. If that fails, its connection is closed.
+    /// Reserves each large response in `memory` before it is read. If that fails, its connection is
+    /// closed.
     pub fn limited_by(mut self, memory: Memory) -> Self {
         self.memory = memory;
         self
@@ -50,8 +51,9 @@ impl BrokerPeers {
         self.registered(broker_id, -1, address)
     }
 
-    /// Returns the client for a broker with this broker epoch. A new epoch gets a new connection, because the machine
-    /// of the previous broker process may be gone, and requests on the old connection would then time out.
+    /// Returns the client for a broker with this broker epoch. A new epoch gets a new connection,
+    /// because the machine of the previous broker process may be gone, and requests on the old
+    /// connection would then time out.
     pub fn registered(&self, broker_id: i32, broker_epoch: i64, address: Address) -> Arc<Peer> {
         let mut peers = self.peers.lock();
         if let Some((epoch, peer)) = peers.get(&broker_id)

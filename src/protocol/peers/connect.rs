@@ -1,5 +1,5 @@
-//! Opens the stream to another node: a TCP connection, with TLS if the listener uses it. The SASL login follows in
-//! [`super::login`].
+//! Opens the stream to another node: a TCP connection, with TLS if the listener uses it. The SASL
+//! login follows in [`super::login`].
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -22,9 +22,11 @@ use super::security::{Security, Stores};
 
 /// Timeout for connecting, and also for the TLS handshake.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
-/// Size of a read from a connection with TLS. Without a buffer, rustls needs at least one system call for each record of 16 KiB.
+/// Size of a read from a connection with TLS. Without a buffer, rustls needs at least one system
+/// call for each record of 16 KiB.
 const TLS_READ_BYTES: usize = 128 << 10;
-/// Time after which the next address of a host name is tried while earlier attempts continue (RFC 8305).
+/// Time after which the next address of a host name is tried while earlier attempts continue (RFC
+/// 8305).
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
 pub(super) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -32,8 +34,8 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
 pub(super) type Stream = Box<dyn Duplex>;
 
-/// Opens a stream. `previous` is the IP address of the last connection to `address`, and is updated. If `fallback` is
-/// set, it is used instead of the current TLS configuration.
+/// Opens a stream. `previous` is the IP address of the last connection to `address`, and is
+/// updated. If `fallback` is set, it is used instead of the current TLS configuration.
 pub(super) async fn dial(
     address: &Address,
     previous: &mut Option<SocketAddr>,
@@ -53,7 +55,13 @@ pub(super) async fn dial(
     let Some(stores) = &security.tls else {
         return Ok(Box::new(stream));
     };
-    let encrypted = with_timeout(tls_handshake(&address.host, stores.clone(), fallback, stream)).await;
+    let encrypted = with_timeout(tls_handshake(
+        &address.host,
+        stores.clone(),
+        fallback,
+        stream,
+    ))
+    .await;
     encrypted.map_err(|source| PeerError::Tls {
         address: address.clone(),
         listener: security.listener.clone(),
@@ -80,19 +88,22 @@ pub(super) async fn connect_tcp(
     first_connected(attempt_order(resolved, previous), TcpStream::connect).await
 }
 
-/// Orders the addresses so that those after `previous` come first, because the node at `previous` may hang or be the
-/// wrong one. The address family that the resolver prefers stays first.
+/// Orders the addresses so that those after `previous` come first, because the node at `previous`
+/// may hang or be the wrong one. The address family that the resolver prefers stays first.
 fn attempt_order(mut addresses: Vec<SocketAddr>, previous: Option<SocketAddr>) -> Vec<SocketAddr> {
     let prefers_ipv4 = addresses.first().is_some_and(SocketAddr::is_ipv4);
-    if let Some(index) = addresses.iter().position(|address| Some(*address) == previous) {
+    if let Some(index) = addresses
+        .iter()
+        .position(|address| Some(*address) == previous)
+    {
         addresses.rotate_left(index + 1);
     }
     addresses.sort_by_key(|address| address.is_ipv4() != prefers_ipv4);
     addresses
 }
 
-/// Returns the first connection that succeeds. An address that does not respond must not use up the timeout of the request,
-/// so the attempts overlap.
+/// Returns the first connection that succeeds. An address that does not respond must not use up the
+/// timeout of the request, so the attempts overlap.
 async fn first_connected<T, F: Future<Output = io::Result<T>>>(
     addresses: Vec<SocketAddr>,
     connect: impl Fn(SocketAddr) -> F,
@@ -105,8 +116,8 @@ async fn first_connected<T, F: Future<Output = io::Result<T>>>(
         tokio::select! {
             attempt = attempts.next() => match attempt {
                 Some(Ok(stream)) => return Ok(stream),
-                // Keep a "connection refused" error: it is more informative than a later error about an unsupported
-                // address family.
+                // Keep a "connection refused" error: it is more informative than a later error
+                // about an unsupported address family.
                 Some(Err(_)) if failure.kind() == ErrorKind::ConnectionRefused => {}
                 Some(Err(error)) => failure = error,
                 None => return Err(failure),
@@ -140,7 +151,9 @@ mod tests {
     use super::*;
 
     fn addresses(list: &str) -> Vec<SocketAddr> {
-        list.split(' ').map(|address| address.parse().unwrap()).collect()
+        list.split(' ')
+            .map(|address| address.parse().unwrap())
+            .collect()
     }
 
     /// Port 1 does not respond, port 2 refuses, port 3 is unreachable, and the others accept.
@@ -156,9 +169,14 @@ mod tests {
     #[tokio::test]
     async fn all_addresses_of_a_name_are_tried() {
         let all = addresses("10.0.0.1:1 10.0.0.2:2 10.0.0.3:3 10.0.0.4:4 10.0.0.5:5");
-        assert_eq!(with_timeout(first_connected(all, connect)).await.unwrap(), 4);
+        assert_eq!(
+            with_timeout(first_connected(all, connect)).await.unwrap(),
+            4
+        );
         for failing in ["10.0.0.2:2 [::1]:3", "[::1]:3 10.0.0.2:2"] {
-            let error = first_connected(addresses(failing), connect).await.unwrap_err();
+            let error = first_connected(addresses(failing), connect)
+                .await
+                .unwrap_err();
             assert_eq!(error.kind(), ErrorKind::ConnectionRefused);
         }
     }
@@ -167,7 +185,10 @@ mod tests {
     fn the_next_connection_starts_with_the_next_address() {
         let resolved = addresses("10.0.0.1:1 10.0.0.2:1 [::1]:1");
         let order = |previous: &str| attempt_order(resolved.clone(), previous.parse().ok());
-        assert_eq!(order("10.0.0.1:1"), addresses("10.0.0.2:1 10.0.0.1:1 [::1]:1"));
+        assert_eq!(
+            order("10.0.0.1:1"),
+            addresses("10.0.0.2:1 10.0.0.1:1 [::1]:1")
+        );
         for previous in ["none", "10.0.0.2:1", "10.0.0.9:1"] {
             assert_eq!(order(previous), resolved);
         }

@@ -1,9 +1,11 @@
 //! A connection that sends request frames and returns each response frame to its caller.
 //!
-//! As always in Kafka, responses arrive in request order. A task owns the stream. When the task ends for any reason,
-//! all waiting callers are notified. The task also ends when a response is overdue, even if its caller no longer waits.
+//! As always in Kafka, responses arrive in request order. A task owns the stream. When the task
+//! ends for any reason, all waiting callers are notified. The task also ends when a response is
+//! overdue, even if its caller no longer waits.
 //!
-//! A response is not overdue while a frame is being transferred, so a slow link delays large frames but does not fail them.
+//! A response is not overdue while a frame is being transferred, so a slow link delays large frames
+//! but does not fail them.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -21,15 +23,16 @@ use super::memory::Memory;
 
 /// Maximum number of requests in flight. Further callers wait before they send.
 const IN_FLIGHT_MAX: usize = 64;
-/// Memory that can be allocated for a response before any of its data has arrived, unless the connection has
-/// received larger responses.
+/// Memory that can be allocated for a response before any of its data has arrived, unless the
+/// connection has received larger responses.
 const CLAIM_BYTES: usize = 64 << 10;
 /// Size of the read buffer. Small responses are read together with their size field.
 const READ_BYTES: usize = 8 << 10;
-/// Maximum size of the ApiVersions response, which is the first on a connection. A larger size indicates another
-/// protocol.
+/// Maximum size of the ApiVersions response, which is the first on a connection. A larger size
+/// indicates another protocol.
 const FIRST_RESPONSE_BYTES_MAX: usize = 1 << 20;
-/// First two bytes of a TLS alert, which a listener with TLS sends in response to a plaintext request.
+/// First two bytes of a TLS alert, which a listener with TLS sends in response to a plaintext
+/// request.
 const TLS_ALERT: [u8; 2] = [21, 3];
 
 /// The time by which a request fails unless a frame makes progress.
@@ -47,8 +50,8 @@ impl Deadline {
     }
 }
 
-/// Progress of the frames that need several reads or writes. Small requests do not count, because the socket buffer also accepts them
-/// while the other node hangs.
+/// Progress of the frames that need several reads or writes. Small requests do not count, because
+/// the socket buffer also accepts them while the other node hangs.
 #[derive(Default)]
 pub(super) struct FrameProgress {
     last: Mutex<Option<Instant>>,
@@ -144,15 +147,22 @@ impl Connection {
         let task = tokio::spawn(async move {
             let (from, to) = tokio::io::split(stream);
             let (waiting, others) = mpsc::channel(IN_FLIGHT_MAX);
-            let mut in_flight = InFlight { oldest: None, others };
-            // Dropping `in_flight` notifies the waiting callers. The error is set before that, so they can read it.
+            let mut in_flight = InFlight {
+                oldest: None,
+                others,
+            };
+            // Dropping `in_flight` notifies the waiting callers. The error is set before that, so
+            // they can read it.
             let reading = async {
-                if let Err(error) = read(from, &mut in_flight, response_bytes_max, &memory, &progress).await {
+                if let Err(error) =
+                    read(from, &mut in_flight, response_bytes_max, &memory, &progress).await
+                {
                     tracing::debug!(%error, "connection to node closed");
                     let _ = why.set(error);
                 }
             };
-            // When either the reader or the writer ends, the other is cancelled and the stream is closed.
+            // When either the reader or the writer ends, the other is cancelled and the stream is
+            // closed.
             tokio::select! {
                 _ = write(to, requests, waiting, &progress) => {}
                 () = reading => {}
@@ -171,11 +181,17 @@ impl Connection {
     }
 
     /// Sends a request frame and returns the response frame, or `None` if the connection has ended.
-    pub async fn call(&self, correlation_id: i32, frame: Bytes, deadline: Deadline) -> Option<Bytes> {
+    pub async fn call(
+        &self,
+        correlation_id: i32,
+        frame: Bytes,
+        deadline: Deadline,
+    ) -> Option<Bytes> {
         self.request(correlation_id, frame, deadline, true).await
     }
 
-    /// Sends a request frame to which there is no response. Returns `None` if the connection has ended.
+    /// Sends a request frame to which there is no response. Returns `None` if the connection has
+    /// ended.
     pub async fn send(&self, frame: Bytes, deadline: Deadline) -> Option<()> {
         self.request(0, frame, deadline, false).await.map(|_| ())
     }
@@ -297,8 +313,9 @@ async fn read(
     }
 }
 
-/// Reads a frame without its size field. The announced size is untrusted, so at most `initial_bytes` are allocated before
-/// data has arrived. Beyond that, the buffer grows with the received data, which copies it.
+/// Reads a frame without its size field. The announced size is untrusted, so at most
+/// `initial_bytes` are allocated before data has arrived. Beyond that, the buffer grows with the
+/// received data, which copies it.
 async fn read_frame(
     from: &mut BufReader<ReadHalf<Stream>>,
     initial_bytes: usize,

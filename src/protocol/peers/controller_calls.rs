@@ -1,5 +1,5 @@
-//! Requests from a broker to the active controller, with the types of `ottla_metadata`. If the controller runs in the
-//! same process, it receives the same requests without a connection.
+//! Requests from a broker to the active controller, with the types of `ottla_metadata`. If the
+//! controller runs in the same process, it receives the same requests without a connection.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,16 +10,18 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::alter_partition_request::{
     BrokerState, PartitionData as IsrPartition, TopicData as IsrTopic,
 };
-use kafka_protocol::messages::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
+use kafka_protocol::messages::assign_replicas_to_dirs_request::{
+    DirectoryData, PartitionData, TopicData,
+};
 use kafka_protocol::messages::broker_registration_request::{Feature, Listener};
 use kafka_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::{
-    AllocateProducerIdsRequest, AlterPartitionRequest, AlterPartitionResponse, AssignReplicasToDirsRequest,
-    BrokerId, BrokerRegistrationRequest, CreateTopicsRequest, DefaultPrincipalData, EnvelopeRequest,
-    TopicName,
+    AllocateProducerIdsRequest, AlterPartitionRequest, AlterPartitionResponse,
+    AssignReplicasToDirsRequest, BrokerId, BrokerRegistrationRequest, CreateTopicsRequest,
+    DefaultPrincipalData, EnvelopeRequest, TopicName,
 };
 use kafka_protocol::protocol::{Encodable, StrBytes};
 use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
@@ -41,7 +43,8 @@ use super::fetch::error;
 const CONNECTION_WAIT_MAX: Duration = Duration::from_secs(30);
 /// Format version of the principal in an Envelope request.
 const PRINCIPAL_VERSION: i16 = 0;
-/// Version of forwarded CreateTopics requests. All KRaft controllers support it, and it enforces the quota strictly.
+/// Version of forwarded CreateTopics requests. All KRaft controllers support it, and it enforces
+/// the quota strictly.
 const CREATE_TOPICS_VERSION: i16 = 7;
 
 /// A client on whose behalf this node sends a request.
@@ -72,9 +75,14 @@ impl ActiveController {
         Ok(response.broker_epoch)
     }
 
-    /// Sends a BrokerHeartbeat request. `limit` is short, so that an unresponsive controller is detected quickly. It
-    /// does not cover connecting, because a login over a slow network would exceed it on every attempt.
-    pub async fn heartbeat(&self, beat: &Heartbeat, limit: Duration) -> Result<HeartbeatResponse, Problem> {
+    /// Sends a BrokerHeartbeat request. `limit` is short, so that an unresponsive controller is
+    /// detected quickly. It does not cover connecting, because a login over a slow network would
+    /// exceed it on every attempt.
+    pub async fn heartbeat(
+        &self,
+        beat: &Heartbeat,
+        limit: Duration,
+    ) -> Result<HeartbeatResponse, Problem> {
         self.connect(CONNECTION_WAIT_MAX).await;
         let request = heartbeat(beat);
         let response = self
@@ -144,7 +152,8 @@ impl ActiveController {
             return Ok(response.topics.into_iter().map(created).collect());
         }
         // The CreateTopics response has no top-level error code, only one per topic.
-        let first = |topics: &[CreatableTopicResult]| topics.first().map_or(0, |topic| topic.error_code);
+        let first =
+            |topics: &[CreatableTopicResult]| topics.first().map_or(0, |topic| topic.error_code);
         let response = self
             .call_until_response(&request, limit, |response| first(&response.topics))
             .await;
@@ -173,7 +182,10 @@ impl ActiveController {
             ErrorCode::NotController
         })?;
         error(response.error_code).into_result()?;
-        Ok(changes.iter().map(|change| altered(&response, change)).collect())
+        Ok(changes
+            .iter()
+            .map(|change| altered(&response, change))
+            .collect())
     }
 
     /// Sends a request that this node has built on behalf of a client.
@@ -193,14 +205,17 @@ impl ActiveController {
         };
         let mut frame = BytesMut::new();
         header.write(&mut frame);
-        request.write_body(version, &mut frame).map_err(unreadable)?;
+        request
+            .write_body(version, &mut frame)
+            .map_err(unreadable)?;
         let forwarded = self.forward(frame.freeze(), &client.principal, client.address, limit);
         let mut response = forwarded.await?;
         ResponseHeader::read(C::KEY, version, &mut response).map_err(unreadable)?;
         peer_call::read_response::<C>(version, response).map_err(unreadable)
     }
 
-    /// Forwards a client's request, header and body, on behalf of the client. Returns the response, header and body.
+    /// Forwards a client's request, header and body, on behalf of the client. Returns the response,
+    /// header and body.
     pub async fn forward(
         &self,
         request: Bytes,
@@ -322,12 +337,16 @@ pub(super) fn created(result: CreatableTopicResult) -> (String, Result<CreatedTo
             partitions: result.num_partitions,
             replication_factor: result.replication_factor,
         }),
-        code => Err(Problem::new(code, result.error_message.as_deref().unwrap_or(""))),
+        code => Err(Problem::new(
+            code,
+            result.error_message.as_deref().unwrap_or(""),
+        )),
     };
     (result.name.to_string(), outcome)
 }
 
-/// AlterPartition in either version. Controllers of Apache Kafka 3.3 and 3.4 lack version 3, which has the broker epochs.
+/// AlterPartition in either version. Controllers of Apache Kafka 3.3 and 3.4 lack version 3, which
+/// has the broker epochs.
 struct IsrChanges<'a> {
     broker_id: i32,
     broker_epoch: i64,
@@ -375,7 +394,8 @@ fn isr_topics(changes: &[AlterPartition], version: i16) -> Vec<IsrTopic> {
     topics.into_iter().map(topic).collect()
 }
 
-/// Extracts the leader and the ISR of one partition from the response. The other fields arrive with the metadata.
+/// Extracts the leader and the ISR of one partition from the response. The other fields arrive with
+/// the metadata.
 fn altered(response: &AlterPartitionResponse, change: &AlterPartition) -> AlterPartitionResult {
     let topic = response
         .topics
@@ -397,7 +417,9 @@ fn altered(response: &AlterPartitionResponse, change: &AlterPartition) -> AlterP
 
 /// Serializes a principal such as `User:alice` in the format of Kafka's default principal builder.
 fn principal_data(principal: &str) -> Result<Bytes, ErrorCode> {
-    let (kind, name) = principal.split_once(':').ok_or(ErrorCode::UnknownServerError)?;
+    let (kind, name) = principal
+        .split_once(':')
+        .ok_or(ErrorCode::UnknownServerError)?;
     let data = DefaultPrincipalData::default()
         .with_type(text(kind))
         .with_name(text(name));

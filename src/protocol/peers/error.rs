@@ -61,18 +61,23 @@ impl PeerError {
         matches!(self, Self::Connect { source, .. } if source.kind() == ErrorKind::ConnectionRefused)
     }
 
-    /// Returns whether the node closed the connection or refused a new one, as it does when its process has ended.
+    /// Returns whether the node closed the connection or refused a new one, as it does when its
+    /// process has ended.
     pub fn is_disconnect(&self) -> bool {
         matches!(self, Self::Disconnected { .. }) || self.is_connection_refused()
     }
 
-    /// Returns whether the TLS handshake, the login or the sending was refused, in which case an immediate retry would fail too.
-    /// Returns false if the connection ended or timed out during either step.
+    /// Returns whether the TLS handshake, the login or the sending was refused, in which case an
+    /// immediate retry would fail too. Returns false if the connection ended or timed out during
+    /// either step.
     pub fn is_refusal(&self) -> bool {
         match self {
             // rustls reports alerts and certificate errors as invalid data.
             Self::Tls { source, .. } => {
-                matches!(source.kind(), ErrorKind::InvalidData | ErrorKind::InvalidInput)
+                matches!(
+                    source.kind(),
+                    ErrorKind::InvalidData | ErrorKind::InvalidInput
+                )
             }
             Self::Login { source, .. } => {
                 !matches!(&**source, LoginError::Io(error) if error.kind() == ErrorKind::TimedOut)
@@ -152,6 +157,8 @@ fn after_colon(message: Option<&StrBytes>) -> String {
 }
 
 fn listed(failures: &[(Address, io::Error)]) -> String {
-    let failures = failures.iter().map(|(kdc, error)| format!("{kdc}: {error}"));
+    let failures = failures
+        .iter()
+        .map(|(kdc, error)| format!("{kdc}: {error}"));
     failures.collect::<Vec<_>>().join(", ")
 }

@@ -1,5 +1,5 @@
-//! Warnings about failed requests to other nodes. Requests are retried many times per second, so a warning is written only
-//! when the cause for a node changes.
+//! Warnings about failed requests to other nodes. Requests are retried many times per second, so a
+//! warning is written only when the cause for a node changes.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -19,7 +19,8 @@ pub struct FailureLog {
 }
 
 impl FailureLog {
-    /// Logs `message` for the node at `address`: as a warning if the cause is new, otherwise at the debug level.
+    /// Logs `message` for the node at `address`: as a warning if the cause is new, otherwise at the
+    /// debug level.
     pub fn report(&self, message: &str, address: &dyn Display, error: &dyn Display) {
         if self.record(address.to_string(), error.to_string()) {
             warn!(%address, %error, "{message}");
@@ -36,7 +37,8 @@ impl FailureLog {
     /// Returns whether to log this failure as a warning, and if so remembers its cause.
     fn record(&self, address: String, cause: String) -> bool {
         let mut causes = self.causes.lock();
-        let is_due = causes.get(&address) != Some(&cause) && self.limit.admit(Instant::now()).is_some();
+        let is_due =
+            causes.get(&address) != Some(&cause) && self.limit.admit(Instant::now()).is_some();
         if is_due {
             causes.insert(address, cause);
         }
@@ -44,15 +46,17 @@ impl FailureLog {
     }
 }
 
-/// Returns the name of an error with which another node has rejected a request of this node, and the likely cause.
+/// Returns the name of an error with which another node has rejected a request of this node, and
+/// the likely cause.
 pub fn explain(error: ErrorCode) -> String {
     let cause = match error {
         ErrorCode::ClusterAuthorizationFailed | ErrorCode::TopicAuthorizationFailed => {
             "the principal of this node is not authorized; add it to super.users on the other node"
         }
         ErrorCode::BrokerNotAvailable => {
-            "the controller is stopping, or has not loaded the ACLs yet and accepts only super.users; \
-             check that super.users on the controller contains the principal of this node"
+            "the controller is stopping, or has not loaded the ACLs yet and accepts only \
+             super.users; check that super.users on the controller contains the principal of this \
+             node"
         }
         ErrorCode::InconsistentClusterId => {
             "cluster.id in meta.properties differs from that of the controller"

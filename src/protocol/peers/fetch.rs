@@ -1,7 +1,7 @@
 //! Fetch (1) for replicas: followers of partition leaders, and observers of the metadata log.
 //!
-//! These are full fetch requests without a session, so the leader keeps no state. For fetch sessions, see
-//! [`super::fetch_session`]. Records are slices of the response buffer.
+//! These are full fetch requests without a session, so the leader keeps no state. For fetch
+//! sessions, see [`super::fetch_session`]. Records are slices of the response buffer.
 
 use std::time::Duration;
 
@@ -47,8 +47,8 @@ pub struct From {
     pub max_bytes: i32,
     /// Nil except for the metadata log.
     pub directory_id: Uuid,
-    /// High watermark that the replica knows, so that the leader responds immediately if it has a higher one. `None`
-    /// for followers of ordinary partitions.
+    /// High watermark that the replica knows, so that the leader responds immediately if it has a
+    /// higher one. `None` for followers of ordinary partitions.
     pub high_watermark: Option<i64>,
 }
 
@@ -67,12 +67,14 @@ pub struct FetchedPartition {
     pub error: ErrorCode,
     pub high_watermark: i64,
     pub log_start_offset: i64,
-    /// Epoch and end offset after which the replica's log diverges from the leader's. The replica must truncate its
-    /// log, and the response contains no records.
+    /// Epoch and end offset after which the replica's log diverges from the leader's. The replica
+    /// must truncate its log, and the response contains no records.
     pub diverging_epoch: Option<(i32, i64)>,
-    /// Id (−1 if there is no leader) and epoch of the current leader, if the response contains them.
+    /// Id (−1 if there is no leader) and epoch of the current leader, if the response contains
+    /// them.
     pub leader: Option<(i32, i32)>,
-    /// End offset and epoch of the snapshot that the replica must fetch first. Only for the metadata log.
+    /// End offset and epoch of the snapshot that the replica must fetch first. Only for the
+    /// metadata log.
     pub snapshot: Option<(i64, i32)>,
     /// Record batches. The last one may be incomplete.
     pub records: Bytes,
@@ -80,21 +82,28 @@ pub struct FetchedPartition {
 
 impl Peer {
     /// Sends a full request. `limit` must be longer than `max_wait_ms`.
-    pub async fn fetch_without_session(&self, fetch: &Fetch, limit: Duration) -> Result<Fetched, PeerError> {
-        Ok(fetched(self.call_up_to(fetch.version_max, fetch, limit).await?))
+    pub async fn fetch_without_session(
+        &self,
+        fetch: &Fetch,
+        limit: Duration,
+    ) -> Result<Fetched, PeerError> {
+        Ok(fetched(
+            self.call_up_to(fetch.version_max, fetch, limit).await?,
+        ))
     }
 
     /// Sends a request for the metadata log. `limit` must be longer than `max_wait_ms`.
     pub async fn fetch(&self, fetch: &Fetch, limit: Duration) -> Result<Fetched, PeerError> {
         let fetched = self.fetch_without_session(fetch, limit).await?;
-        let is_from_leader = |error| matches!(error, ErrorCode::None | ErrorCode::FencedLeaderEpoch);
+        let is_from_leader =
+            |error| matches!(error, ErrorCode::None | ErrorCode::FencedLeaderEpoch);
         if !fetched
             .partitions
             .iter()
             .all(|partition| is_from_leader(partition.error))
         {
-            // The host name may resolve to several controllers, or to the wrong one. Reconnect at the first error,
-            // because the fetch timeout of a voter is short.
+            // The host name may resolve to several controllers, or to the wrong one. Reconnect at
+            // the first error, because the fetch timeout of a voter is short.
             self.reconnect();
         }
         self.reconnect_if_misrouted(fetched.errors());
@@ -103,14 +112,20 @@ impl Peer {
 }
 
 impl Fetched {
-    /// Returns the error of the whole response, if there is one, and the error codes of the partitions.
+    /// Returns the error of the whole response, if there is one, and the error codes of the
+    /// partitions.
     pub(super) fn errors(&self) -> impl Iterator<Item = ErrorCode> + Clone {
         let of_partitions = self.partitions.iter().map(|partition| partition.error);
-        self.error.into_result().err().into_iter().chain(of_partitions)
+        self.error
+            .into_result()
+            .err()
+            .into_iter()
+            .chain(of_partitions)
     }
 }
 
-/// The version is known only after the negotiation: controllers of Apache Kafka 3.3 and 3.4 would ignore the ReplicaState.
+/// The version is known only after the negotiation: controllers of Apache Kafka 3.3 and 3.4 would
+/// ignore the ReplicaState.
 impl PeerRequest for Fetch {
     const KEY: i16 = FetchRequest::KEY;
     const VERSION_MAX: i16 = FetchRequest::VERSION_MAX;
@@ -121,7 +136,8 @@ impl PeerRequest for Fetch {
     }
 }
 
-/// Builds a Fetch request for `partitions`. In an incremental fetch, these are only the partitions that have changed.
+/// Builds a Fetch request for `partitions`. In an incremental fetch, these are only the partitions
+/// that have changed.
 pub(super) fn request(fetch: &Fetch, partitions: &[From], version: i16) -> FetchRequest {
     let replica_id = BrokerId(fetch.replica_id);
     let request = FetchRequest::default()
@@ -194,7 +210,10 @@ pub(super) fn fetched(response: FetchResponse) -> Fetched {
 
 fn fetched_partition(topic_id: Uuid, data: PartitionData) -> FetchedPartition {
     let diverging = (data.diverging_epoch.epoch, data.diverging_epoch.end_offset);
-    let leader = (data.current_leader.leader_id.0, data.current_leader.leader_epoch);
+    let leader = (
+        data.current_leader.leader_id.0,
+        data.current_leader.leader_epoch,
+    );
     let snapshot = (data.snapshot_id.end_offset, data.snapshot_id.epoch);
     FetchedPartition {
         partition: TopicIdPartition {

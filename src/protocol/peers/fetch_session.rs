@@ -1,10 +1,10 @@
-//! Incremental fetch sessions of a follower (KIP-227). The first request contains all partitions, later requests only
-//! those whose fetch position has changed. The leader only responds with partitions that have new data or other
-//! changes. With thousands of mostly idle partitions, full requests and responses would be many times larger than the
-//! records.
+//! Incremental fetch sessions of a follower (KIP-227). The first request contains all partitions,
+//! later requests only those whose fetch position has changed. The leader only responds with
+//! partitions that have new data or other changes. With thousands of mostly idle partitions, full
+//! requests and responses would be many times larger than the records.
 //!
-//! The caller always passes only the changes. If the leader has lost the session or does not create one, this module sends
-//! all partitions.
+//! The caller always passes only the changes. If the leader has lost the session or does not create
+//! one, this module sends all partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -36,10 +36,12 @@ impl FollowedPeer {
         }
     }
 
-    /// Adds or updates the partitions of `fetch`, removes those in `removed`, and fetches all partitions of the session. The
-    /// response contains the partitions with changes, and the last known offsets of those in `fetch`.
+    /// Adds or updates the partitions of `fetch`, removes those in `removed`, and fetches all
+    /// partitions of the session. The response contains the partitions with changes, and the last
+    /// known offsets of those in `fetch`.
     ///
-    /// The session is cleared if the request fails, if [`Fetched::error`] is set, or if the future is dropped.
+    /// The session is cleared if the request fails, if [`Fetched::error`] is set, or if the future
+    /// is dropped.
     pub async fn fetch(
         &self,
         fetch: &Fetch,
@@ -69,7 +71,10 @@ impl FollowedPeer {
         request: FetchRequest,
         limit: Duration,
     ) -> Result<Fetched, PeerError> {
-        let response = self.peer.call_up_to(fetch.version_max, &request, limit).await?;
+        let response = self
+            .peer
+            .call_up_to(fetch.version_max, &request, limit)
+            .await?;
         let fetched = session.handle_response(fetch, response);
         self.peer.check_errors(fetched.errors());
         Ok(fetched)
@@ -85,7 +90,8 @@ fn is_session_error(error: ErrorCode) -> bool {
     )
 }
 
-/// The follower's copy of the leader's session state. It is accurate if the leader has received all requests.
+/// The follower's copy of the leader's session state. It is accurate if the leader has received all
+/// requests.
 #[derive(Default)]
 struct Session {
     id: i32,
@@ -97,8 +103,9 @@ struct Session {
 
 struct SessionPartition {
     request: From,
-    /// Value of `updates` at the last change of the position. The response size is limited and the leader fills it in request
-    /// order, so in a full request the partitions that have waited longest for records come first.
+    /// Value of `updates` at the last change of the position. The response size is limited and the
+    /// leader fills it in request order, so in a full request the partitions that have waited
+    /// longest for records come first.
     last_update: u64,
     /// High watermark and log start offset; `None` if the previous response contained an error.
     leader_offsets: Option<(i64, i64)>,
@@ -122,7 +129,9 @@ impl Session {
             self.partitions.insert(from.partition, partition);
             changed.push(*from);
         }
-        let removed = removed.iter().filter(|id| self.partitions.remove(id).is_some());
+        let removed = removed
+            .iter()
+            .filter(|id| self.partitions.remove(id).is_some());
         let forgotten = removed.map(|id| {
             ForgottenTopic::default()
                 .with_topic_id(id.topic_id)
@@ -143,7 +152,10 @@ impl Session {
         self.epoch = INITIAL_EPOCH;
         let mut partitions: Vec<_> = self.partitions.values().collect();
         partitions.sort_unstable_by_key(|partition| partition.last_update);
-        let partitions: Vec<From> = partitions.iter().map(|partition| partition.request).collect();
+        let partitions: Vec<From> = partitions
+            .iter()
+            .map(|partition| partition.request)
+            .collect();
         request(fetch, &partitions, fetch.version_max)
             .with_session_id(self.id)
             .with_session_epoch(INITIAL_EPOCH)
@@ -170,8 +182,8 @@ impl Session {
         fetched
     }
 
-    /// Adds the last known offsets of the updated partitions that the response omits. The follower may have been unable to
-    /// apply them before, for example because it had to truncate its log.
+    /// Adds the last known offsets of the updated partitions that the response omits. The follower
+    /// may have been unable to apply them before, for example because it had to truncate its log.
     fn add_omitted(&self, fetch: &Fetch, fetched: &mut Fetched) {
         let included: BTreeSet<_> = fetched
             .partitions
@@ -182,7 +194,8 @@ impl Session {
         let omitted = updated
             .filter(|id| !included.contains(id))
             .filter_map(|partition| {
-                let (high_watermark, log_start_offset) = self.partitions.get(&partition)?.leader_offsets?;
+                let (high_watermark, log_start_offset) =
+                    self.partitions.get(&partition)?.leader_offsets?;
                 Some(FetchedPartition {
                     partition,
                     error: ErrorCode::None,
@@ -260,7 +273,9 @@ mod tests {
         (
             (request.session_id, request.session_epoch),
             named.map(|partition| partition.partition).collect(),
-            forgotten.flat_map(|topic| topic.partitions.clone()).collect(),
+            forgotten
+                .flat_map(|topic| topic.partitions.clone())
+                .collect(),
         )
     }
 

@@ -1,9 +1,12 @@
-//! FetchSnapshot (59): fetches a snapshot of the metadata log in chunks, whose boundaries are arbitrary.
+//! FetchSnapshot (59): fetches a snapshot of the metadata log in chunks, whose boundaries are
+//! arbitrary.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use kafka_protocol::messages::fetch_snapshot_request::{PartitionSnapshot, SnapshotId, TopicSnapshot};
+use kafka_protocol::messages::fetch_snapshot_request::{
+    PartitionSnapshot, SnapshotId, TopicSnapshot,
+};
 use kafka_protocol::messages::{BrokerId, FetchSnapshotRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ids::METADATA_TOPIC;

@@ -1,8 +1,8 @@
-//! HTTP client for services that are not part of the cluster: OAuth providers, which supply verification keys and
-//! tokens, schema registries, and Kafka Connect.
+//! HTTP client for services that are not part of the cluster: OAuth providers, which supply
+//! verification keys and tokens, schema registries, and Kafka Connect.
 //!
-//! These services are not trusted: their responses are limited in size and time, and redirects are not followed,
-//! because only the configured URLs are allowed.
+//! These services are not trusted: their responses are limited in size and time, and redirects are
+//! not followed, because only the configured URLs are allowed.
 
 use std::error::Error;
 use std::io;
@@ -29,7 +29,8 @@ use tokio::time::timeout;
 use super::connect::{Stream, connect_tcp, tls_handshake};
 use super::security::Stores;
 
-/// Maximum size of a response. The keys of large providers take several kilobytes, schemas up to a megabyte.
+/// Maximum size of a response. The keys of large providers take several kilobytes, schemas up to a
+/// megabyte.
 const RESPONSE_BYTES_MAX: usize = 2 << 20;
 /// Default timeout if none is configured. Java's defaults are longer or unlimited.
 const WAIT_MAX: Duration = Duration::from_secs(10);
@@ -78,7 +79,8 @@ impl HttpClient {
         let url = url.map_err(|error| SettingError::new(key, format!("no URL: {error}")))?;
         let tls = if url.scheme() == Some(&Scheme::HTTPS) {
             let stores = Stores::open(location.tls.map(|tls| *tls));
-            // The inner error has no secrets. A second filter would hide the reason after `ssl.truststore.password:`.
+            // The inner error has no secrets. A second filter would hide the reason after
+            // `ssl.truststore.password:`.
             Some(stores.map_err(|error: SettingError| {
                 let mut outer = SettingError::new(key, "");
                 outer.problem = error.to_string();
@@ -117,7 +119,11 @@ impl HttpClient {
     }
 
     /// Sends a GET request for `path`, relative to the configured URL.
-    pub async fn get_below(&self, path: &str, authorization: Option<&str>) -> Result<Bytes, HttpError> {
+    pub async fn get_below(
+        &self,
+        path: &str,
+        authorization: Option<&str>,
+    ) -> Result<Bytes, HttpError> {
         let base = self.url.path().trim_end_matches('/');
         let mut request = Request::get(format!("{base}/{path}"));
         if let Some(authorization) = authorization {
@@ -126,8 +132,9 @@ impl HttpClient {
         self.send(request, Bytes::new()).await
     }
 
-    /// Sends a request for `path`, relative to the configured URL, with a JSON body that may be empty. Returns the status and
-    /// the body of the response, also if the status is an error. A body of more than `response_bytes_max` is invalid.
+    /// Sends a request for `path`, relative to the configured URL, with a JSON body that may be
+    /// empty. Returns the status and the body of the response, also if the status is an error. A
+    /// body of more than `response_bytes_max` is invalid.
     pub async fn send_json(
         &self,
         method: Method,
@@ -145,11 +152,16 @@ impl HttpClient {
             request = request.header(AUTHORIZATION, authorization);
         }
         let bytes_max = response_bytes_max;
-        self.send_and_read(request, json, Bodies::All { bytes_max }).await
+        self.send_and_read(request, json, Bodies::All { bytes_max })
+            .await
     }
 
     /// Sends a POST request with form data.
-    pub async fn post(&self, authorization: Option<&str>, form: String) -> Result<Bytes, HttpError> {
+    pub async fn post(
+        &self,
+        authorization: Option<&str>,
+        form: String,
+    ) -> Result<Bytes, HttpError> {
         let mut request =
             Request::post(self.path()).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
         if let Some(authorization) = authorization {
@@ -173,7 +185,9 @@ impl HttpClient {
     }
 
     async fn send(&self, request: Builder, body: Bytes) -> Result<Bytes, HttpError> {
-        let (_, body) = self.send_and_read(request, body, Bodies::Successful).await?;
+        let (_, body) = self
+            .send_and_read(request, body, Bodies::Successful)
+            .await?;
         Ok(body)
     }
 
@@ -221,11 +235,14 @@ async fn exchange(
             Bodies::Successful if status.is_success() => RESPONSE_BYTES_MAX,
             Bodies::Successful => return Err(HttpError::Status(status)),
         };
-        let body = Limited::new(response.into_body(), bytes_max).collect().await;
+        let body = Limited::new(response.into_body(), bytes_max)
+            .collect()
+            .await;
         body.map(|body| (status, body.to_bytes()))
             .map_err(HttpError::invalid)
     };
-    // The connection future performs the I/O. It can complete before the response has been read completely.
+    // The connection future performs the I/O. It can complete before the response has been read
+    // completely.
     match select(pin!(response_body), pin!(connection)).await {
         Either::Left((body, _)) => body,
         Either::Right((_, response_body)) => response_body.await,

@@ -1,5 +1,5 @@
-//! Requests to this node without a socket. They pass through the same [`Service`] as those of a connection, so ACLs, quotas and
-//! the forwarding to the controller apply.
+//! Requests to this node without a socket. They pass through the same [`Service`] as those of a
+//! connection, so ACLs, quotas and the forwarding to the controller apply.
 
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -21,7 +21,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{Memory, PeerError, UntypedRequest};
 
-/// The equivalent of one connection to this node. Unlike on a connection, only Produce requests wait for each other.
+/// The equivalent of one connection to this node. Unlike on a connection, only Produce requests
+/// wait for each other.
 pub struct InProcess {
     service: Arc<dyn Service>,
     connection: Arc<ConnectionInfo>,
@@ -29,14 +30,20 @@ pub struct InProcess {
     versions: OnceCell<NodeApiVersions>,
     /// End of the throttle time of the last response.
     muted_until: Mutex<Instant>,
-    /// One permit, so that a producer never has two appended batches without a response (decision 3).
+    /// One permit, so that a producer never has two appended batches without a response (decision
+    /// 3).
     produce_turn: Semaphore,
     memory: Memory,
 }
 
 impl InProcess {
-    /// `connection` has the principal and the address of the client. Its listener must not require SASL.
-    pub fn new(service: Arc<dyn Service>, connection: Arc<ConnectionInfo>, client_id: &'static str) -> Self {
+    /// `connection` has the principal and the address of the client. Its listener must not require
+    /// SASL.
+    pub fn new(
+        service: Arc<dyn Service>,
+        connection: Arc<ConnectionInfo>,
+        client_id: &'static str,
+    ) -> Self {
         Self {
             service,
             connection,
@@ -48,14 +55,15 @@ impl InProcess {
         }
     }
 
-    /// Reserves each large response in `memory` before it is copied. If that fails, the request fails.
+    /// Reserves each large response in `memory` before it is copied. If that fails, the request
+    /// fails.
     pub fn limited_by(mut self, memory: Memory) -> Self {
         self.memory = memory;
         self
     }
 
-    /// Returns the version and the body of the response. `address` names this node in errors. `limit` starts after the
-    /// throttle time of earlier requests.
+    /// Returns the version and the body of the response. `address` names this node in errors.
+    /// `limit` starts after the throttle time of earlier requests.
     pub async fn call(
         &self,
         address: &Address,
@@ -66,7 +74,9 @@ impl InProcess {
         if muted_until > Instant::now() {
             sleep_until(muted_until).await;
         }
-        let versions = self.versions.get_or_try_init(|| self.request_versions(address));
+        let versions = self
+            .versions
+            .get_or_try_init(|| self.request_versions(address));
         let version = request.version(versions.await?, address)?;
         let body = timeout(limit, self.exchange(address, version, request)).await;
         let timed_out = |_| PeerError::TimedOut {
@@ -75,8 +85,8 @@ impl InProcess {
         Ok((version, body.map_err(timed_out)??))
     }
 
-    /// Requests the API versions, which for forwarded requests depend on the active controller. The response omits the
-    /// private APIs, which every Ottla broker has.
+    /// Requests the API versions, which for forwarded requests depend on the active controller. The
+    /// response omits the private APIs, which every Ottla broker has.
     async fn request_versions(&self, address: &Address) -> Result<NodeApiVersions, PeerError> {
         let request = ApiVersionsRequest::default();
         let body = self
@@ -85,10 +95,11 @@ impl InProcess {
         let response = peer_call::read_response::<ApiVersionsRequest>(0, body);
         let response = response.map_err(|source| wire_error(address, source))?;
         let mut apis = response.api_keys;
-        apis.extend(
-            PRIVATE_APIS
-                .map(|(_, key, version)| ApiVersion::default().with_api_key(key).with_max_version(version)),
-        );
+        apis.extend(PRIVATE_APIS.map(|(_, key, version)| {
+            ApiVersion::default()
+                .with_api_key(key)
+                .with_max_version(version)
+        }));
         Ok(NodeApiVersions::new(apis))
     }
 
@@ -123,7 +134,8 @@ impl InProcess {
         let reserved = self.memory.reserve_response(body.len());
         let reservation = reserved.map_err(|error| disconnected(error.to_string()))?;
         let loaded = load(body).await;
-        let mut bytes = reservation.attach(loaded.map_err(|error| disconnected(error.to_string()))?);
+        let mut bytes =
+            reservation.attach(loaded.map_err(|error| disconnected(error.to_string()))?);
         ResponseHeader::read(request.key(), version, &mut bytes)
             .map_err(|source| wire_error(address, source))?;
         Ok(bytes)
@@ -167,7 +179,9 @@ fn concatenate(body: &Body) -> io::Result<Bytes> {
             Chunk::File(range) => {
                 let start = bytes.len();
                 bytes.resize(start + range.len, 0);
-                range.file.read_exact_at(&mut bytes[start..], range.position)?;
+                range
+                    .file
+                    .read_exact_at(&mut bytes[start..], range.position)?;
             }
         }
     }

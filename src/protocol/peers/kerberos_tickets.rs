@@ -1,5 +1,5 @@
-//! Kerberos tickets with which this node logs in to other nodes (GSSAPI). There is one ticket per host. It is requested
-//! on first use and cached until it expires.
+//! Kerberos tickets with which this node logs in to other nodes (GSSAPI). There is one ticket per
+//! host. It is requested on first use and cached until it expires.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -22,10 +22,11 @@ use tokio::time::timeout;
 use super::LoginError;
 use super::connect::connect_tcp;
 
-/// Maximum size of a KDC response. A ticket can take several kilobytes if it contains the user's groups from a
-/// directory service.
+/// Maximum size of a KDC response. A ticket can take several kilobytes if it contains the user's
+/// groups from a directory service.
 const RESPONSE_BYTES_MAX: u32 = 256 << 10;
-/// Timeout for a KDC, after which the next one is tried. The complete login is limited to ten seconds.
+/// Timeout for a KDC, after which the next one is tried. The complete login is limited to ten
+/// seconds.
 const KDC_WAIT_MAX: Duration = Duration::from_secs(3);
 /// Minimum remaining lifetime of a ticket. Tickets that expire sooner are not used for a login.
 const REST_MS_MIN: i64 = 60_000;
@@ -61,13 +62,15 @@ impl KerberosTickets {
         Ok(new)
     }
 
-    /// Discards the ticket for a host. Called when the service rejects it, possibly because the service has new keys.
+    /// Discards the ticket for a host. Called when the service rejects it, possibly because the
+    /// service has new keys.
     pub fn discard(&self, host: &str) {
         self.by_host.lock().remove(host);
     }
 
     async fn request_ticket(&self, host: &str) -> Result<ClientTicket, LoginError> {
-        // Read the keytab again for each ticket request. Such requests are rare, so it is not cached.
+        // Read the keytab again for each ticket request. Such requests are rare, so it is not
+        // cached.
         let keytab = parse_keytab(&self.settings, tokio::fs::read(&self.settings.keytab).await)?;
         let service = Principal {
             parts: vec![self.settings.service.clone(), host.to_lowercase()],
@@ -77,8 +80,14 @@ impl KerberosTickets {
         // Some KDCs reject nonces in which the sign bit is set.
         let nonce = u32::from_be_bytes(nonce) >> 1;
         let now_ms = SystemClock.now_ms();
-        let (request, message) =
-            TicketRequest::start_request(self.client.clone(), &service, &keytab, now_ms, nonce, &confounder)?;
+        let (request, message) = TicketRequest::start_request(
+            self.client.clone(),
+            &service,
+            &keytab,
+            now_ms,
+            nonce,
+            &confounder,
+        )?;
         let mut failures = Vec::new();
         for kdc in &self.settings.kdcs {
             let response = timeout(KDC_WAIT_MAX, exchange(kdc, &message)).await;
@@ -86,7 +95,8 @@ impl KerberosTickets {
                 Ok(response) => match request.read(&response, &keytab) {
                     Ok(ticket) => return Ok(ticket),
                     Err(error) => {
-                        // Other KDCs of the realm have the same data and would give the same response.
+                        // Other KDCs of the realm have the same data and would give the same
+                        // response.
                         failures.push((kdc.clone(), io::Error::other(error)));
                         break;
                     }
@@ -98,8 +108,12 @@ impl KerberosTickets {
     }
 }
 
-fn parse_keytab(settings: &KerberosClientSettings, file: io::Result<Vec<u8>>) -> Result<Keytab, FileError> {
-    let keytab = file.and_then(|file| Keytab::parse(&file, &settings.principal).map_err(io::Error::other));
+fn parse_keytab(
+    settings: &KerberosClientSettings,
+    file: io::Result<Vec<u8>>,
+) -> Result<Keytab, FileError> {
+    let keytab =
+        file.and_then(|file| Keytab::parse(&file, &settings.principal).map_err(io::Error::other));
     keytab.map_err(|error| FileError::new(&settings.keytab, error))
 }
 
@@ -107,7 +121,8 @@ pub(super) fn no_random_numbers() -> io::Error {
     io::Error::other("no random numbers available")
 }
 
-/// Sends a request to a KDC and returns the response. Both are preceded by their length (RFC 4120, section 7.2.2).
+/// Sends a request to a KDC and returns the response. Both are preceded by their length (RFC 4120,
+/// section 7.2.2).
 async fn exchange(kdc: &Address, message: &[u8]) -> io::Result<Vec<u8>> {
     let mut stream = connect_tcp(&kdc.host, kdc.port, None).await?;
     let bytes = u32::try_from(message.len()).map_err(io::Error::other)?;

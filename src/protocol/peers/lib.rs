@@ -5,17 +5,20 @@
 //!                     -> request frame -> ... -> response frame -> response
 //! ```
 //!
-//! A [`Peer`] is one connection to one node. Kafka's brokers answer the requests of a connection one after the other, so a long
-//! poll delays the requests behind it: use a separate [`Peer`] for fetches.
+//! A [`Peer`] is one connection to one node. Kafka's brokers answer the requests of a connection
+//! one after the other, so a long poll delays the requests behind it: use a separate [`Peer`] for
+//! fetches.
 //!
-//! A connection is replaced when a response is overdue, and when the responses show that it leads to the wrong node. Each new
-//! connection resolves the host name again and uses the current key stores.
+//! A connection is replaced when a response is overdue, and when the responses show that it leads
+//! to the wrong node. Each new connection resolves the host name again and uses the current key
+//! stores.
 //!
-//! Reading order: `peer`, `connection` (frames), `connect` (TCP and TLS), `login` (SASL), `security`,
-//! [`http_client`], `oauth_token` and `kerberos_tickets` (credentials of this node), [`active_controller`],
-//! `controller_calls`, [`brokers`], [`quorum`] (votes), [`fetch`] with [`fetch_session`], [`list_offsets`],
-//! [`fetch_snapshot`], [`transactions`], [`share_group_state`], `produce`, [`failure_log`], `transport` and `in_process`
-//! (requests without a connection of their own), `memory`, [`zookeeper`].
+//! Reading order: `peer`, `connection` (frames), `connect` (TCP and TLS), `login` (SASL),
+//! `security`, [`http_client`], `oauth_token` and `kerberos_tickets` (credentials of this node),
+//! [`active_controller`], `controller_calls`, [`brokers`], [`quorum`] (votes), [`fetch`] with
+//! [`fetch_session`], [`list_offsets`], [`fetch_snapshot`], [`transactions`],
+//! [`share_group_state`], `produce`, [`failure_log`], `transport` and `in_process` (requests
+//! without a connection of their own), `memory`, [`zookeeper`].
 
 pub mod active_controller;
 pub mod brokers;

@@ -1,14 +1,17 @@
-//! SASL login at another node. SaslHandshake selects the mechanism, SaslAuthenticate transports its messages (KIP-43,
-//! KIP-152).
+//! SASL login at another node. SaslHandshake selects the mechanism, SaslAuthenticate transports its
+//! messages (KIP-43, KIP-152).
 //!
-//! Sessions can have a limited lifetime (KIP-368). Connections are not re-authenticated. Instead, a new connection is
-//! opened before the session expires, and the old one is closed after its last response.
+//! Sessions can have a limited lifetime (KIP-368). Connections are not re-authenticated. Instead, a
+//! new connection is opened before the session expires, and the old one is closed after its last
+//! response.
 
 use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kafka_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest};
+use kafka_protocol::messages::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+};
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::{Clock, ErrorCode, SystemClock};
 use ottla_config::{Credentials, LoginSettings, SaslMechanism, SettingError};
@@ -29,7 +32,8 @@ use super::{LoginError, PeerError};
 
 /// Timeout for a complete login. Servers delay the response to a failed login.
 const LOGIN_WAIT_MAX: Duration = Duration::from_secs(10);
-/// Version of SaslHandshake. With version 0, the SASL messages that follow would be sent without a Kafka header.
+/// Version of SaslHandshake. With version 0, the SASL messages that follow would be sent without a
+/// Kafka header.
 const HANDSHAKE_VERSION: i16 = 1;
 
 /// Credentials of this node.
@@ -71,7 +75,10 @@ impl PeerCredentials {
                 };
                 PeerSecret::DelegationToken(hash, User { name, password })
             }
-            Credentials::Password { user: name, password } => {
+            Credentials::Password {
+                user: name,
+                password,
+            } => {
                 let user = User { name, password };
                 match mechanism {
                     SaslMechanism::ScramSha256 => PeerSecret::Scram(Mechanism::Sha256, user),
@@ -93,8 +100,8 @@ struct Login<'a> {
     deadline: Instant,
 }
 
-/// Logs in if the listener requires it. Returns the time at which the connection must be replaced, or `None` if the
-/// session does not expire.
+/// Logs in if the listener requires it. Returns the time at which the connection must be replaced,
+/// or `None` if the session does not expire.
 pub(super) async fn log_in(
     peer: &Peer,
     connected: &Connected,
@@ -111,7 +118,8 @@ pub(super) async fn log_in(
     };
     let mechanism = own.mechanism.name();
     login.run().await.map_err(|error| match error {
-        // Report a network failure as such and not as a login error, because the node has not rejected the credentials.
+        // Report a network failure as such and not as a login error, because the node has not
+        // rejected the credentials.
         LoginError::Request(error) if error.is_unreachable() => match *error {
             PeerError::Disconnected { address, why } => PeerError::Disconnected {
                 address,
@@ -133,16 +141,19 @@ impl Login<'_> {
         self.handshake().await?;
         let done = match &self.own.secret {
             PeerSecret::Plain(user) => self.send(client::plain(&user.name, &user.password)).await?,
-            PeerSecret::Scram(mechanism, user) => self.scram(*mechanism, user, Scram::start).await?,
+            PeerSecret::Scram(mechanism, user) => {
+                self.scram(*mechanism, user, Scram::start).await?
+            }
             PeerSecret::DelegationToken(mechanism, token) => {
-                self.scram(*mechanism, token, Scram::start_with_token).await?
+                self.scram(*mechanism, token, Scram::start_with_token)
+                    .await?
             }
             PeerSecret::Token(token) => self.token(token).await?,
             PeerSecret::Ticket(tickets) => self.ticket(tickets).await?,
         };
         let counts_ms = u64::try_from(done.session_lifetime_ms).unwrap_or(0);
-        // Renew after 80 % of the lifetime, so that requests sent before the renewal still arrive before the session
-        // expires.
+        // Renew after 80 % of the lifetime, so that requests sent before the renewal still arrive
+        // before the session expires.
         let renewal = Duration::from_millis(counts_ms / 10 * 8);
         Ok((counts_ms > 0).then(|| Instant::now() + renewal))
     }
@@ -157,7 +168,10 @@ impl Login<'_> {
                 let offered: Vec<&str> = response.mechanisms.iter().map(|name| &**name).collect();
                 Err(LoginError::Mechanism(offered.join(", ")))
             }
-            error => Err(LoginError::Rejected { error, message: None }),
+            error => Err(LoginError::Rejected {
+                error,
+                message: None,
+            }),
         }
     }
 
@@ -185,8 +199,8 @@ impl Login<'_> {
         if response.auth_bytes.is_empty() {
             return Ok(response);
         }
-        // A server rejects a token with a challenge instead of an error. The client must respond to it, and the server
-        // then returns the error.
+        // A server rejects a token with a challenge instead of an error. The client must respond to
+        // it, and the server then returns the error.
         token.discard();
         self.send(bearer::ERROR_ACKNOWLEDGEMENT.to_vec()).await?;
         Err(LoginError::Rejected {
@@ -195,26 +209,37 @@ impl Login<'_> {
         })
     }
 
-    async fn ticket(&self, tickets: &KerberosTickets) -> Result<SaslAuthenticateResponse, LoginError> {
+    async fn ticket(
+        &self,
+        tickets: &KerberosTickets,
+    ) -> Result<SaslAuthenticateResponse, LoginError> {
         let host = &self.peer.address().host;
         let ticket = timeout_at(self.deadline, tickets.ticket(host)).await;
         let ticket = ticket.map_err(|_| timed_out("a ticket"))??;
         let (sequence, confounder) = random().zip(random()).ok_or_else(no_random_numbers)?;
         // Some servers use signed sequence numbers and reject values that reach the sign bit.
         let sequence = u32::from_be_bytes(sequence) >> 2;
-        let (pending, token) = ticket.create_ap_request(SystemClock.now_ms(), sequence, &confounder)?;
-        // If the login fails, discard the ticket. The service may have new keys, which require a new ticket.
-        let ap_rep = self.send(token).await.inspect_err(|_| tickets.discard(host))?;
+        let (pending, token) =
+            ticket.create_ap_request(SystemClock.now_ms(), sequence, &confounder)?;
+        // If the login fails, discard the ticket. The service may have new keys, which require a
+        // new ticket.
+        let ap_rep = self
+            .send(token)
+            .await
+            .inspect_err(|_| tickets.discard(host))?;
         let (key, is_acceptors) = pending.check(&ap_rep.auth_bytes)?;
         let offer = self.send(Vec::new()).await?.auth_bytes;
         self.send(gssapi::choose(&key, is_acceptors, sequence, &offer)?)
             .await
     }
 
-    /// Sends a message of the SASL mechanism. Returns the response, or an error if the server rejected the message.
+    /// Sends a message of the SASL mechanism. Returns the response, or an error if the server
+    /// rejected the message.
     async fn send(&self, message: Vec<u8>) -> Result<SaslAuthenticateResponse, LoginError> {
         let request = SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from(message));
-        let response = self.call(SaslAuthenticateRequest::VERSION_MAX, &request).await?;
+        let response = self
+            .call(SaslAuthenticateRequest::VERSION_MAX, &request)
+            .await?;
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => Ok(response),
             error => Err(LoginError::Rejected {
@@ -224,7 +249,11 @@ impl Login<'_> {
         }
     }
 
-    async fn call<C: PeerRequest>(&self, version_max: i16, request: &C) -> Result<C::Response, LoginError> {
+    async fn call<C: PeerRequest>(
+        &self,
+        version_max: i16,
+        request: &C,
+    ) -> Result<C::Response, LoginError> {
         let response = self
             .peer
             .call_on(self.connected, version_max, request, self.deadline);
@@ -235,5 +264,8 @@ impl Login<'_> {
 }
 
 fn timed_out(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, format!("timed out waiting for {what}"))
+    io::Error::new(
+        io::ErrorKind::TimedOut,
+        format!("timed out waiting for {what}"),
+    )
 }

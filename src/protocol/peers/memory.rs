@@ -6,7 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use thiserror::Error;
 
-/// Size up to which a response needs no reservation. The result of a change is smaller, so it is never lost.
+/// Size up to which a response needs no reservation. The result of a change is smaller, so it is
+/// never lost.
 const UNRESERVED_BYTES_MAX: usize = 64 << 10;
 
 /// Counts reserved bytes. It never waits, so callers that hold reservations cannot deadlock.
@@ -51,7 +52,8 @@ impl Memory {
         Ok(reservation)
     }
 
-    /// Returns the size of the largest reservation that would succeed now, or `usize::MAX` without a limit.
+    /// Returns the size of the largest reservation that would succeed now, or `usize::MAX` without
+    /// a limit.
     pub fn available_bytes(&self) -> usize {
         self.0
             .as_ref()
@@ -69,7 +71,11 @@ impl Memory {
 
 impl fmt::Debug for Memory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.0.is_some() { "limited" } else { "unlimited" })
+        f.write_str(if self.0.is_some() {
+            "limited"
+        } else {
+            "unlimited"
+        })
     }
 }
 

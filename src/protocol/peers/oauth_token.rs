@@ -1,5 +1,5 @@
-//! OAUTHBEARER token with which this node logs in to other nodes: created locally, read from a file, or requested from
-//! an OAuth provider with a client secret.
+//! OAUTHBEARER token with which this node logs in to other nodes: created locally, read from a
+//! file, or requested from an OAuth provider with a client secret.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -78,7 +78,10 @@ impl OauthToken {
                 let scope = scope.map(|scope| format!("&scope={scope}"));
                 Source::Provider {
                     provider: HttpClient::open("sasl.oauthbearer.token.endpoint.url", location)?,
-                    authorization: format!("Basic {}", BASE64.encode(format!("{client_id}:{client_secret}"))),
+                    authorization: format!(
+                        "Basic {}",
+                        BASE64.encode(format!("{client_id}:{client_secret}"))
+                    ),
                     form: format!("grant_type=client_credentials{}", scope.unwrap_or_default()),
                 }
             }
@@ -127,11 +130,13 @@ impl OauthToken {
             return Ok(cached.token);
         }
         let response = provider.post(Some(authorization), form.to_owned()).await?;
-        let response: TokenResponse = serde_json::from_slice(&response).map_err(HttpError::invalid)?;
+        let response: TokenResponse =
+            serde_json::from_slice(&response).map_err(HttpError::invalid)?;
         let lifetime_s = response.lifetime_s();
         let token = response.access_token.or(response.id_token);
         let token = token.ok_or_else(|| HttpError::invalid("the response contains no token"))?;
-        // Reuse the token for 80 % of its lifetime. A token without an expiry time is only used once.
+        // Reuse the token for 80 % of its lifetime. A token without an expiry time is only used
+        // once.
         let renewal = Instant::now().checked_add(Duration::from_secs(lifetime_s / 10 * 8));
         *self.cached.lock() = renewal.map(|renewal| Given {
             token: token.clone(),
@@ -140,7 +145,8 @@ impl OauthToken {
         Ok(token)
     }
 
-    /// Discards the cached token after the server has rejected it, so that the next login requests a new one.
+    /// Discards the cached token after the server has rejected it, so that the next login requests
+    /// a new one.
     pub fn discard(&self) {
         *self.cached.lock() = None;
     }

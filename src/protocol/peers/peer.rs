@@ -1,5 +1,5 @@
-//! Client for another node. It reconnects when the connection has ended, and keeps the API versions that the node
-//! supports.
+//! Client for another node. It reconnects when the connection has ended, and keeps the API versions
+//! that the node supports.
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
@@ -36,13 +36,14 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Timeout for the ApiVersions response on a new connection.
 const VERSIONS_WAIT_MAX: Duration = Duration::from_secs(10);
-/// Version of ApiVersions. All KRaft nodes support it, and later versions only add information about features.
+/// Version of ApiVersions. All KRaft nodes support it, and later versions only add information
+/// about features.
 const VERSIONS_VERSION: i16 = 3;
 const SIZE_BYTES: usize = 4;
 /// Minimum interval between the reports of [`Peer::reporting_progress`].
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a connection may return only [`MISROUTED`] errors before it is replaced. The delay is needed because the
-/// intended node also returns these errors until it has applied a leader change.
+/// How long a connection may return only [`MISROUTED`] errors before it is replaced. The delay is
+/// needed because the intended node also returns these errors until it has applied a leader change.
 pub(super) const MISROUTED_MAX: Duration = Duration::from_secs(1);
 /// Errors that a node returns for requests that are meant for another node or another cluster.
 const MISROUTED: [ErrorCode; 13] = [
@@ -71,7 +72,8 @@ pub struct PeerSettings {
     pub response_bytes_max: usize,
 }
 
-/// A connection to one node. Requests can be sent concurrently; the responses arrive in request order.
+/// A connection to one node. Requests can be sent concurrently; the responses arrive in request
+/// order.
 pub struct Peer {
     address: Address,
     settings: PeerSettings,
@@ -89,7 +91,8 @@ pub struct Peer {
     memory: Memory,
 }
 
-/// Connection state. The first caller that finds no connection opens one, and the other callers wait for it.
+/// Connection state. The first caller that finds no connection opens one, and the other callers
+/// wait for it.
 struct ConnectionSlot {
     connected: Option<Arc<Connected>>,
     pause: Duration,
@@ -140,7 +143,8 @@ impl Peer {
         self
     }
 
-    /// Reserves each large response in `memory` before it is read. If that fails, the connection is closed.
+    /// Reserves each large response in `memory` before it is read. If that fails, the connection is
+    /// closed.
     pub(super) fn limited_by(mut self, memory: Memory) -> Self {
         self.memory = memory;
         self
@@ -167,14 +171,20 @@ impl Peer {
         &self.address
     }
 
-    /// Sends a request in the newest version that both nodes support. `limit` includes the time for connecting, and starts again
-    /// whenever a part of a large frame is transferred. When it expires, the connection is closed, because later responses would be
-    /// delayed too. This also happens if the future has been dropped.
-    pub async fn call<C: PeerRequest>(&self, request: &C, limit: Duration) -> Result<C::Response, PeerError> {
+    /// Sends a request in the newest version that both nodes support. `limit` includes the time for
+    /// connecting, and starts again whenever a part of a large frame is transferred. When it
+    /// expires, the connection is closed, because later responses would be delayed too. This also
+    /// happens if the future has been dropped.
+    pub async fn call<C: PeerRequest>(
+        &self,
+        request: &C,
+        limit: Duration,
+    ) -> Result<C::Response, PeerError> {
         self.call_up_to(C::VERSION_MAX, request, limit).await
     }
 
-    /// Like [`Self::call`], but uses at most `version_max`. Between brokers, that limit depends on `metadata.version`.
+    /// Like [`Self::call`], but uses at most `version_max`. Between brokers, that limit depends on
+    /// `metadata.version`.
     pub async fn call_up_to<C: PeerRequest>(
         &self,
         version_max: i16,
@@ -201,7 +211,9 @@ impl Peer {
         let sending = async {
             let connected = self.connected().await?;
             let version = request.version(&connected.versions, &self.address)?;
-            let frame = self.frame(version, 0, request).map_err(|e| self.wire_error(e))?;
+            let frame = self
+                .frame(version, 0, request)
+                .map_err(|e| self.wire_error(e))?;
             let sent = connected.connection.send(frame.freeze(), deadline).await;
             sent.ok_or_else(|| self.disconnected(&connected.connection))
         };
@@ -209,8 +221,13 @@ impl Peer {
         sent.ok_or_else(|| self.timed_out())?
     }
 
-    /// Runs `calls`, and calls `on_progress` at intervals while the parts of a large response arrive.
-    pub async fn reporting_progress<T>(&self, calls: impl Future<Output = T>, on_progress: impl Fn()) -> T {
+    /// Runs `calls`, and calls `on_progress` at intervals while the parts of a large response
+    /// arrive.
+    pub async fn reporting_progress<T>(
+        &self,
+        calls: impl Future<Output = T>,
+        on_progress: impl Fn(),
+    ) -> T {
         let mut calls = std::pin::pin!(calls);
         loop {
             let progress = async {
@@ -225,8 +242,8 @@ impl Peer {
         }
     }
 
-    /// Closes the connection. Calls that wait for a response fail, and the next call connects again. Returns whether
-    /// there was a connection.
+    /// Closes the connection. Calls that wait for a response fail, and the next call connects
+    /// again. Returns whether there was a connection.
     pub fn disconnect(&self) -> bool {
         let connected = self.take_connection();
         if let Some(connected) = &connected {
@@ -235,7 +252,8 @@ impl Peer {
         connected.is_some()
     }
 
-    /// Makes the next request open a new connection. Requests in flight still receive their responses.
+    /// Makes the next request open a new connection. Requests in flight still receive their
+    /// responses.
     pub(super) fn reconnect(&self) {
         self.take_connection();
     }
@@ -248,11 +266,13 @@ impl Peer {
         Some(connected)
     }
 
-    /// Replaces the connection if it seems to lead to the wrong node, for example because of a stale DNS record. `errors` are
-    /// the error codes of a response, including those that indicate success.
+    /// Replaces the connection if it seems to lead to the wrong node, for example because of a
+    /// stale DNS record. `errors` are the error codes of a response, including those that indicate
+    /// success.
     pub fn reconnect_if_misrouted(&self, errors: impl IntoIterator<Item = ErrorCode>) {
         let mut errors = errors.into_iter().peekable();
-        let is_misrouted = errors.peek().is_some() && errors.all(|error| MISROUTED.contains(&error));
+        let is_misrouted =
+            errors.peek().is_some() && errors.all(|error| MISROUTED.contains(&error));
         let mut since = self.misrouted_since.lock();
         if !is_misrouted {
             *since = None;
@@ -261,7 +281,8 @@ impl Peer {
         }
     }
 
-    /// Calls [`Self::reconnect_if_misrouted`], and logs errors that indicate a misconfigured node, such as failed authorization.
+    /// Calls [`Self::reconnect_if_misrouted`], and logs errors that indicate a misconfigured node,
+    /// such as failed authorization.
     pub(super) fn check_errors(&self, errors: impl IntoIterator<Item = ErrorCode> + Clone) {
         let rejection = errors.clone().into_iter().find(|error| {
             matches!(
@@ -285,7 +306,8 @@ impl Peer {
         self.failures.report(message, &self.address, error);
     }
 
-    /// Opens a connection for the next request if there is none. Returns whether there is a connection.
+    /// Opens a connection for the next request if there is none. Returns whether there is a
+    /// connection.
     pub(super) async fn connect_if_needed(&self) -> bool {
         match self.connected().await {
             Ok(_) => true,
@@ -316,16 +338,17 @@ impl Peer {
         limit: Duration,
     ) -> Result<(i16, Bytes), PeerError> {
         if let Some((broker_id, transport)) = &self.transport {
-            return transport.call(*broker_id, &self.address, request, limit).await;
+            return transport
+                .call(*broker_id, &self.address, request, limit)
+                .await;
         }
         let deadline = Deadline::after(limit);
-        let connected =
-            timeout_at(deadline.at, self.connected())
-                .await
-                .map_err(|_| PeerError::Connect {
-                    address: self.address.clone(),
-                    source: ErrorKind::TimedOut.into(),
-                })??;
+        let connected = timeout_at(deadline.at, self.connected())
+            .await
+            .map_err(|_| PeerError::Connect {
+                address: self.address.clone(),
+                source: ErrorKind::TimedOut.into(),
+            })??;
         self.call_untyped_on(&connected, request, deadline).await
     }
 
@@ -422,8 +445,8 @@ impl Peer {
         Ok(connected)
     }
 
-    /// Connects and authenticates. The future is boxed so that TLS and SASL are compiled once, not in each crate that
-    /// sends requests.
+    /// Connects and authenticates. The future is boxed so that TLS and SASL are compiled once, not
+    /// in each crate that sends requests.
     fn connect<'a>(
         &'a self,
         previous: &'a mut Option<SocketAddr>,
@@ -443,7 +466,8 @@ impl Peer {
         })
     }
 
-    /// Like [`Self::open`], but falls back to the previous key store and trust store if the reloaded ones fail.
+    /// Like [`Self::open`], but falls back to the previous key store and trust store if the
+    /// reloaded ones fail.
     async fn open_with_any_stores(
         &self,
         previous: &mut Option<SocketAddr>,
@@ -458,7 +482,10 @@ impl Peer {
                 Ok(opened)
             }
             // A node may also reject a client certificate by closing the connection.
-            (Err(error @ (PeerError::Tls { .. } | PeerError::Disconnected { .. })), Some(fallback)) => {
+            (
+                Err(error @ (PeerError::Tls { .. } | PeerError::Disconnected { .. })),
+                Some(fallback),
+            ) => {
                 tracing::warn!(%error, "replaced key or trust store failed; trying the previous one");
                 self.open(previous, Some(fallback)).await
             }
@@ -466,8 +493,8 @@ impl Peer {
         }
     }
 
-    /// Opens a connection and sends ApiVersions. With TLS 1.3, only the response to that request shows that the node
-    /// has accepted the client certificate.
+    /// Opens a connection and sends ApiVersions. With TLS 1.3, only the response to that request
+    /// shows that the node has accepted the client certificate.
     async fn open(
         &self,
         previous: &mut Option<SocketAddr>,
@@ -485,7 +512,10 @@ impl Peer {
         Ok((connection, versions))
     }
 
-    async fn request_api_versions(&self, connection: &Connection) -> Result<Vec<ApiVersion>, PeerError> {
+    async fn request_api_versions(
+        &self,
+        connection: &Connection,
+    ) -> Result<Vec<ApiVersion>, PeerError> {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(StrBytes::from_static_str(activity::SOFTWARE_NAME))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
@@ -499,7 +529,11 @@ impl Peer {
             let mut apis = response.api_keys;
             for (tag, key, version) in PRIVATE_APIS {
                 if response.unknown_tagged_fields.contains_key(&tag) {
-                    apis.push(ApiVersion::default().with_api_key(key).with_max_version(version));
+                    apis.push(
+                        ApiVersion::default()
+                            .with_api_key(key)
+                            .with_max_version(version),
+                    );
                 }
             }
             Ok(apis)
@@ -532,8 +566,8 @@ impl Peer {
         PeerError::Disconnected { address, why }
     }
 
-    /// Returns the TLS alert that has ended a new connection. With TLS 1.3, the rejection of a client certificate arrives
-    /// after the client has completed the handshake.
+    /// Returns the TLS alert that has ended a new connection. With TLS 1.3, the rejection of a
+    /// client certificate arrives after the client has completed the handshake.
     fn tls_alert(&self, connection: &Connection) -> Option<PeerError> {
         let error = connection.close_error()?.get_ref()?;
         let alert = error.downcast_ref::<rustls::Error>()?.clone();

@@ -1,4 +1,5 @@
-//! Produce (0) and CreateTopics (19) for the topics that a broker writes itself: dead-letter queues and the metadata of remote segments.
+//! Produce (0) and CreateTopics (19) for the topics that a broker writes itself: dead-letter queues
+//! and the metadata of remote segments.
 
 use std::time::Duration;
 
@@ -31,7 +32,8 @@ impl Peer {
         Ok(response.topics.into_iter().map(created).collect())
     }
 
-    /// Appends a batch to a partition that the peer leads. Returns when all in-sync replicas have it.
+    /// Appends a batch to a partition that the peer leads. Returns when all in-sync replicas have
+    /// it.
     pub async fn produce(
         &self,
         partition: &TopicPartition,
@@ -42,7 +44,9 @@ impl Peer {
             .with_index(partition.partition)
             .with_records(Some(batch));
         let topic = TopicProduceData::default()
-            .with_name(TopicName(StrBytes::from_string(partition.topic.to_string())))
+            .with_name(TopicName(StrBytes::from_string(
+                partition.topic.to_string(),
+            )))
             .with_partition_data(vec![data]);
         let request = ProduceRequest::default()
             .with_acks(ACKS_ALL)
@@ -51,7 +55,9 @@ impl Peer {
         let response = self.call_up_to(VERSION_MAX, &request, limit).await?;
         let topic = response.responses.first();
         let result = topic.and_then(|topic| topic.partition_responses.first());
-        let code = result.map_or(ErrorCode::UnknownServerError, |result| error(result.error_code));
+        let code = result.map_or(ErrorCode::UnknownServerError, |result| {
+            error(result.error_code)
+        });
         self.check_errors([code]);
         Ok(code.into_result())
     }

@@ -1,7 +1,7 @@
-//! Requests between controllers. Vote (52), BeginQuorumEpoch (53) and EndQuorumEpoch (54) elect the leader, with the
-//! types of [`ottla_metadata::raft`]. Other controllers register with the active one through ControllerRegistration
-//! (70), and manage their membership as voters through AddRaftVoter (80), RemoveRaftVoter (81) and UpdateRaftVoter
-//! (82).
+//! Requests between controllers. Vote (52), BeginQuorumEpoch (53) and EndQuorumEpoch (54) elect the
+//! leader, with the types of [`ottla_metadata::raft`]. Other controllers register with the active
+//! one through ControllerRegistration (70), and manage their membership as voters through
+//! AddRaftVoter (80), RemoveRaftVoter (81) and UpdateRaftVoter (82).
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -59,7 +59,8 @@ impl Peer {
                 let response = self.call(&update_request(me, *epoch, voter), limit).await;
                 response.map(|response| (response.error_code, updated(response)))
             }
-            // The response does not contain the leader. The metadata log shows whether the change was made.
+            // The response does not contain the leader. The metadata log shows whether the change
+            // was made.
             Request::AddRaftVoter { voter } => {
                 let response = self.call(&add_request(me, voter, limit), limit).await;
                 response.map(|response| (response.error_code, None))
@@ -93,17 +94,25 @@ impl Peer {
         }
     }
 
-    /// Returns the minimum and maximum level of a feature that the node supports, or zeros if it does not know the
-    /// feature.
-    pub async fn feature_levels(&self, feature: &str, limit: Duration) -> Result<(i16, i16), Problem> {
+    /// Returns the minimum and maximum level of a feature that the node supports, or zeros if it
+    /// does not know the feature.
+    pub async fn feature_levels(
+        &self,
+        feature: &str,
+        limit: Duration,
+    ) -> Result<(i16, i16), Problem> {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(StrBytes::from_static_str("ottla"))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
         let failed = |why: &dyn Display| {
-            let message = format!("Aborted add voter operation since API_VERSIONS returned an error {why}");
+            let message =
+                format!("Aborted add voter operation since API_VERSIONS returned an error {why}");
             Problem::new(ErrorCode::RequestTimedOut, message)
         };
-        let response = self.call(&request, limit).await.map_err(|error| failed(&error))?;
+        let response = self
+            .call(&request, limit)
+            .await
+            .map_err(|error| failed(&error))?;
         let code = error(response.error_code);
         code.into_result().map_err(|code| failed(&code.name()))?;
         let range = response
@@ -242,8 +251,8 @@ fn update_request(me: &Caller, epoch: i32, voter: &Voter) -> UpdateRaftVoterRequ
         .with_k_raft_version_feature(levels)
 }
 
-/// Builds an AddRaftVoter request that the leader answers before the change is committed. This node learns from the
-/// metadata log whether it has become a voter.
+/// Builds an AddRaftVoter request that the leader answers before the change is committed. This node
+/// learns from the metadata log whether it has become a voter.
 fn add_request(me: &Caller, voter: &Voter, limit: Duration) -> AddRaftVoterRequest {
     let listeners = voter
         .endpoints
@@ -263,28 +272,30 @@ fn add_request(me: &Caller, voter: &Voter, limit: Duration) -> AddRaftVoterReque
     }
 }
 
-/// Extracts the result for the single partition, and the address of the leader that it names. This is a macro because
-/// each API has its own types with the same fields.
+/// Extracts the result for the single partition, and the address of the leader that it names. This
+/// is a macro because each API has its own types with the same fields.
 macro_rules! partition_response {
     ($response:expr, $granted:expr) => {{
         let response = $response;
         let endpoints = response.node_endpoints;
         let topic = response.topics.into_iter().next();
         let partition = topic.and_then(|topic| topic.partitions.into_iter().next());
-        partition.filter(|_| response.error_code == 0).map(|partition| {
-            let leader = partition.leader_id;
-            let at = endpoints.iter().find(|endpoint| endpoint.node_id == leader);
-            PartitionResponse {
-                error: error(partition.error_code),
-                epoch: partition.leader_epoch,
-                leader_id: (leader.0 >= 0).then_some(leader.0),
-                address: at.map(|endpoint| Address {
-                    host: endpoint.host.to_string(),
-                    port: endpoint.port,
-                }),
-                vote_granted: $granted(&partition),
-            }
-        })
+        partition
+            .filter(|_| response.error_code == 0)
+            .map(|partition| {
+                let leader = partition.leader_id;
+                let at = endpoints.iter().find(|endpoint| endpoint.node_id == leader);
+                PartitionResponse {
+                    error: error(partition.error_code),
+                    epoch: partition.leader_epoch,
+                    leader_id: (leader.0 >= 0).then_some(leader.0),
+                    address: at.map(|endpoint| Address {
+                        host: endpoint.host.to_string(),
+                        port: endpoint.port,
+                    }),
+                    vote_granted: $granted(&partition),
+                }
+            })
     }};
 }
 

@@ -1,18 +1,24 @@
-//! Security settings for connections to other nodes through one listener: TLS client settings and credentials.
+//! Security settings for connections to other nodes through one listener: TLS client settings and
+//! credentials.
 //!
-//! Key stores and trust stores are read at startup. They are read again when a connection is opened after their files
-//! or settings have changed, so expiring certificates can be replaced without a restart. If a store cannot be read, the
-//! previous one remains in use. Replaced files may belong to an authority that the other nodes only trust after their restart, so
-//! the previous stores are kept as a fallback for each node until a connection has succeeded with the new ones (decision 15).
+//! Key stores and trust stores are read at startup. They are read again when a connection is opened
+//! after their files or settings have changed, so expiring certificates can be replaced without a
+//! restart. If a store cannot be read, the previous one remains in use. Replaced files may belong
+//! to an authority that the other nodes only trust after their restart, so the previous stores are
+//! kept as a fallback for each node until a connection has succeeded with the new ones (decision
+//! 15).
 //!
-//! Revocation lists are reloaded separately, so that a damaged file delays neither a revocation nor a renewal.
+//! Revocation lists are reloaded separately, so that a damaged file delays neither a revocation nor
+//! a renewal.
 
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use arc_swap::ArcSwapOption;
 use ottla_config::tls::file_stamp;
-use ottla_config::{Address, PeerConnectionSettings, SettingError, TlsClientSettings, read_bounded};
+use ottla_config::{
+    Address, PeerConnectionSettings, SettingError, TlsClientSettings, read_bounded,
+};
 use ottla_security::tls::client::ClientIdentity;
 use parking_lot::Mutex;
 use rustls::ClientConfig;
@@ -44,7 +50,8 @@ impl Security {
         self.tls.is_some()
     }
 
-    /// Replaces the TLS settings for new connections. Does not block: the next connection reads the stores.
+    /// Replaces the TLS settings for new connections. Does not block: the next connection reads the
+    /// stores.
     pub fn update_tls(&self, settings: TlsClientSettings) {
         if let Some(stores) = &self.tls {
             stores.settings.store(Some(Arc::new(settings)));
@@ -83,7 +90,8 @@ struct Opened {
     identity: ClientIdentity,
 }
 
-/// Modification time and size of a file. Read it before the content, so that a concurrent change is detected the next time.
+/// Modification time and size of a file. Read it before the content, so that a concurrent change is
+/// detected the next time.
 type Stamp = Option<(SystemTime, u64)>;
 
 impl Stores {
@@ -102,11 +110,13 @@ impl Stores {
         })
     }
 
-    /// Returns the TLS configuration for new connections. Reloads the files and settings that have changed. Blocks on file I/O.
+    /// Returns the TLS configuration for new connections. Reloads the files and settings that have
+    /// changed. Blocks on file I/O.
     pub fn current(&self) -> Arc<ClientConfig> {
         let mut opened = self.opened.lock();
 
-        // The next connection retries a failed reload, because the cause may be temporary, such as a lack of file descriptors.
+        // The next connection retries a failed reload, because the cause may be temporary, such as
+        // a lack of file descriptors.
         let log = |kept: &str, error: SettingError| {
             tracing::error!(
                 key = error.key,
@@ -133,7 +143,9 @@ impl Stores {
             return Ok(());
         }
 
-        opened.identity = opened.identity.with_reloaded_lists(&settings, &read_bounded)?;
+        opened.identity = opened
+            .identity
+            .with_reloaded_lists(&settings, &read_bounded)?;
         opened.lists = lists;
 
         // The previous configuration would accept a node that the new lists revoke.
@@ -150,9 +162,12 @@ impl Stores {
         if has_same_settings && stores == opened.stores {
             return Ok(());
         }
-        let identity = opened.identity.with_reloaded_stores(&settings, &read_bounded)?;
+        let identity = opened
+            .identity
+            .with_reloaded_stores(&settings, &read_bounded)?;
 
-        // Keep the old fallback until a node accepts new files, because the two stores may be replaced in two steps.
+        // Keep the old fallback until a node accepts new files, because the two stores may be
+        // replaced in two steps.
         let mut fallback = self.fallback.lock();
         let unconfirmed = fallback.take().filter(|last| last.confirmed.is_empty());
         let previous = unconfirmed.unwrap_or_else(|| Fallback {
@@ -195,7 +210,8 @@ fn list_stamp(settings: &TlsClientSettings) -> Stamp {
 fn read(settings: Option<&TlsClientSettings>) -> Result<ClientIdentity, SettingError> {
     match settings {
         Some(settings) => ClientIdentity::load(settings, &read_bounded),
-        None => ClientIdentity::for_web().map_err(|error| SettingError::new("ssl.enabled.protocols", error)),
+        None => ClientIdentity::for_web()
+            .map_err(|error| SettingError::new("ssl.enabled.protocols", error)),
     }
 }
 
@@ -223,7 +239,8 @@ mod tests {
         };
         let stores = Stores::open(Some(settings)).unwrap();
         let first = stores.current();
-        // Both versions have the same size and modification time, like one file that is unreadable for a while.
+        // Both versions have the same size and modification time, like one file that is unreadable
+        // for a while.
         for (content, is_reloaded) in [(&vec![b' '; valid.len()][..], false), (valid, true)] {
             fs::write(&file, content).unwrap();
             file.as_file().set_modified(SystemTime::UNIX_EPOCH).unwrap();

@@ -4,13 +4,15 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
-pub use ottla_wire::messages::share_group_state::{StateCall, delete, initialize, read, summary, write};
+pub use ottla_wire::messages::share_group_state::{
+    StateCall, delete, initialize, read, summary, write,
+};
 
 use super::fetch::error;
 use super::{Peer, PeerError};
 
-/// Sends a request about the partitions of one share group. Partitions that are missing from the response are also
-/// missing from the result.
+/// Sends a request about the partitions of one share group. Partitions that are missing from the
+/// response are also missing from the result.
 pub async fn ask<C: StateCall>(
     peer: &Peer,
     group_id: String,
@@ -24,7 +26,9 @@ pub async fn ask<C: StateCall>(
         error => (partition, Err(error)),
     });
     let results: HashMap<_, _> = results.collect();
-    let codes = results.values().map(|result| result.as_ref().err().copied());
+    let codes = results
+        .values()
+        .map(|result| result.as_ref().err().copied());
     peer.check_errors(codes.map(|code| code.unwrap_or(ErrorCode::None)));
     Ok(results)
 }

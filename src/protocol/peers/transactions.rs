@@ -1,5 +1,5 @@
-//! Requests between brokers for transactions: a coordinator sends markers to partition leaders, and a partition leader
-//! verifies with the coordinator that a transaction is open.
+//! Requests between brokers for transactions: a coordinator sends markers to partition leaders, and
+//! a partition leader verifies with the coordinator that a transaction is open.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,8 +35,8 @@ pub struct OpenTransaction {
     pub transactional_id: String,
     pub producer_id: i64,
     pub producer_epoch: i16,
-    /// Whether to add the partitions to the transaction. If `false`, a partition that is not part of the transaction is
-    /// an error.
+    /// Whether to add the partitions to the transaction. If `false`, a partition that is not part
+    /// of the transaction is an error.
     pub adds_partitions: bool,
 }
 
@@ -66,7 +66,10 @@ impl Peer {
             markers: vec![marker],
         };
         let response = self.call(&request, limit).await?;
-        let topics = response.markers.into_iter().flat_map(|marker| marker.topics);
+        let topics = response
+            .markers
+            .into_iter()
+            .flat_map(|marker| marker.topics);
         let codes = topics.flat_map(|topic| {
             let name = topic.name.to_string();
             let partitions = topic.partitions.into_iter();
@@ -99,7 +102,8 @@ impl Peer {
             .with_topics(by_topic(partitions).into_iter().map(topic).collect());
         let request = AddPartitionsToTxnRequest::default().with_transactions(vec![transaction]);
         let response = match self.call(&request, limit).await {
-            // Coordinators before Apache Kafka 3.6 lack version 4, and cannot verify a transaction (KIP-890).
+            // Coordinators before Apache Kafka 3.6 lack version 4, and cannot verify a transaction
+            // (KIP-890).
             Err(PeerError::Wire {
                 source: WireError::Unencodable(_),
                 ..
@@ -111,7 +115,12 @@ impl Peer {
         let codes = topics.flat_map(|topic| {
             let name = topic.name.to_string();
             let partitions = topic.results_by_partition.into_iter();
-            partitions.map(move |p| ((name.clone(), p.partition_index), error(p.partition_error_code)))
+            partitions.map(move |p| {
+                (
+                    (name.clone(), p.partition_index),
+                    error(p.partition_error_code),
+                )
+            })
         });
         let of_all = match error(response.error_code) {
             ErrorCode::None => ErrorCode::UnknownServerError,
@@ -132,9 +141,13 @@ fn by_topic(partitions: &[TopicPartition]) -> BTreeMap<String, Vec<i32>> {
     topics
 }
 
-/// Returns the error codes in the order of `partitions`. `missing` is used for partitions that the response does not
-/// contain.
-fn codes_in_order(partitions: &[TopicPartition], codes: &Codes, missing: ErrorCode) -> Vec<ErrorCode> {
+/// Returns the error codes in the order of `partitions`. `missing` is used for partitions that the
+/// response does not contain.
+fn codes_in_order(
+    partitions: &[TopicPartition],
+    codes: &Codes,
+    missing: ErrorCode,
+) -> Vec<ErrorCode> {
     let code = |partition: &TopicPartition| {
         let key = (partition.topic.to_string(), partition.partition);
         codes.get(&key).copied().unwrap_or(missing)

@@ -1,4 +1,5 @@
-//! Requests without their type, and the trait with which a caller replaces the connections to brokers.
+//! Requests without their type, and the trait with which a caller replaces the connections to
+//! brokers.
 
 use std::time::Duration;
 
@@ -21,7 +22,8 @@ pub trait Transport: Send + Sync {
     ) -> BoxFuture<'a, Result<(i16, Bytes), PeerError>>;
 }
 
-/// A type-erased request, so that most of the code that sends requests is compiled once and not for each request type.
+/// A type-erased request, so that most of the code that sends requests is compiled once and not for
+/// each request type.
 #[derive(Clone, Copy)]
 pub struct UntypedRequest<'a> {
     key: i16,
@@ -43,7 +45,8 @@ impl<'a> UntypedRequest<'a> {
         }
     }
 
-    /// Passes the version and the body to `check` directly before they are sent. The request fails with its error.
+    /// Passes the version and the body to `check` directly before they are sent. The request fails
+    /// with its error.
     pub fn checked_by(self, check: BodyCheck<'a>) -> Self {
         Self {
             check: Some(check),
@@ -57,7 +60,11 @@ impl<'a> UntypedRequest<'a> {
     }
 
     /// Returns the newest version that both the request and the node at `address` support.
-    pub(super) fn version(self, versions: &NodeApiVersions, address: &Address) -> Result<i16, PeerError> {
+    pub(super) fn version(
+        self,
+        versions: &NodeApiVersions,
+        address: &Address,
+    ) -> Result<i16, PeerError> {
         match versions.range(self.key) {
             Some(range) if self.version_max.min(*range.end()) >= *range.start() => {
                 Ok(self.version_max.min(*range.end()))
@@ -72,7 +79,8 @@ impl<'a> UntypedRequest<'a> {
     pub(super) fn write_body(self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
         let start = frame.len();
         self.body.write(version, frame)?;
-        self.check.map_or(Ok(()), |check| check(version, &frame[start..]))
+        self.check
+            .map_or(Ok(()), |check| check(version, &frame[start..]))
     }
 }
 

@@ -1,8 +1,9 @@
-//! ZooKeeper client for `ottla zookeeper` and for containers (decisions 46 and 48). It cannot change or delete a znode, has no
-//! watches, and does not resume a session.
+//! ZooKeeper client for `ottla zookeeper` and for containers (decisions 46 and 48). It cannot
+//! change or delete a znode, has no watches, and does not resume a session.
 //!
-//! Each frame starts with its length. A request continues with its id and operation, and a response with that id, the server's
-//! transaction id and an error code. Strings and lists have a length of 32 bits. The layouts are those of `zookeeper.jute`.
+//! Each frame starts with its length. A request continues with its id and operation, and a response
+//! with that id, the server's transaction id and an error code. Strings and lists have a length of
+//! 32 bits. The layouts are those of `zookeeper.jute`.
 
 use std::io;
 use std::time::Duration;
@@ -47,13 +48,15 @@ pub enum ZooKeeperError {
     #[error("the connection has failed: {0}")]
     Io(io::Error),
     #[error(
-        "the server has not opened a session. It may have no quorum, or require zookeeper.ssl.client.enable"
+        "the server has not opened a session. It may have no quorum, or require \
+         zookeeper.ssl.client.enable"
     )]
     NoSession,
     #[error("invalid response")]
     Invalid,
     #[error(
-        "no permission to read {0}. Run this command with the KAFKA_OPTS and the zookeeper.ssl settings of the broker"
+        "no permission to read {0}. Run this command with the KAFKA_OPTS and the zookeeper.ssl \
+         settings of the broker"
     )]
     Denied(String),
     #[error("no permission to create {0}")]
@@ -113,7 +116,8 @@ impl ZooKeeper {
         session_timeout: Duration,
     ) -> Result<Self> {
         let mut stream = BufReader::new(dial(address, &mut None, security, None).await?);
-        // Protocol version, last transaction, timeout, session id, session password, and no read-only server.
+        // Protocol version, last transaction, timeout, session id, session password, and no
+        // read-only server.
         let timeout_ms = (session_timeout.as_millis() as i32).to_be_bytes();
         stream
             .write_all(&sized(
@@ -178,14 +182,17 @@ impl ZooKeeper {
         self.read(GET_CHILDREN, paths, |body| {
             let count = body.try_get_i32()?;
             (0..count)
-                .map(|_| String::from_utf8(read_sized(body)?.to_vec()).map_err(|_| ZooKeeperError::Invalid))
+                .map(|_| {
+                    String::from_utf8(read_sized(body)?.to_vec())
+                        .map_err(|_| ZooKeeperError::Invalid)
+                })
                 .collect()
         })
         .await
     }
 
-    /// Returns the data of a znode. If it is missing, first creates it with `data` and an open ACL, along with its parents.
-    /// Returns `None` if the znode was deleted in between.
+    /// Returns the data of a znode. If it is missing, first creates it with `data` and an open ACL,
+    /// along with its parents. Returns `None` if the znode was deleted in between.
     pub async fn read_or_create(
         &mut self,
         path: &str,
@@ -203,9 +210,12 @@ impl ZooKeeper {
             .collect();
         requests.push(create_request(&path, data, mode));
         match self.pipeline(CREATE, requests.into_iter()).await?.pop() {
-            Some((0 | NODE_EXISTS, _)) => {
-                Ok(self.data(&paths).await?.pop().flatten().map(|znode| znode.data))
-            }
+            Some((0 | NODE_EXISTS, _)) => Ok(self
+                .data(&paths)
+                .await?
+                .pop()
+                .flatten()
+                .map(|znode| znode.data)),
             Some((NO_AUTH | NO_NODE, _)) => Err(ZooKeeperError::CreationDenied(path)),
             Some((code, _)) => Err(ZooKeeperError::Code(code)),
             None => Err(ZooKeeperError::Invalid),
@@ -235,7 +245,12 @@ impl ZooKeeper {
             let bodies = paths
                 .iter()
                 .map(|path| [sized(path.as_bytes()), vec![NO_WATCH]].concat());
-            for (response, path) in self.pipeline(operation, bodies).await?.into_iter().zip(paths) {
+            for (response, path) in self
+                .pipeline(operation, bodies)
+                .await?
+                .into_iter()
+                .zip(paths)
+            {
                 results.push(match response {
                     (0, mut body) => Some(decode(&mut body)?),
                     (NO_NODE, _) => None,
@@ -283,7 +298,11 @@ impl ZooKeeper {
             let mut responses = Vec::new();
             for expected in first_id..self.next_id {
                 let mut frame = read_frame(&mut reader).await?;
-                let (id, _zxid, code) = (frame.try_get_i32()?, frame.try_get_i64()?, frame.try_get_i32()?);
+                let (id, _zxid, code) = (
+                    frame.try_get_i32()?,
+                    frame.try_get_i64()?,
+                    frame.try_get_i32()?,
+                );
                 if id != expected {
                     return Err(ZooKeeperError::Invalid);
                 }
@@ -321,7 +340,9 @@ fn read_sized(body: &mut Bytes) -> Result<Bytes> {
 async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> Result<Bytes> {
     let read = async {
         let (len, mut frame) = (stream.read_u32().await?, Vec::new());
-        if len > FRAME_BYTES_MAX || stream.take(len.into()).read_to_end(&mut frame).await? < len as usize {
+        if len > FRAME_BYTES_MAX
+            || stream.take(len.into()).read_to_end(&mut frame).await? < len as usize
+        {
             return Err(ZooKeeperError::Invalid);
         }
         Ok(frame.into())
@@ -356,8 +377,8 @@ async fn digest_login(
         hex(format!("{key}:{nonce}:00000001:{own_nonce}:auth:{request}").as_bytes())
     };
     let response = format!(
-        "charset=utf-8,username={:?},realm=\"{REALM}\",nonce=\"{nonce}\",nc=00000001,cnonce=\"{own_nonce}\",\
-         digest-uri=\"zookeeper/{REALM}\",response={},qop=auth",
+        "charset=utf-8,username={:?},realm=\"{REALM}\",nonce=\"{nonce}\",nc=00000001,cnonce=\"\
+         {own_nonce}\",digest-uri=\"zookeeper/{REALM}\",response={},qop=auth",
         user.name,
         proof("AUTHENTICATE")
     );

@@ -13,9 +13,11 @@ use tokio::task::{JoinError, JoinHandle, block_in_place};
 
 type AnyOutput = Box<dyn Any + Send>;
 
-/// Starts `work` on a blocking thread of the current runtime. It continues if the returned task is dropped, so move a permit
-/// that limits the work into the closure.
-pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> BlockingTask<T> {
+/// Starts `work` on a blocking thread of the current runtime. It continues if the returned task is
+/// dropped, so move a permit that limits the work into the closure.
+pub fn spawn_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> BlockingTask<T> {
     BlockingTask {
         handle: spawn_boxed(Box::new(move || Box::new(work()))),
         output: PhantomData,
@@ -27,7 +29,8 @@ fn spawn_boxed(work: Box<dyn FnOnce() -> AnyOutput + Send>) -> JoinHandle<AnyOut
     tokio::task::spawn_blocking(work)
 }
 
-/// Future of the result of [`spawn_blocking`]. It fails if the work has panicked, or if the runtime has stopped before its start.
+/// Future of the result of [`spawn_blocking`]. It fails if the work has panicked, or if the runtime
+/// has stopped before its start.
 pub struct BlockingTask<T> {
     handle: JoinHandle<AnyOutput>,
     output: PhantomData<fn() -> T>,
@@ -52,12 +55,15 @@ impl<T: 'static> Future for BlockingTask<T> {
     }
 }
 
-/// Runs `work` on this thread, after the runtime has moved the other tasks to another thread. The handoff costs about 40
-/// microseconds.
+/// Runs `work` on this thread, after the runtime has moved the other tasks to another thread. The
+/// handoff costs about 40 microseconds.
 pub fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current() {
-        Ok(runtime) if runtime.runtime_flavor() == RuntimeFlavor::MultiThread => block_in_place(work),
-        // Without a multi-threaded runtime, there is no other thread that could take over the tasks.
+        Ok(runtime) if runtime.runtime_flavor() == RuntimeFlavor::MultiThread => {
+            block_in_place(work)
+        }
+        // Without a multi-threaded runtime, there is no other thread that could take over the
+        // tasks.
         _ => work(),
     }
 }

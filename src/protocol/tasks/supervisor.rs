@@ -1,8 +1,8 @@
 //! Stops a node if one of the background tasks that it needs panics (decision 22).
 //!
-//! tokio catches the panic of a task and continues without the task. A task that is wrapped in [`critical`] reports its
-//! panic to [`failed`] instead. Each node has its own runtime, so the runtime identifies the node, and other nodes in the
-//! same process are not affected.
+//! tokio catches the panic of a task and continues without the task. A task that is wrapped in
+//! [`critical`] reports its panic to [`failed`] instead. Each node has its own runtime, so the
+//! runtime identifies the node, and other nodes in the same process are not affected.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -16,17 +16,22 @@ use tokio::runtime::{Handle, Id};
 use tokio::sync::watch;
 
 /// The runtimes on which a critical task has panicked.
-static FAILED_RUNTIMES: LazyLock<watch::Sender<Vec<Id>>> = LazyLock::new(|| watch::Sender::new(Vec::new()));
+static FAILED_RUNTIMES: LazyLock<watch::Sender<Vec<Id>>> =
+    LazyLock::new(|| watch::Sender::new(Vec::new()));
 
 /// Wraps a task without which the node cannot work correctly. `name` appears in the log.
-pub fn critical<T>(name: &'static str, task: impl Future<Output = T> + Send + 'static) -> Critical<T> {
+pub fn critical<T>(
+    name: &'static str,
+    task: impl Future<Output = T> + Send + 'static,
+) -> Critical<T> {
     Critical {
         name,
         task: Box::pin(task),
     }
 }
 
-/// Future of [`critical`]. The box lets all these tasks share one instantiation of tokio's task code.
+/// Future of [`critical`]. The box lets all these tasks share one instantiation of tokio's task
+/// code.
 #[must_use]
 pub struct Critical<T> {
     name: &'static str,
@@ -84,7 +89,9 @@ mod tests {
     fn only_the_panic_of_a_critical_task_fails_its_node() {
         let [first, second] = [(); 2].map(|()| Builder::new_current_thread().build().unwrap());
         first.block_on(first.spawn(async { bug() })).unwrap_err();
-        first.block_on(first.spawn(critical("test", async {}))).unwrap();
+        first
+            .block_on(first.spawn(critical("test", async {})))
+            .unwrap();
         assert!(!has_failed(&first));
 
         first

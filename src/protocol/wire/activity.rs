@@ -1,10 +1,12 @@
-//! DescribeActivity, the private request for the clients, refusals and history of an Ottla broker (decision 23).
+//! DescribeActivity, the private request for the clients, refusals and history of an Ottla broker
+//! (decision 23).
 //!
-//! Request and response have headers without tagged fields. The request body is a [`Query`] as JSON. The response body is
-//! an error code of two bytes and a [`Report`] as JSON.
+//! Request and response have headers without tagged fields. The request body is a [`Query`] as
+//! JSON. The response body is an error code of two bytes and a [`Report`] as JSON.
 //!
-//! Apache Kafka logs an error and closes the connection when it receives an unknown API key. A client therefore sends the
-//! request only to nodes whose ApiVersions response has the tagged field [`TAG`].
+//! Apache Kafka logs an error and closes the connection when it receives an unknown API key. A
+//! client therefore sends the request only to nodes whose ApiVersions response has the tagged field
+//! [`TAG`].
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ottla_activity::{Query, Report};
@@ -49,10 +51,13 @@ impl PeerResponseBody for ActivityResponse {
     fn decode_response(_key: i16, _version: i16, body: &mut Bytes) -> Result<Self, WireError> {
         let error_code = body.try_get_i16().map_err(|_| WireError::Truncated)?;
         if body.len() > REPORT_BYTES_MAX {
-            return Err(WireError::Malformed(format!("report of {} bytes", body.len())));
+            return Err(WireError::Malformed(format!(
+                "report of {} bytes",
+                body.len()
+            )));
         }
-        let report =
-            serde_json::from_slice(&body[..]).map_err(|error| WireError::Malformed(error.to_string()))?;
+        let report = serde_json::from_slice(&body[..])
+            .map_err(|error| WireError::Malformed(error.to_string()))?;
         Ok(Self { error_code, report })
     }
 }
@@ -105,7 +110,10 @@ mod tests {
             .report;
         assert!(report.is_truncated);
         assert_eq!(
-            (report.applications.len(), report.applications[0].last_seen_ms),
+            (
+                report.applications.len(),
+                report.applications[0].last_seen_ms
+            ),
             (50, 99)
         );
     }

@@ -11,8 +11,8 @@ pub enum Chunk {
     Bytes(Bytes),
     /// Records that are sent from the segment file with `sendfile`.
     File(FileSlice),
-    /// Records in a segment file that are also still in memory, in the buffer of the produce request. The buffer must
-    /// be released if they cannot be sent immediately.
+    /// Records in a segment file that are also still in memory, in the buffer of the produce
+    /// request. The buffer must be released if they cannot be sent immediately.
     New(Bytes, FileSlice),
 }
 
@@ -50,7 +50,8 @@ pub struct Body {
     header: ResponseHeader,
     chunks: Vec<Chunk>,
     len: usize,
-    /// Position of `throttle_time_ms` in the first chunk, if it is neither at the start nor at a fixed position.
+    /// Position of `throttle_time_ms` in the first chunk, if it is neither at the start nor at a
+    /// fixed position.
     pub(super) throttle_time_at: usize,
 }
 
@@ -59,7 +60,8 @@ impl Body {
         Self::default()
     }
 
-    /// Releases the buffers of produce requests, by replacing records in memory by ranges of their files.
+    /// Releases the buffers of produce requests, by replacing records in memory by ranges of their
+    /// files.
     pub fn release_buffers(&mut self) {
         for chunk in &mut self.chunks {
             chunk.release_buffer();

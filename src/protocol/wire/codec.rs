@@ -8,10 +8,11 @@ use super::messages::{request_encoded_as, response_encoded_as};
 use super::writer::ResponseWriter;
 use super::{Body, WireError, schema};
 
-/// Type of a decoded request body. Implemented by all requests of kafka-protocol and by those in `wire::messages`.
+/// Type of a decoded request body. Implemented by all requests of kafka-protocol and by those in
+/// `wire::messages`.
 pub trait RequestBody: Sized {
-    /// Whether the decoder validates all lengths itself. Otherwise, the structure of the body is validated before
-    /// decoding.
+    /// Whether the decoder validates all lengths itself. Otherwise, the structure of the body is
+    /// validated before decoding.
     const CHECKS_LENGTHS: bool = false;
 
     fn decode_body(key: i16, version: i16, body: &mut Bytes) -> Result<Self, WireError>;
@@ -24,11 +25,12 @@ impl<T: Decodable> RequestBody for T {
     }
 }
 
-/// Maximum size of an encoded response. A request can ask for the same large item many times, so the size is checked
-/// before memory is allocated.
+/// Maximum size of an encoded response. A request can ask for the same large item many times, so
+/// the size is checked before memory is allocated.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
-/// Type of a response body that can be encoded. Also implemented by [`Body`], which is already encoded.
+/// Type of a response body that can be encoded. Also implemented by [`Body`], which is already
+/// encoded.
 pub trait ResponseBody: Sized {
     fn encode_body(self, key: i16, version: i16) -> Result<Body, WireError>;
 }
@@ -41,7 +43,9 @@ impl<T: Encodable> ResponseBody for T {
             .compute_size(version)
             .map_err(|error| WireError::Unencodable(error.to_string()))?;
         if size > RESPONSE_BYTES_MAX {
-            return Err(WireError::Unencodable(format!("it would have {size} bytes")));
+            return Err(WireError::Unencodable(format!(
+                "it would have {size} bytes"
+            )));
         }
         let mut bytes = BytesMut::with_capacity(size);
         Encodable::encode(&self, &mut bytes, version)
@@ -65,8 +69,8 @@ impl ResponseBody for EncodedResponse {
     }
 }
 
-/// Decodes the body of a request. Its structure is validated first if the decoder does not validate lengths itself.
-/// Trailing bytes are ignored, as in Kafka.
+/// Decodes the body of a request. Its structure is validated first if the decoder does not validate
+/// lengths itself. Trailing bytes are ignored, as in Kafka.
 pub fn decode<R: RequestBody>(key: i16, version: i16, mut body: Bytes) -> Result<R, WireError> {
     if !R::CHECKS_LENGTHS {
         schema::check(key, version, &body)?;
@@ -79,8 +83,8 @@ pub fn encode<R: ResponseBody>(key: i16, version: i16, response: R) -> Result<Bo
     response.encode_body(key, version)
 }
 
-/// Encodes a response that consists of the throttle time and an array of `count` results. Only one result is in memory at a time: with
-/// the configs of a topic, it takes ten times its encoded size.
+/// Encodes a response that consists of the throttle time and an array of `count` results. Only one
+/// result is in memory at a time: with the configs of a topic, it takes ten times its encoded size.
 pub fn encode_results(
     key: i16,
     version: i16,
@@ -111,7 +115,9 @@ pub fn encode_results(
 #[cfg(test)]
 mod tests {
     use counting_allocator::allocated;
-    use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
+    use kafka_protocol::messages::describe_groups_response::{
+        DescribedGroup, DescribedGroupMember,
+    };
     use kafka_protocol::messages::{DescribeGroupsResponse, DescribeLogDirsRequest};
 
     use super::*;
@@ -119,14 +125,15 @@ mod tests {
     use crate::messages::fetch::FetchRequest;
     use crate::messages::produce::ProduceRequest;
 
-    /// Describing a group that has a member with 1 MB of metadata, a thousand times in one request, must fail instead
-    /// of filling the memory.
+    /// Describing a group that has a member with 1 MB of metadata, a thousand times in one request,
+    /// must fail instead of filling the memory.
     #[test]
     fn a_response_that_would_fill_the_memory_is_not_written() {
         let member = DescribedGroupMember::default().with_member_metadata(vec![0; 1 << 20].into());
         let group = DescribedGroup::default().with_members(vec![member]);
         let encode = |times: usize| {
-            let response = DescribeGroupsResponse::default().with_groups(vec![group.clone(); times]);
+            let response =
+                DescribeGroupsResponse::default().with_groups(vec![group.clone(); times]);
             allocated(|| encode(15, 5, response))
         };
         assert!(encode(2).0.is_ok_and(|body| body.len() > 2 << 20));
@@ -161,7 +168,10 @@ mod tests {
             let elements = |size: usize| vec![0; size * count as usize];
             // One topic with an empty name and a list of partition indexes.
             let partitions = [&[0, 0, 0, 1, 0, 0][..], &length, &elements(4)];
-            assert_eq!(decodes::<DescribeLogDirsRequest>(35, 1, &partitions), is_valid);
+            assert_eq!(
+                decodes::<DescribeLogDirsRequest>(35, 1, &partitions),
+                is_valid
+            );
             // Topics with empty names and without partitions, after the fixed fields.
             let topics = elements(6);
             assert_eq!(
@@ -179,8 +189,14 @@ mod tests {
     fn structs_have_at_most_ten_thousand_tagged_fields() {
         for (count, is_valid) in [(10_000, true), (10_001, false)] {
             let tags = tagged_fields(count);
-            assert_eq!(decodes::<DescribeLogDirsRequest>(35, 2, &[&[1], &tags]), is_valid);
-            assert_eq!(decodes::<ProduceRequest>(0, 9, &[&[0; 7], &[1], &tags]), is_valid);
+            assert_eq!(
+                decodes::<DescribeLogDirsRequest>(35, 2, &[&[1], &tags]),
+                is_valid
+            );
+            assert_eq!(
+                decodes::<ProduceRequest>(0, 9, &[&[0; 7], &[1], &tags]),
+                is_valid
+            );
             assert_eq!(
                 decodes::<FetchRequest>(1, 12, &[&[0; 25], &[1; 3], &tags]),
                 is_valid

@@ -15,7 +15,10 @@ pub enum WireError {
     #[error("invalid UTF-8")]
     NotUtf8,
     #[error("field {field}: {problem}")]
-    Field { field: &'static str, problem: Problem },
+    Field {
+        field: &'static str,
+        problem: Problem,
+    },
     #[error("unknown API key {0}")]
     UnknownApiKey(i16),
     #[error("version {version} of API key {key} is not supported")]

@@ -1,8 +1,8 @@
 //! Request headers (versions 1 and 2) and response headers (versions 0 and 1).
 //!
-//! The header version follows from the API key and version: 2 for requests and 1 for responses if the messages are
-//! flexible. ApiVersions responses always have header version 0, because clients must be able to read them before they
-//! know the versions that the broker supports.
+//! The header version follows from the API key and version: 2 for requests and 1 for responses if
+//! the messages are flexible. ApiVersions responses always have header version 0, because clients
+//! must be able to read them before they know the versions that the broker supports.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -23,8 +23,8 @@ pub struct RequestHeader {
 }
 
 impl RequestHeader {
-    /// Reads the header and removes it from the frame. `flexible` returns whether the messages of a key and version
-    /// have tagged fields.
+    /// Reads the header and removes it from the frame. `flexible` returns whether the messages of a
+    /// key and version have tagged fields.
     pub fn read(frame: &mut Bytes) -> Result<Self, WireError> {
         if frame.remaining() < 8 {
             return Err(WireError::Truncated);
@@ -49,7 +49,11 @@ impl RequestHeader {
         frame.put_i16(self.api_key);
         frame.put_i16(self.api_version);
         frame.put_i32(self.correlation_id);
-        match self.client_id.as_deref().map(|id| (i16::try_from(id.len()), id)) {
+        match self
+            .client_id
+            .as_deref()
+            .map(|id| (i16::try_from(id.len()), id))
+        {
             Some((Ok(len), id)) => {
                 frame.put_i16(len);
                 frame.put_slice(id.as_bytes());
@@ -62,8 +66,8 @@ impl RequestHeader {
     }
 }
 
-/// Header of a response. Every response has one, so its few bytes are stored inline instead of in a separate
-/// allocation.
+/// Header of a response. Every response has one, so its few bytes are stored inline instead of in a
+/// separate allocation.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ResponseHeader {
     bytes: [u8; 5],
@@ -84,7 +88,8 @@ impl ResponseHeader {
         }
     }
 
-    /// Reads the header of another node's response, removes it from the frame, and returns the correlation id.
+    /// Reads the header of another node's response, removes it from the frame, and returns the
+    /// correlation id.
     pub fn read(api_key: i16, api_version: i16, frame: &mut Bytes) -> Result<i32, WireError> {
         if frame.remaining() < 4 {
             return Err(WireError::Truncated);

@@ -1,8 +1,9 @@
 //! Encoding and decoding of the Kafka protocol: frames, headers, requests, responses.
 //!
-//! The message types come from kafka-protocol; [`messages`] adds the messages and versions of Kafka 4.4 that it lacks. Produce
-//! and Fetch are decoded and encoded by hand ([`messages::produce`], [`messages::fetch`], `writer`), because they dominate the load. Handlers receive
-//! decoded requests and return a [`MaybeReady`] with a message, a [`Response`] or a [`Body`].
+//! The message types come from kafka-protocol; [`messages`] adds the messages and versions of Kafka
+//! 4.4 that it lacks. Produce and Fetch are decoded and encoded by hand ([`messages::produce`],
+//! [`messages::fetch`], `writer`), because they dominate the load. Handlers receive decoded
+//! requests and return a [`MaybeReady`] with a message, a [`Response`] or a [`Body`].
 
 pub mod activity;
 mod body;
@@ -21,7 +22,8 @@ mod throttle;
 mod topic;
 mod writer;
 
-/// The requests that only Ottla has: the tagged field of ApiVersions that announces each, its API key and its version.
+/// The requests that only Ottla has: the tagged field of ApiVersions that announces each, its API
+/// key and its version.
 pub const PRIVATE_APIS: [(i32, i16, i16); 3] = [
     (activity::TAG, activity::KEY, activity::VERSION),
     (repair::TAG, repair::DESCRIBE_KEY, repair::VERSION),

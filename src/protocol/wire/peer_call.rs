@@ -6,7 +6,8 @@ use kafka_protocol::protocol::{Decodable, Request};
 use super::messages::{request_encoded_as, response_encoded_as};
 use super::{WireError, schema};
 
-/// A request to another node. Implemented by all requests of kafka-protocol and by those in `wire::messages`.
+/// A request to another node. Implemented by all requests of kafka-protocol and by those in
+/// `wire::messages`.
 pub trait PeerRequest: Sized + Sync {
     const KEY: i16;
     /// Latest version that can be encoded.
@@ -16,10 +17,11 @@ pub trait PeerRequest: Sized + Sync {
     fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError>;
 }
 
-/// Type of a decoded response body. Implemented by all responses of kafka-protocol and by those in `wire::messages`.
+/// Type of a decoded response body. Implemented by all responses of kafka-protocol and by those in
+/// `wire::messages`.
 pub trait PeerResponseBody: Sized {
-    /// Whether the decoder validates all lengths itself. Otherwise, the structure of the body is validated before
-    /// decoding.
+    /// Whether the decoder validates all lengths itself. Otherwise, the structure of the body is
+    /// validated before decoding.
     const CHECKS_LENGTHS: bool = false;
 
     fn decode_response(key: i16, version: i16, body: &mut Bytes) -> Result<Self, WireError>;
@@ -46,15 +48,20 @@ impl<Q: Request + Sync> PeerRequest for Q {
 /// Returns the latest version with the encoding of `known`, the latest version in kafka-protocol.
 const fn newest(key: i16, known: i16) -> i16 {
     let mut version = known;
-    while request_encoded_as(key, version + 1) == known && response_encoded_as(key, version + 1) == known {
+    while request_encoded_as(key, version + 1) == known
+        && response_encoded_as(key, version + 1) == known
+    {
         version += 1;
     }
     version
 }
 
-/// Decodes the body of a response. Its structure is validated first, so that a wrong length cannot cause a large
-/// allocation. Records are not copied.
-pub fn read_response<C: PeerRequest>(version: i16, mut body: Bytes) -> Result<C::Response, WireError> {
+/// Decodes the body of a response. Its structure is validated first, so that a wrong length cannot
+/// cause a large allocation. Records are not copied.
+pub fn read_response<C: PeerRequest>(
+    version: i16,
+    mut body: Bytes,
+) -> Result<C::Response, WireError> {
     if !C::Response::CHECKS_LENGTHS {
         schema::check_response(C::KEY, version, &body)?;
     }

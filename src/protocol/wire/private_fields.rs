@@ -1,5 +1,5 @@
-//! Tagged fields with the tag [`TAG`] that Ottla adds to Kafka's messages. Apache Kafka ignores unknown tagged fields, and
-//! forwards them unchanged.
+//! Tagged fields with the tag [`TAG`] that Ottla adds to Kafka's messages. Apache Kafka ignores
+//! unknown tagged fields, and forwards them unchanged.
 //!
 //! | message | content |
 //! |---|---|
@@ -21,7 +21,10 @@ pub fn encode_replicas(replicas: &[i32]) -> Bytes {
 
 /// Returns `None` if the field is malformed.
 pub fn decode_replicas(field: &[u8]) -> Option<Vec<i32>> {
-    field.chunks(4).map(|mut id| id.try_get_i32().ok()).collect()
+    field
+        .chunks(4)
+        .map(|mut id| id.try_get_i32().ok())
+        .collect()
 }
 
 pub fn encode_incarnations(nodes: &BTreeMap<i32, Uuid>) -> Bytes {

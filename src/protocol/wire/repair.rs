@@ -1,8 +1,8 @@
-//! The private requests of `ottla scrub`, `ottla repair` and `ottla tier status` (decision 28). They are encoded and announced like
-//! [DescribeActivity](crate::activity).
+//! The private requests of `ottla scrub`, `ottla repair` and `ottla tier status` (decision 28).
+//! They are encoded and announced like [DescribeActivity](crate::activity).
 //!
-//! DescribeRepairs has an empty body. The body of AlterRepairs is an [`Action`] as JSON. The response to both is an error code of two
-//! bytes and a [`Status`] as JSON.
+//! DescribeRepairs has an empty body. The body of AlterRepairs is an [`Action`] as JSON. The
+//! response to both is an error code of two bytes and a [`Status`] as JSON.
 
 use std::collections::BTreeMap;
 
@@ -49,7 +49,8 @@ pub struct Offsets {
     pub last_offset: i64,
 }
 
-/// Damage, repairs, scrubs and tiered storage of one broker. The counters start at 0 with the process.
+/// Damage, repairs, scrubs and tiered storage of one broker. The counters start at 0 with the
+/// process.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
@@ -62,8 +63,8 @@ pub struct Status {
     pub omitted_quarantine: usize,
     pub repaired_segments: u64,
     pub dropped_offsets: u64,
-    /// Time since the end of the last background pass in the log directory in which it is oldest, or since the start of the first
-    /// pass. `None` if background passes are disabled.
+    /// Time since the end of the last background pass in the log directory in which it is oldest,
+    /// or since the start of the first pass. `None` if background passes are disabled.
     pub pass_age_ms: Option<i64>,
     /// Whether all log directories have had a complete pass.
     pub has_complete_pass: bool,
@@ -90,11 +91,13 @@ pub struct Stall {
     pub topic: String,
     pub partition: i32,
     pub offset: i64,
-    /// Leader epoch of the batch at the offset, if the partition has not reached it. Otherwise, the follower truncates to the offset.
+    /// Leader epoch of the batch at the offset, if the partition has not reached it. Otherwise, the
+    /// follower truncates to the offset.
     pub later_epoch: Option<i32>,
 }
 
-/// The partitions of a tiered topic that a broker leads, and the waits of all its replicas. The sizes are those of the segment files, before the compression of the tier.
+/// The partitions of a tiered topic that a broker leads, and the waits of all its replicas. The
+/// sizes are those of the segment files, before the compression of the tier.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RemoteTopic {
@@ -184,7 +187,8 @@ pub struct Scrub {
     pub replicas: u64,
     pub read_bytes: u64,
     pub findings: Vec<Finding>,
-    /// Number of findings beyond the limit of the list, or in topics that the client may not describe.
+    /// Number of findings beyond the limit of the list, or in topics that the client may not
+    /// describe.
     pub omitted_findings: u64,
     pub offline_log_dirs: Vec<String>,
 }
@@ -219,7 +223,8 @@ impl PeerRequest for Action {
     type Response = StatusResponse;
 
     fn write_body(&self, _version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
-        serde_json::to_writer(frame.writer(), self).map_err(|error| WireError::Unencodable(error.to_string()))
+        serde_json::to_writer(frame.writer(), self)
+            .map_err(|error| WireError::Unencodable(error.to_string()))
     }
 }
 
@@ -229,9 +234,13 @@ impl PeerResponseBody for StatusResponse {
     fn decode_response(_key: i16, _version: i16, body: &mut Bytes) -> Result<Self, WireError> {
         let error_code = body.try_get_i16().map_err(|_| WireError::Truncated)?;
         if body.len() > STATUS_BYTES_MAX {
-            return Err(WireError::Malformed(format!("status of {} bytes", body.len())));
+            return Err(WireError::Malformed(format!(
+                "status of {} bytes",
+                body.len()
+            )));
         }
-        let status = serde_json::from_slice(body).map_err(|error| WireError::Malformed(error.to_string()))?;
+        let status = serde_json::from_slice(body)
+            .map_err(|error| WireError::Malformed(error.to_string()))?;
         Ok(Self { error_code, status })
     }
 }
@@ -244,6 +253,7 @@ pub fn decode_action(body: &[u8]) -> Option<Action> {
 /// Encodes the body of a response.
 pub fn encode_response(error: ErrorCode, status: &Status) -> Result<Body, WireError> {
     let mut body = error.code().to_be_bytes().to_vec();
-    serde_json::to_writer(&mut body, status).map_err(|error| WireError::Unencodable(error.to_string()))?;
+    serde_json::to_writer(&mut body, status)
+        .map_err(|error| WireError::Unencodable(error.to_string()))?;
     Ok(Body::from(Bytes::from(body)))
 }

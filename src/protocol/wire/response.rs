@@ -1,13 +1,13 @@
-//! Results of request handlers. [`MaybeReady`] is an immediate or a deferred result. [`Response`] contains the message
-//! and the next action of the connection.
+//! Results of request handlers. [`MaybeReady`] is an immediate or a deferred result. [`Response`]
+//! contains the message and the next action of the connection.
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use super::{Body, ResponseBody};
 
-/// A result that is ready, or a future that returns it. In a handler, `T` is a message or a [`Response`]. The
-/// connection receives a `MaybeReady<Response>`.
+/// A result that is ready, or a future that returns it. In a handler, `T` is a message or a
+/// [`Response`]. The connection receives a `MaybeReady<Response>`.
 pub enum MaybeReady<T> {
     Now(T),
     Later {
@@ -18,8 +18,8 @@ pub enum MaybeReady<T> {
 }
 
 impl<T: Send + 'static> MaybeReady<T> {
-    /// Produce and Fetch run concurrently with later requests of the connection. After any other API, later requests
-    /// start when the response is ready.
+    /// Produce and Fetch run concurrently with later requests of the connection. After any other
+    /// API, later requests start when the response is ready.
     pub fn later(future: impl Future<Output = T> + Send + 'static) -> Self {
         Self::Later {
             future: future.boxed(),
@@ -27,8 +27,8 @@ impl<T: Send + 'static> MaybeReady<T> {
         }
     }
 
-    /// Like [`Self::later`], but later requests of the connection always wait, for example because they may depend on
-    /// an append of this one.
+    /// Like [`Self::later`], but later requests of the connection always wait, for example because
+    /// they may depend on an append of this one.
     pub fn exclusive(future: impl Future<Output = T> + Send + 'static) -> Self {
         Self::Later {
             future: future.boxed(),
@@ -39,7 +39,10 @@ impl<T: Send + 'static> MaybeReady<T> {
     pub fn map<S>(self, f: impl FnOnce(T) -> S + Send + 'static) -> MaybeReady<S> {
         match self {
             Self::Now(result) => MaybeReady::Now(f(result)),
-            Self::Later { future, is_exclusive } => MaybeReady::Later {
+            Self::Later {
+                future,
+                is_exclusive,
+            } => MaybeReady::Later {
                 future: future.map(f).boxed(),
                 is_exclusive,
             },
@@ -67,7 +70,8 @@ pub struct Response<T = Body> {
 #[derive(Debug)]
 pub enum Next {
     Continue,
-    /// Start no request until the response has been written to the socket, and for at least this number of milliseconds.
+    /// Start no request until the response has been written to the socket, and for at least this
+    /// number of milliseconds.
     Mute(u64),
     /// Close the connection for this reason.
     Close(String),
@@ -101,7 +105,8 @@ impl<T> From<T> for Response<T> {
     }
 }
 
-/// Result type of a handler: a message, or a [`Response`] if the handler may omit the message or close the connection.
+/// Result type of a handler: a message, or a [`Response`] if the handler may omit the message or
+/// close the connection.
 pub trait IntoResponse {
     type Body: ResponseBody;
 

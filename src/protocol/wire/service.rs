@@ -1,5 +1,5 @@
-//! Interface between the network layer and the request handlers: `net` passes a frame to a [`Service`] and receives a
-//! [`MaybeReady`].
+//! Interface between the network layer and the request handlers: `net` passes a frame to a
+//! [`Service`] and receives a [`MaybeReady`].
 //!
 //! `net` and `api` do not depend on each other.
 
@@ -18,19 +18,20 @@ use tokio::sync::Notify;
 
 use super::{MaybeReady, Response};
 
-/// Handles requests. It is called once per frame of a connection, in the order of arrival. Work done before it returns
-/// is therefore ordered. The returned futures run concurrently if the requests may overlap, and the responses are sent
-/// in the order of the frames.
+/// Handles requests. It is called once per frame of a connection, in the order of arrival. Work
+/// done before it returns is therefore ordered. The returned futures run concurrently if the
+/// requests may overlap, and the responses are sent in the order of the frames.
 pub trait Service: Send + Sync + 'static {
-    /// Returns whether the request may be started while requests from the same connection are in flight that are not
-    /// exclusive. All others wait until the previous requests are answered: Kafka handles one request per connection at a
-    /// time, and clients rely on it. For example, an offset fetch after an offset commit must return the new offset.
+    /// Returns whether the request may be started while requests from the same connection are in
+    /// flight that are not exclusive. All others wait until the previous requests are answered:
+    /// Kafka handles one request per connection at a time, and clients rely on it. For example, an
+    /// offset fetch after an offset commit must return the new offset.
     fn may_overlap(&self, frame: &[u8]) -> bool;
 
     fn call(&self, connection: &Arc<ConnectionInfo>, frame: Bytes) -> MaybeReady<Response>;
 
-    /// Returns the maximum frame size for a client that still has to authenticate, otherwise `None`. Called until it
-    /// returns `None`.
+    /// Returns the maximum frame size for a client that still has to authenticate, otherwise
+    /// `None`. Called until it returns `None`.
     fn login_bytes_max(&self, _connection: &ConnectionInfo) -> Option<usize> {
         None
     }
@@ -49,15 +50,18 @@ pub struct ConnectionInfo {
     pub client_software: OnceLock<(String, String)>,
     /// Whether another broker uses the connection for replica fetches. These have separate metrics.
     pub is_replica: AtomicBool,
-    /// Whether the request arrived in an Envelope request. The other fields then describe the client of the broker.
+    /// Whether the request arrived in an Envelope request. The other fields then describe the
+    /// client of the broker.
     pub is_forwarded: bool,
-    /// Set by the first request that shows that the connection belongs to a client, not to another node.
+    /// Set by the first request that shows that the connection belongs to a client, not to another
+    /// node.
     pub counters: OnceLock<Arc<ConnectionCounters>>,
     pub next_request: NextRequest,
     pub state: ConnectionState,
 }
 
-/// Signals that the next request of the connection is blocked until the requests in flight are complete.
+/// Signals that the next request of the connection is blocked until the requests in flight are
+/// complete.
 #[derive(Default)]
 pub struct NextRequest {
     is_waiting: AtomicBool,
@@ -82,8 +86,8 @@ impl NextRequest {
     }
 }
 
-/// Authenticated principal, for example `User:alice`. It is `User:ANONYMOUS` before authentication, and always on
-/// listeners without authentication, unless the client has a certificate.
+/// Authenticated principal, for example `User:alice`. It is `User:ANONYMOUS` before authentication,
+/// and always on listeners without authentication, unless the client has a certificate.
 pub struct Principal(OnceLock<Arc<str>>);
 
 static ANONYMOUS: LazyLock<Arc<str>> = LazyLock::new(|| Arc::from("User:ANONYMOUS"));
@@ -101,8 +105,8 @@ impl Principal {
         self.0.get().is_some()
     }
 
-    /// Sets the principal after a successful authentication. The principal of a connection cannot change: returns false
-    /// if it already has a different one.
+    /// Sets the principal after a successful authentication. The principal of a connection cannot
+    /// change: returns false if it already has a different one.
     pub fn prove(&self, principal: &str) -> bool {
         **self.0.get_or_init(|| Arc::from(principal)) == *principal
     }
@@ -116,15 +120,20 @@ impl Deref for Principal {
     }
 }
 
-/// State that request handlers keep per connection. Each handler has its own type, which `net` and `wire` do not know.
+/// State that request handlers keep per connection. Each handler has its own type, which `net` and
+/// `wire` do not know.
 #[derive(Default)]
 pub struct ConnectionState(Mutex<Vec<Box<dyn Any + Send>>>);
 
 impl ConnectionState {
-    /// Calls `f` with the connection's state of type `T`. The first call creates the state with its default value.
+    /// Calls `f` with the connection's state of type `T`. The first call creates the state with its
+    /// default value.
     pub fn with<T: Default + Send + 'static, R>(&self, f: impl FnOnce(&mut T) -> R) -> R {
         let mut states = self.0.lock();
-        if let Some(state) = states.iter_mut().find_map(|state| state.downcast_mut::<T>()) {
+        if let Some(state) = states
+            .iter_mut()
+            .find_map(|state| state.downcast_mut::<T>())
+        {
             return f(state);
         }
         let mut state = T::default();
@@ -155,7 +164,11 @@ impl ConnectionInfo {
         RefusedClient {
             host: self.peer_addr.ip().to_canonical(),
             listener: self.listener.name.clone(),
-            principal: self.principal.0.get().map(|principal| principal.to_string()),
+            principal: self
+                .principal
+                .0
+                .get()
+                .map(|principal| principal.to_string()),
             client_id: None,
         }
     }

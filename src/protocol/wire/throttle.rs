@@ -1,5 +1,5 @@
-//! Position of `throttle_time_ms` in responses. The value is written into the encoded response, because the cost of the
-//! request is known only after encoding.
+//! Position of `throttle_time_ms` in responses. The value is written into the encoded response,
+//! because the cost of the request is known only after encoding.
 
 use super::Body;
 
@@ -7,7 +7,8 @@ use super::Body;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ThrottleField {
     Missing,
-    /// At the position that the encoder has marked, otherwise at the start. Older versions than this one lack the field.
+    /// At the position that the encoder has marked, otherwise at the start. Older versions than
+    /// this one lack the field.
     Since(i16),
     /// After the error code.
     Second,
@@ -52,7 +53,8 @@ fn after_apis(version: i16, body: &[u8]) -> Option<usize> {
     match version {
         0 => None,
         1 | 2 => Some(2 + 4 + 6 * u32::from_be_bytes(*apis.first_chunk()?) as usize),
-        // The number of APIs plus 1 is a varint of one byte. Each API ends with an empty list of tagged fields.
+        // The number of APIs plus 1 is a varint of one byte. Each API ends with an empty list of
+        // tagged fields.
         _ => Some(2 + 1 + 7 * usize::from(apis.first()?.checked_sub(1)?)),
     }
 }

@@ -16,8 +16,11 @@ pub enum TopicKey {
 impl PartialEq for TopicKey {
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {
-            // The partitions of a topic share its name, which can have 32 KiB. Handlers compare each with the previous one.
-            (Self::Name(one), Self::Name(other)) => ptr::eq(one.as_str(), other.as_str()) || one == other,
+            // The partitions of a topic share its name, which can have 32 KiB. Handlers compare
+            // each with the previous one.
+            (Self::Name(one), Self::Name(other)) => {
+                ptr::eq(one.as_str(), other.as_str()) || one == other
+            }
             (Self::Id(one), Self::Id(other)) => one == other,
             _ => false,
         }

@@ -1,5 +1,5 @@
-//! Field-by-field encoder for Produce and Fetch responses, the most frequent ones. Records remain in their files until
-//! they are sent, which the message types of kafka-protocol do not support.
+//! Field-by-field encoder for Produce and Fetch responses, the most frequent ones. Records remain
+//! in their files until they are sent, which the message types of kafka-protocol do not support.
 
 use bytes::{BufMut, BytesMut};
 use ottla_base::Uuid;
@@ -108,8 +108,8 @@ impl ResponseWriter {
         self.head.put_u8(value as u8);
     }
 
-    /// Writes `throttle_time_ms`, which is 0 unless the client is throttled after encoding. Only for responses without
-    /// records, and not needed if it is the first field.
+    /// Writes `throttle_time_ms`, which is 0 unless the client is throttled after encoding. Only
+    /// for responses without records, and not needed if it is the first field.
     pub fn throttle_time(&mut self) {
         self.body.throttle_time_at = self.head.len();
         self.i32(0);

@@ -1,5 +1,5 @@
-//! Connection with one request in flight, as a producer or group member uses it. Nothing is retried here, because the
-//! caller must know which requests were sent and answered.
+//! Connection with one request in flight, as a producer or group member uses it. Nothing is retried
+//! here, because the caller must know which requests were sent and answered.
 
 use anyhow::{Context, Result, bail};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -30,8 +30,8 @@ impl Connection {
         })
     }
 
-    /// Sends a request and waits for its response. If this fails, the request may still have been executed, and the
-    /// connection must not be used again.
+    /// Sends a request and waits for its response. If this fails, the request may still have been
+    /// executed, and the connection must not be used again.
     pub async fn call<Q: Request>(&mut self, version: i16, request: &Q) -> Result<Q::Response> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let frame = self::request(version, self.correlation_id, &self.client_id, request)?;

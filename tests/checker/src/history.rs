@@ -1,11 +1,11 @@
 //! History of operations: which client sent which request, when, and with which outcome.
 //!
-//! Outcomes must be exact, because a wrong one causes false findings or hides real ones. `Failed` means that the broker
-//! rejected the request or never received it. `Unknown` means that the request was sent, and that there was no response
-//! or one that leaves the outcome open.
+//! Outcomes must be exact, because a wrong one causes false findings or hides real ones. `Failed`
+//! means that the broker rejected the request or never received it. `Unknown` means that the
+//! request was sent, and that there was no response or one that leaves the outcome open.
 
-/// All operations of all clients, in any order. The times show whether one of two operations ended before the other
-/// began, or whether they overlapped.
+/// All operations of all clients, in any order. The times show whether one of two operations ended
+/// before the other began, or whether they overlapped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     pub operations: Vec<Operation>,
@@ -81,22 +81,24 @@ pub enum Action {
         leader_epoch: i32,
         offset: i64,
     },
-    /// An OffsetFetch request that waits for pending transactional offsets. The result is -1 if there is no committed
-    /// offset.
+    /// An OffsetFetch request that waits for pending transactional offsets. The result is -1 if
+    /// there is no committed offset.
     Committed {
         partition: Partition,
         offset: i64,
     },
 }
 
-/// One batch of an idempotent producer, retried with the same sequence number as long as that can succeed.
+/// One batch of an idempotent producer, retried with the same sequence number as long as that can
+/// succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Send {
     pub producer: Producer,
     pub txn: Option<TxnId>,
     pub partition: Partition,
     pub values: Vec<Value>,
-    /// For copied records, the input values from which they were copied, in the same order; otherwise empty.
+    /// For copied records, the input values from which they were copied, in the same order;
+    /// otherwise empty.
     pub sources: Vec<Value>,
     /// Offset of the first value, if the broker returned it.
     pub offset: Option<i64>,

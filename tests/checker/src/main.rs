@@ -1,5 +1,6 @@
-//! `ottla-checker run` runs clients against a broker that another process kills and restarts, and checks the history.
-//! `ottla-checker judge` checks a saved history. Findings are printed one per line, and the exit code is then 1.
+//! `ottla-checker run` runs clients against a broker that another process kills and restarts, and
+//! checks the history. `ottla-checker judge` checks a saved history. Findings are printed one per
+//! line, and the exit code is then 1.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -65,7 +66,8 @@ fn main() -> Result<ExitCode> {
     Ok(ExitCode::from(u8::from(!findings.is_empty())))
 }
 
-/// Prints the number of operations by kind and outcome, so that an empty history is not mistaken for a correct one.
+/// Prints the number of operations by kind and outcome, so that an empty history is not mistaken
+/// for a correct one.
 fn print_counts(history: &History) {
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for operation in &history.operations {

@@ -3,8 +3,9 @@
 //! ```text
 //! 3..9 send by=1/2 txn=5 to=0 values=11,12 -> ok at=40
 //! ```
-//! A line contains the times, the action with its fields in any order, and the outcome. Without times, an operation
-//! begins after the one above has ended: line `n` lasts from `10 n` to `10 n + 5`. A `#` starts a comment.
+//! A line contains the times, the action with its fields in any order, and the outcome. Without
+//! times, an operation begins after the one above has ended: line `n` lasts from `10 n` to
+//! `10 n + 5`. A `#` starts a comment.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -91,7 +92,10 @@ impl Display for Operation {
                 partition,
                 leader_epoch,
                 offset,
-            } => write!(f, "latest of={partition} epoch={leader_epoch} offset={offset}")?,
+            } => write!(
+                f,
+                "latest of={partition} epoch={leader_epoch} offset={offset}"
+            )?,
             Action::Committed { partition, offset } => {
                 write!(f, "committed of={partition} offset={offset}")?;
             }
@@ -111,13 +115,25 @@ fn write_poll(f: &mut fmt::Formatter<'_>, poll: &Poll) -> fmt::Result {
         Isolation::Committed => "committed",
     };
     let last = if poll.is_final { "final" } else { "read" };
-    write!(f, "{last}-{isolation} of={} from={}", poll.partition, poll.from)?;
-    write!(f, " hw={} lso={}", poll.high_watermark, poll.last_stable_offset)?;
+    write!(
+        f,
+        "{last}-{isolation} of={} from={}",
+        poll.partition, poll.from
+    )?;
+    write!(
+        f,
+        " hw={} lso={}",
+        poll.high_watermark, poll.last_stable_offset
+    )?;
     if let Some(epoch) = poll.leader_epoch {
         write!(f, " epoch={epoch}")?;
     }
     if !poll.records.is_empty() {
-        let records: Vec<String> = poll.records.iter().map(|(at, it)| format!("{at}:{it}")).collect();
+        let records: Vec<String> = poll
+            .records
+            .iter()
+            .map(|(at, it)| format!("{at}:{it}"))
+            .collect();
         write!(f, " records={}", List(&records))?;
     }
     Ok(())
@@ -161,7 +177,10 @@ fn parse(line: &str, start: u64) -> Result<Operation, String> {
     };
     let fields = words
         .chain(reported)
-        .map(|word| word.split_once('=').ok_or(format!("{word} is no key=value")))
+        .map(|word| {
+            word.split_once('=')
+                .ok_or(format!("{word} is no key=value"))
+        })
         .collect::<Result<BTreeMap<_, _>, _>>()?;
     Ok(Operation {
         called,
@@ -245,7 +264,11 @@ impl Fields<'_> {
         Ok(Producer { id, incarnation })
     }
 
-    fn list<T>(&self, key: &str, read: impl Fn(&str) -> Result<T, String>) -> Result<Vec<T>, String> {
+    fn list<T>(
+        &self,
+        key: &str,
+        read: impl Fn(&str) -> Result<T, String>,
+    ) -> Result<Vec<T>, String> {
         let words = self.0.get(key).into_iter().flat_map(|list| list.split(','));
         words.map(read).collect()
     }

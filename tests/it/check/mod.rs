@@ -1,4 +1,5 @@
-//! Tests of `ottla check`: it reports every refusal of a start, and what keeps a secured cluster from forming.
+//! Tests of `ottla check`: it reports every refusal of a start, and what keeps a secured cluster
+//! from forming.
 
 mod refusals;
 
@@ -66,13 +67,20 @@ impl Folder {
     fn replace(&self, name: &str, from: &str, to: &str) {
         self.write(
             name,
-            fs::read_to_string(self.path(name)).unwrap().replace(from, to),
+            fs::read_to_string(self.path(name))
+                .unwrap()
+                .replace(from, to),
         );
     }
 
     fn format(&self, options: &[&str]) {
-        let (passed, output) =
-            self.run(&[&["format", "-c", FILE, "-t", "it-cluster-0000000000w"], options].concat());
+        let (passed, output) = self.run(
+            &[
+                &["format", "-c", FILE, "-t", "it-cluster-0000000000w"],
+                options,
+            ]
+            .concat(),
+        );
         assert!(passed, "{output}");
     }
 
@@ -84,7 +92,10 @@ impl Folder {
             .args(arguments)
             .stdin(Stdio::null())
             .env("OTTLA_LOG", "off");
-        let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+        let child = command
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn();
         let mut child = Process(Some(child.unwrap()));
         until("the program ends", || {
             child.0.as_mut().unwrap().try_wait().unwrap().is_some()
@@ -94,7 +105,8 @@ impl Folder {
         (output.status.success(), text)
     }
 
-    /// Asserts that a start fails for this reason, and that `check` reports the same error without changing a file.
+    /// Asserts that a start fails for this reason, and that `check` reports the same error without
+    /// changing a file.
     fn assert_refused(&self, reason: &str) {
         let before = files(self.0.path());
         let (passed, report) = self.run(&["check", FILE]);
@@ -125,7 +137,10 @@ impl Drop for Process {
 
 fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
-    for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
+    for path in fs::read_dir(dir)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+    {
         found.insert(path.clone(), fs::read(&path).unwrap_or_default());
         if path.is_dir() {
             found.extend(files(&path));
@@ -163,7 +178,10 @@ fn refused_settings_are_reported() {
                     keyTab=\"missing.keytab\" principal=\"kafka/localhost@EXAMPLE.ORG\";";
     for (settings, reason) in [
         ("num.partitions=many".to_owned(), "Invalid value many"),
-        ("authorizer.class.name=my.Authorizer".to_owned(), "my.Authorizer"),
+        (
+            "authorizer.class.name=my.Authorizer".to_owned(),
+            "my.Authorizer",
+        ),
         (
             format!(
                 "listeners=PLAINTEXT://{},CONTROLLER://127.0.0.1:0",
@@ -175,7 +193,10 @@ fn refused_settings_are_reported() {
             "listeners=PLAINTEXT://192.0.2.1:9092,CONTROLLER://127.0.0.1:0".to_owned(),
             "192.0.2.1",
         ),
-        (format!("{tls}\nssl.keystore.password=wrong"), "wrong password"),
+        (
+            format!("{tls}\nssl.keystore.password=wrong"),
+            "wrong password",
+        ),
         (
             format!("{tls}\nssl.truststore.location=missing.jks"),
             "missing.jks",
@@ -393,7 +414,8 @@ fn a_mistyped_cluster_id_is_reported_with_its_file() {
     let repair = |id| folder.run(&["repair-metadata", "-c", FILE, "--cluster-id", id]);
     assert!(repair("foo").0);
     let (passed, output) = repair("it-cluster-0000000000w");
-    let advice = "a/meta.properties is not damaged, and has the cluster id foo. If that id was mistyped";
+    let advice =
+        "a/meta.properties is not damaged, and has the cluster id foo. If that id was mistyped";
     assert!(!passed && output.contains(advice), "{output}");
 }
 
@@ -402,7 +424,8 @@ fn a_format_before_each_start_refuses_a_damaged_file() {
     let folder = Folder::used();
     folder.replace("a/meta.properties", "version=1", "version=3");
     let before = files(folder.0.path());
-    let command = format!("format -c {FILE} -t it-cluster-0000000000w --standalone --ignore-formatted");
+    let command =
+        format!("format -c {FILE} -t it-cluster-0000000000w --standalone --ignore-formatted");
     let (passed, output) = folder.run(&command.split(' ').collect::<Vec<_>>());
     assert!(
         !passed && output.contains("cp a/meta.properties.copy"),
@@ -461,9 +484,11 @@ fn replicas_of_tiered_topics_are_refused_before_anything_is_written() {
     let before = files(folder.0.path());
     folder.assert_refused("tiered storage is not configured: t.");
 
-    // The offsets 0 to 5 are only in remote storage. A start would move the log start offset and the first leader epoch to 6. The
-    // followers would adopt that offset, and the next leader with tiered storage would delete the remote segments.
-    let read = |name: &str| fs::read_to_string(folder.path(&format!("tiered/data/{name}"))).unwrap();
+    // The offsets 0 to 5 are only in remote storage. A start would move the log start offset and
+    // the first leader epoch to 6. The followers would adopt that offset, and the next leader with
+    // tiered storage would delete the remote segments.
+    let read =
+        |name: &str| fs::read_to_string(folder.path(&format!("tiered/data/{name}"))).unwrap();
     assert_eq!(read("t-0/00000000000000000006.log"), "");
     assert_eq!(read("log-start-offset-checkpoint"), "0\n1\nt 0 0\n");
     assert_eq!(read("t-0/leader-epoch-checkpoint"), "0\n1\n0 0\n");
@@ -482,7 +507,9 @@ fn unsigned_tokens_are_a_warning() {
     let folder = Folder::formatted();
     folder.set(&oauth(""));
     let (passed, report) = folder.run(&["check", FILE]);
-    let warning = report.lines().find(|line| line.contains("accepts unsigned"));
+    let warning = report
+        .lines()
+        .find(|line| line.contains("accepts unsigned"));
     assert!(
         warning.is_some_and(|line| line.starts_with("warning")),
         "{report}"
@@ -520,7 +547,11 @@ fn settings_that_keep_a_secured_cluster_from_forming_are_reported() {
             "controller.sasl.enabled.mechanisms: ",
         ),
         ("user_broker=hush", "user_broker=other", "add user_broker="),
-        ("password=hush;", "password=other;", "the password does not match"),
+        (
+            "password=hush;",
+            "password=other;",
+            "the password does not match",
+        ),
         ("ssl.truststore", "#", "there is no trust store"),
         (
             "User:broker",
@@ -560,8 +591,19 @@ fn a_new_broker_reports_what_its_file_shows() {
     );
     let folder = Folder::new(&complete);
     let scram = "SCRAM-SHA-512=[name=broker,password=hush]";
-    let (passed, output) = folder.run(&["format", "-c", FILE, "-t", "it-cluster-0000000000w", "-S", scram]);
-    assert!(passed && output.contains("--add-scram has no effect"), "{output}");
+    let (passed, output) = folder.run(&[
+        "format",
+        "-c",
+        FILE,
+        "-t",
+        "it-cluster-0000000000w",
+        "-S",
+        scram,
+    ]);
+    assert!(
+        passed && output.contains("--add-scram has no effect"),
+        "{output}"
+    );
     for (from, to, problems, expected) in [
         (
             "password=hush;",
@@ -593,7 +635,9 @@ fn a_new_broker_reports_what_its_file_shows() {
 
 #[test]
 fn a_controller_that_joins_a_quorum_needs_no_initial_credentials() {
-    let folder = Folder::new(&secured().replace(THREE_VOTERS, "controller.quorum.bootstrap.servers=a:1,b:1"));
+    let folder = Folder::new(
+        &secured().replace(THREE_VOTERS, "controller.quorum.bootstrap.servers=a:1,b:1"),
+    );
     folder.format(&["--no-initial-controllers"]);
     let (passed, report) = folder.run(&["check", FILE]);
     assert!(passed && report.contains("is not verified"), "{report}");

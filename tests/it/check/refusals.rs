@@ -1,4 +1,5 @@
-//! Tests of the settings of other distributions, of secrets in the output of the checks, and of damaged data directories.
+//! Tests of the settings of other distributions, of secrets in the output of the checks, and of
+//! damaged data directories.
 
 use super::{FILE, Folder};
 use crate::node::Node;
@@ -23,17 +24,22 @@ fn settings_of_other_distributions_that_hold_data_or_enforce_rules_are_refused()
 #[test]
 fn a_malformed_file_reveals_no_secret() {
     for settings in [
-        "ssl.keystore.key=-----BEGIN PRIVATE KEY-----\nMIIEs3cret+/a\ns3cret==\n-----END PRIVATE KEY-----",
+        "ssl.keystore.key=-----BEGIN PRIVATE KEY-----\nMIIEs3cret+/a\ns3cret==\n-----END PRIVATE \
+         KEY-----",
         "s3cret",
         "num.io.threads=8\\\nssl.key.password=s3cret",
         "advertised.listeners=PLAINTEXT://a:1\\\nssl.key.password=s3cret",
         "log.message.timestamp.difference.max.ms=1\\\nssl.key.password=s3cret",
-        "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT\nsasl.enabled.mechanisms=PLAIN\n\
-         listener.name.plaintext.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_a=my s3cret;",
+        "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT\nsasl.\
+         enabled.mechanisms=PLAIN\nlistener.name.plaintext.plain.sasl.jaas.config=org.apache.\
+         kafka.common.security.plain.PlainLoginModule required user_a=my s3cret;",
     ] {
         let folder = Folder::new(settings);
         let (_, report) = folder.run(&["check", FILE]);
-        assert!(report.contains(FILE) && !report.contains("s3cret"), "{report}");
+        assert!(
+            report.contains(FILE) && !report.contains("s3cret"),
+            "{report}"
+        );
     }
 
     let (_, error) = Folder::new("").run(&["check", FILE, "--override", "ssl.key.password:s3cret"]);
@@ -62,7 +68,11 @@ fn queries_are_checked_with_the_file_of_a_broker_that_uses_zookeeper() {
 #[test]
 fn a_data_directory_with_an_invalid_meta_properties_is_offline() {
     let folder = Folder::new("");
-    let dirs = format!("{},{}", folder.path("a").display(), folder.path("b").display());
+    let dirs = format!(
+        "{},{}",
+        folder.path("a").display(),
+        folder.path("b").display()
+    );
     let mut node = Node::start_with(&[("log.dirs", &dirs)]);
     let mut client = node.client();
     for name in ["t", "u"] {
@@ -76,7 +86,8 @@ fn a_data_directory_with_an_invalid_meta_properties_is_offline() {
         .unwrap();
     folder.replace("b/meta.properties", "version=1", "version=3");
 
-    let format = format!("format -c {FILE} -t it-cluster-0000000000w --standalone --ignore-formatted");
+    let format =
+        format!("format -c {FILE} -t it-cluster-0000000000w --standalone --ignore-formatted");
     for command in [vec!["check", FILE], format.split(' ').collect()] {
         let (passed, output) = folder.run(&command);
         assert!(

@@ -58,7 +58,11 @@ fn health_depends_on_the_replicas_of_each_partition() {
     nodes[4].close();
     ottla.fails("cluster health --can-stop 4 --wait 1s", 1, "problem");
     wait_until(|| ottla.ok("cluster brokers").contains("fenced"));
-    ottla.fails("cluster unregister 5", 1, "replicas of 1 topic, such as four");
+    ottla.fails(
+        "cluster unregister 5",
+        1,
+        "replicas of 1 topic, such as four",
+    );
     let mut waiting = ottla.spawn("cluster health --can-stop 4 --wait");
     let mut lines = BufReader::with_capacity(1, waiting.0.stderr.as_mut().expect("a pipe")).lines();
     let mut line = || lines.next().expect("a line").expect("text");
@@ -140,7 +144,10 @@ fn clients_and_refusals_are_listed() {
     for part in ["producer", "acks=all", "MESSAGE_TOO_LARGE"] {
         assert!(of_topic.contains(part), "{of_topic}");
     }
-    assert_eq!(commands.ok("client list --topic other -o json").trim(), "[]");
+    assert_eq!(
+        commands.ok("client list --topic other -o json").trim(),
+        "[]"
+    );
     assert!(
         commands
             .ok("client refusals")

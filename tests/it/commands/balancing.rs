@@ -1,4 +1,5 @@
-//! The commands of the balancer, with its built-in driver. `compat/operations/test_balancing.py` has failures and Apache Kafka.
+//! The commands of the balancer, with its built-in driver. `compat/operations/test_balancing.py`
+//! has failures and Apache Kafka.
 
 use std::collections::BTreeMap;
 
@@ -8,14 +9,17 @@ use serde_json::{Value, json};
 
 use super::administration::{SETTINGS, stop};
 use super::{Commands, wait_until};
-use crate::cluster::{NO_RETENTION, controller_with, create_with, free_address, join_with, wait_until_led};
+use crate::cluster::{
+    NO_RETENTION, controller_with, create_with, free_address, join_with, wait_until_led,
+};
 use crate::console;
 use crate::node::Node;
 
 /// Each fetch of a follower returns one batch, so that a throttle takes effect.
 const SMALL_FETCHES: (&str, &str) = ("replica.fetch.max.bytes", "1");
 
-/// The controller 1, and brokers with ids from 2. The commands connect to the last of the initial brokers.
+/// The controller 1, and brokers with ids from 2. The commands connect to the last of the initial
+/// brokers.
 struct Cluster {
     at: String,
     settings: Vec<(&'static str, &'static str)>,
@@ -154,7 +158,11 @@ fn impossible_requests_change_nothing() {
         ("broker decommission 3", 1, "too-few-brokers"),
         ("broker decommission 9", 2, "Registered brokers: 2, 3"),
         ("broker decommission 2 --log-dir /none", 2, "It has: /"),
-        ("broker decommission 2 --cancel", 1, "is not being decommissioned"),
+        (
+            "broker decommission 2 --cancel",
+            1,
+            "is not being decommissioned",
+        ),
         ("balance run --to 9", 1, "Running brokers: 2, 3"),
         ("balance run --rate 0", 2, "must not be 0"),
         ("topic alter t -r 3", 1, "too-few-brokers"),
@@ -180,16 +188,22 @@ fn moves_are_paused_resumed_and_stopped() {
         .ok("config set broker/3 follower.replication.throttled.rate=1");
     cluster.ottla.ok("balance pause");
     cluster.ottla.ok("balance enable racks,disks");
-    cluster.ottla.ok("broker decommission 2 --rate 1 --yes --no-wait");
+    cluster
+        .ottla
+        .ok("broker decommission 2 --rate 1 --yes --no-wait");
     let metric = |name: &str| console::metrics(&cluster.nodes[1]).get(name).copied();
     wait_until(|| metric(r#"ottla_balancer_moves{state="planned"}"#) == Some(1.0));
     let status = cluster.json("balance status");
-    let summary = ["driver", "is_paused", "automation", "requests", "running"].map(|key| &status[key]);
+    let summary =
+        ["driver", "is_paused", "automation", "requests", "running"].map(|key| &status[key]);
     assert_eq!(
         json!(summary),
         json!([2, true, ["disks", "racks"], ["decommission broker 2"], []])
     );
-    assert_eq!(console::metrics(&cluster.nodes[2])["ottla_balancer_active"], 0.0);
+    assert_eq!(
+        console::metrics(&cluster.nodes[2])["ottla_balancer_active"],
+        0.0
+    );
 
     cluster.ottla.ok("balance resume");
     wait_until(|| metric(r#"ottla_balancer_moves{state="running"}"#) == Some(1.0));
@@ -224,7 +238,12 @@ fn a_cancelled_decommission_cancels_its_moves() {
     let before = cluster.configs(&["t"]);
     cluster.ottla.ok("broker decommission 2 --yes --no-wait");
     cluster.wait_for_status("STARTED BY");
-    assert!(cluster.ottla.ok("cluster brokers").contains("active, draining"));
+    assert!(
+        cluster
+            .ottla
+            .ok("cluster brokers")
+            .contains("active, draining")
+    );
     cluster.ottla.ok("broker decommission 2 --cancel --yes");
     assert_eq!(
         (cluster.load("replicas"), cluster.configs(&["t"])),
@@ -236,7 +255,9 @@ fn a_cancelled_decommission_cancels_its_moves() {
 fn the_replication_factor_is_changed_and_a_dead_broker_is_removed() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.create("t", &[2]);
-    cluster.ottla.ok("topic alter t --replication-factor 3 --yes");
+    cluster
+        .ottla
+        .ok("topic alter t --replication-factor 3 --yes");
     assert_eq!(cluster.load("replicas"), [1, 1, 1]);
     cluster.nodes[1].close();
     cluster
@@ -247,7 +268,9 @@ fn the_replication_factor_is_changed_and_a_dead_broker_is_removed() {
         cluster.json("broker decommission 2 --yes")[0]["state"],
         "unregistered"
     );
-    let preview = cluster.ottla.ok("topic alter t --replication-factor 2 --yes");
+    let preview = cluster
+        .ottla
+        .ok("topic alter t --replication-factor 2 --yes");
     assert!(preview.contains("Deletes 1 replica."), "{preview}");
     assert_eq!(cluster.load("replicas").iter().sum::<u64>(), 2);
     assert_eq!(cluster.ottla.ok("consume t --last 1").len(), 10_001);
@@ -320,7 +343,10 @@ fn an_interrupted_throttled_plan_leaves_only_the_throttles_of_the_operator() {
     apply.signal(Signal::SIGKILL);
     let during = cluster.configs(&["t"]);
     assert!(preview("5").contains("The rate of 5 bytes per second replaces that of"));
-    assert_eq!(during["topic/t leader.replication.throttled.replicas"], "0:4,0:2");
+    assert_eq!(
+        during["topic/t leader.replication.throttled.replicas"],
+        "0:4,0:2"
+    );
     assert!(
         during.contains_key("broker/2 leader.replication.throttled.rate"),
         "{during:?}"
@@ -347,7 +373,10 @@ fn a_stopped_request_is_no_success() {
     cluster.wait_for_status("even out the brokers");
     cluster.ottla.ok("balance stop --yes");
     let (code, _, error) = run.finish();
-    assert!(code == Some(1) && error.contains("was cancelled"), "{error}");
+    assert!(
+        code == Some(1) && error.contains("was cancelled"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -373,7 +402,12 @@ fn a_replication_factor_waits_for_the_reassignment_of_another_tool() {
 fn a_move_between_the_directories_of_a_dead_broker_delays_no_command() {
     let mut cluster = Cluster::start(3, &[]);
     let topic = create_with(&mut cluster.nodes[1].client(), "t", &[2, 3], 1);
-    wait_until_led(&cluster.nodes[1..].iter().collect::<Vec<_>>(), &topic, 2, &[2, 3]);
+    wait_until_led(
+        &cluster.nodes[1..].iter().collect::<Vec<_>>(),
+        &topic,
+        2,
+        &[2, 3],
+    );
     cluster.create("u", &[2]);
     cluster.nodes[2].close();
     cluster.wait_for_status("fenced");
@@ -386,7 +420,12 @@ fn a_move_between_the_directories_of_a_dead_broker_delays_no_command() {
         .ok(&format!("config set broker/default {directive}=true"));
     cluster.ottla.ok("topic alter u -r 2 --yes");
     cluster.ottla.ok("balance stop --yes");
-    assert!(cluster.ottla.ok("config get broker/default").contains(&directive));
+    assert!(
+        cluster
+            .ottla
+            .ok("config get broker/default")
+            .contains(&directive)
+    );
 }
 
 #[test]
@@ -416,7 +455,9 @@ fn missing_permissions_are_reported() {
     cluster
         .ottla
         .fails("balance status", 1, "may not describe all topics");
-    cluster.ottla.ok("acl remove ANONYMOUS describe topic:t --yes");
+    cluster
+        .ottla
+        .ok("acl remove ANONYMOUS describe topic:t --yes");
     cluster
         .ottla
         .ok("acl allow ANONYMOUS describe,alter-configs topic:t");

@@ -1,4 +1,5 @@
-//! Tests of logs whose leader epochs decrease, as they do after the znodes of a partition were rebuilt.
+//! Tests of logs whose leader epochs decrease, as they do after the znodes of a partition were
+//! rebuilt.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -27,10 +28,13 @@ fn segment_with(epochs: &[i32]) -> Vec<u8> {
     segment
 }
 
-/// Starts broker 1 with the topic `t` as Apache Kafka leaves it after a crash. `checkpoint` has the entries of its epoch cache.
+/// Starts broker 1 with the topic `t` as Apache Kafka leaves it after a crash. `checkpoint` has the
+/// entries of its epoch cache.
 fn start_leader(at: &str, first_epoch: i32, epochs: &[i32], checkpoint: &str) -> (Node, Commands) {
     let mut node = controller_with(at, "broker,controller", &SETTINGS);
-    Commands(node.address()).create(&format!("-p 1 -r 1 -c ottla.initial.leader.epoch={first_epoch}"));
+    Commands(node.address()).create(&format!(
+        "-p 1 -r 1 -c ottla.initial.leader.epoch={first_epoch}"
+    ));
     node.restart_after(|data| {
         fs::write(data.join(SEGMENT), segment_with(epochs)).unwrap();
         fs::write(
@@ -71,7 +75,10 @@ fn a_log_with_a_reset_is_recovered_and_copied_unchanged() {
         let at = free_address();
         let (leader, ottla) = start_leader(&at, 100, epochs, checkpoint);
         let segment = |node: &Node| fs::read(node.data().join(SEGMENT)).unwrap_or_default();
-        assert!(segment(&leader).starts_with(&segment_with(epochs)), "{epochs:?}");
+        assert!(
+            segment(&leader).starts_with(&segment_with(epochs)),
+            "{epochs:?}"
+        );
 
         let follower = add_replica(&at, &ottla, settings);
         wait_until(|| segment(&follower) == segment(&leader) && ottla.succeeds("cluster health"));

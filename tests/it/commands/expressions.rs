@@ -32,13 +32,17 @@ fn expressions_select_records() {
 fn registry() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("an address");
-    let schema = json!({"type": "record", "name": "Order", "fields": [{"name": "id", "type": "long"}]});
+    let schema =
+        json!({"type": "record", "name": "Order", "fields": [{"name": "id", "type": "long"}]});
     let body = json!({"schema": schema.to_string()}).to_string();
     std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().expect("a connection");
         let mut request = BufReader::new(&stream).lines().map_while(Result::ok);
         request.find(String::is_empty).expect("a request");
-        let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        let response = format!(
+            "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}",
+            body.len()
+        );
         stream.write_all(response.as_bytes()).expect("written");
     });
     address
@@ -49,7 +53,8 @@ fn expressions_read_decoded_records() {
     let (_node, ottla) = start();
     ottla.create("");
     // Each value is the magic byte, the schema id 1, and the field in zigzag encoding.
-    let line = |id: u8| json!({"value_base64": BASE64.encode([0, 0, 0, 0, 1, id * 2])}).to_string() + "\n";
+    let line =
+        |id: u8| json!({"value_base64": BASE64.encode([0, 0, 0, 0, 1, id * 2])}).to_string() + "\n";
     ottla.produce_json("", &[16, 17, 18].map(line).concat());
     let command = format!(
         "consume t -e --schema-registry http://{} --where value.id==17",

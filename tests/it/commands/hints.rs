@@ -9,7 +9,11 @@ fn misspelled_names_get_a_suggestion() {
     let (_node, ottla) = start();
     ottla.ok("topic create orders");
     super::wait_until(|| ottla.succeeds("consume orders -e"));
-    for command in ["consume ordres", "topic describe ordres", "reassign plan ordres"] {
+    for command in [
+        "consume ordres",
+        "topic describe ordres",
+        "reassign plan ordres",
+    ] {
         ottla.fails(command, 1, "did you mean orders?");
     }
     for command in [
@@ -28,9 +32,16 @@ fn habits_of_other_tools_work_or_get_a_hint() {
     ottla.ok("topic produce t a b");
     assert_eq!(ottla.ok("consume -t t -c 1"), "a\n");
     ottla.fails("tail t", 2, "ottla consume TOPIC --from end");
-    ottla.fails("topic alter t --set retention.ms=1d", 2, "use -c retention.ms=1d");
+    ottla.fails(
+        "topic alter t --set retention.ms=1d",
+        2,
+        "use -c retention.ms=1d",
+    );
     ottla.fails("acl allow alice consume topic:x", 0, "consume group:NAME");
-    assert_eq!(ottla.fails("acl allow alice consume topic:x group:g", 0, ""), "");
+    assert_eq!(
+        ottla.fails("acl allow alice consume topic:x group:g", 0, ""),
+        ""
+    );
     ottla.fails("acl deny alice all topic:x --host 10.2.*", 2, "10.2.0.0/16");
 }
 
@@ -48,7 +59,10 @@ fn an_offset_out_of_range_is_reported() {
 
 #[test]
 fn only_kafka_storage_prints_the_bootstrap_metadata() {
-    for (command, first_word) in [("format", "Formatting"), ("kafka-storage format", "Bootstrap")] {
+    for (command, first_word) in [
+        ("format", "Formatting"),
+        ("kafka-storage format", "Bootstrap"),
+    ] {
         let folder = tempfile::tempdir().expect("a directory");
         let mut format = Command::new(env!("CARGO_BIN_EXE_ottla"));
         format.current_dir(folder.path()).args(command.split(' '));
@@ -56,6 +70,9 @@ fn only_kafka_storage_prints_the_bootstrap_metadata() {
             .args(["-s", "-t", "JEXY6aqzQY-32P5TStzaFg"])
             .output()
             .expect("the binary runs");
-        assert!(output.stdout.starts_with(first_word.as_bytes()), "{output:?}");
+        assert!(
+            output.stdout.starts_with(first_word.as_bytes()),
+            "{output:?}"
+        );
     }
 }

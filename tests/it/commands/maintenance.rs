@@ -1,6 +1,7 @@
 //! Tests of `ottla broker maintenance` and `ottla cluster roll`.
 //!
-//! The command of a roll only creates a file with the id of the node. The test restarts the node when it finds the file.
+//! The command of a roll only creates a file with the id of the node. The test restarts the node
+//! when it finds the file.
 
 use std::path::Path;
 
@@ -8,7 +9,9 @@ use nix::sys::signal::Signal;
 use tempfile::TempDir;
 
 use super::{Commands, Running, wait_until};
-use crate::cluster::{controller_with, create, create_with, free_address, join_with, state, wait_until_led};
+use crate::cluster::{
+    controller_with, create, create_with, free_address, join_with, state, wait_until_led,
+};
 use crate::node::Node;
 use crate::quorum::{quorum, start_three_with};
 use crate::records::Topic;
@@ -57,7 +60,11 @@ fn restart(nodes: &mut [Node], id: i32) {
 }
 
 fn wait_for_no_maintenance(commands: &Commands) {
-    wait_until(|| commands.ok("broker maintenance list").starts_with("No node"));
+    wait_until(|| {
+        commands
+            .ok("broker maintenance list")
+            .starts_with("No node")
+    });
 }
 
 #[test]
@@ -81,7 +88,11 @@ fn maintenance_is_a_lock_and_moves_the_leaders() {
             .ok("broker maintenance list -o json")
             .contains("\"id\": 1")
     );
-    commands.fails("broker maintenance begin 2", 1, "t-0; already in maintenance: 1");
+    commands.fails(
+        "broker maintenance begin 2",
+        1,
+        "t-0; already in maintenance: 1",
+    );
     // The controller makes the same check for other clients.
     commands.fails(
         "config set broker/default ottla.balancer.maintenance.2=9000000000000",
@@ -90,7 +101,8 @@ fn maintenance_is_a_lock_and_moves_the_leaders() {
     );
     commands.ok("broker maintenance end 1");
     wait_for_all(&nodes, &topic, 1, &[1, 2, 3]);
-    // The controller accepts the second node only after it has deleted the expired directive of the first.
+    // The controller accepts the second node only after it has deleted the expired directive of the
+    // first.
     commands.ok("broker maintenance begin 1 --for 10s --wait");
     commands.ok("broker maintenance begin 2 --wait");
     wait_for_all(&nodes, &topic, 1, &[1, 2, 3]);
@@ -103,7 +115,8 @@ fn the_controller_notices_a_voter_that_has_just_stopped() {
     let stopped = leader % 3 + 1;
     nodes[usize::try_from(stopped - 1).unwrap()].close();
     let commands = Commands(nodes[usize::try_from(leader - 1).unwrap()].address());
-    let set = format!("config set broker/default ottla.balancer.maintenance.{leader}=9000000000000");
+    let set =
+        format!("config set broker/default ottla.balancer.maintenance.{leader}=9000000000000");
     commands.fails(&set, 1, "the quorum would lose its majority");
     commands.fails(
         &format!("broker maintenance begin {leader}"),
@@ -178,7 +191,11 @@ fn a_roll_stops_at_a_failure_and_another_one_continues() {
     commands.fails("broker maintenance begin 3", 1, "already in maintenance: 2");
     // A roll does not shorten a maintenance.
     commands.ok("config set broker/default ottla.balancer.maintenance.2=9000000000000");
-    let has_expiry = |text: &str| commands.ok("broker maintenance list -o json").contains(text);
+    let has_expiry = |text: &str| {
+        commands
+            .ok("broker maintenance list -o json")
+            .contains(text)
+    };
     wait_until(|| has_expiry("9000000000000"));
     commands.fails("cluster roll --exec false --nodes 2 --yes", 1, "has failed");
     wait_until(|| has_expiry("9000000000001"));

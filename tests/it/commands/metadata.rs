@@ -1,4 +1,5 @@
-//! Producers and consumers that run while their topic changes, and the positions at which consumers start.
+//! Producers and consumers that run while their topic changes, and the positions at which consumers
+//! start.
 
 use super::{start, wait_until};
 
@@ -7,8 +8,8 @@ fn a_running_producer_and_consumer_use_new_partitions() {
     let (_node, ottla) = start();
     ottla.create("-p 1");
     let mut producer = ottla.spawn("produce t -K : -X metadata.max.age.ms=100");
-    let mut consumer =
-        ottla.spawn("consume t -g g -f %s\\n -X metadata.max.age.ms=100 -X heartbeat.interval.ms=100");
+    let mut consumer = ottla
+        .spawn("consume t -g g -f %s\\n -X metadata.max.age.ms=100 -X heartbeat.interval.ms=100");
     producer.write("key:first\n");
     assert_eq!(consumer.read_line(), "first\n");
     ottla.ok("topic alter t --partitions 8");
@@ -44,10 +45,13 @@ fn a_producer_finds_a_new_partition_that_a_record_names() {
 fn a_consumer_starts_at_a_duration_before_now() {
     let (_node, ottla) = start();
     ottla.create("-p 1 -c retention.ms=-1");
-    ottla.produce_json("", "{\"value\":\"old\",\"timestamp\":1}\n{\"value\":\"new\"}\n");
+    ottla.produce_json(
+        "",
+        "{\"value\":\"old\",\"timestamp\":1}\n{\"value\":\"new\"}\n",
+    );
     let arguments = format!(
-        "kafka-console-consumer --bootstrap-server {} --topic t --group g --max-messages 1 --timeout-ms 60000 \
-         --command-property auto.offset.reset=by_duration:PT1H",
+        "kafka-console-consumer --bootstrap-server {} --topic t --group g --max-messages 1 \
+         --timeout-ms 60000 --command-property auto.offset.reset=by_duration:PT1H",
         ottla.0
     );
     let mut consumer = std::process::Command::new(env!("CARGO_BIN_EXE_ottla"));

@@ -1,4 +1,5 @@
-//! Tests of the commands for clusters, such as `ottla consume`, against a broker in the test process.
+//! Tests of the commands for clusters, such as `ottla consume`, against a broker in the test
+//! process.
 
 mod administration;
 mod balancing;
@@ -179,7 +180,11 @@ fn mistakes_do_not_delete_records() {
     let (_node, ottla) = start();
     ottla.create("-p 1");
     ottla.ok("produce t a b");
-    ottla.fails("topic trim t -y --before 1798126020", 2, "use @1798126020000");
+    ottla.fails(
+        "topic trim t -y --before 1798126020",
+        2,
+        "use @1798126020000",
+    );
     ottla.fails("topic trim t -y --before 3", 2, "end before offset 3");
     ottla.ok("topic trim t -y --before @-1");
     assert!(
@@ -187,9 +192,21 @@ fn mistakes_do_not_delete_records() {
             .ok("group seek g -t t --to @-1 --dry-run -o json")
             .contains("\"new_offset\": 0")
     );
-    ottla.fails("config set topic/t retention.ms=1s", 2, "can delete records");
-    ottla.fails("topic alter t -c cleanup.policy=compact", 2, "can delete records");
-    ottla.fails("config unset topic/t retention.mss", 1, "no config retention.mss");
+    ottla.fails(
+        "config set topic/t retention.ms=1s",
+        2,
+        "can delete records",
+    );
+    ottla.fails(
+        "topic alter t -c cleanup.policy=compact",
+        2,
+        "can delete records",
+    );
+    ottla.fails(
+        "config unset topic/t retention.mss",
+        1,
+        "no config retention.mss",
+    );
     ottla.fails(
         "topic alter t --reset retention.mss",
         1,
@@ -211,7 +228,11 @@ fn errors_name_the_reason() {
     let (_node, ottla) = start();
     ottla.create("-c cleanup.policy=compact");
     ottla.fails("produce t a", 1, "without key");
-    let error = ottla.fails("consume t -r http://user:SECRET@host", 2, "--schema-registry");
+    let error = ottla.fails(
+        "consume t -r http://user:SECRET@host",
+        2,
+        "--schema-registry",
+    );
     assert!(!error.contains("SECRET"), "{error}");
     ottla.ok("acl allow ANONYMOUS describe topic/t");
     wait_until(|| !ottla.succeeds("config get topic/t"));
@@ -242,7 +263,10 @@ fn a_consumer_stops_at_damaged_records() {
     wait_until(|| ottla.ok("repair").contains("lost"));
     let (code, out, _) = ottla.spawn("cluster health").finish();
     assert_eq!(code, Some(1));
-    assert!(out.contains("t-0 on broker 1 is damaged at offset 1"), "{out}");
+    assert!(
+        out.contains("t-0 on broker 1 is damaged at offset 1"),
+        "{out}"
+    );
     assert!(out.contains("ottla repair"), "{out}");
 }
 
@@ -255,7 +279,11 @@ fn a_consumer_names_the_broker_that_has_sent_an_invalid_batch() {
     let file = std::fs::File::options().write(true).open(segment).unwrap();
     let first_record = ottla_storage::batch::HEADER_BYTES as u64;
     std::os::unix::fs::FileExt::write_all_at(&file, b"x", first_record + 6).unwrap();
-    let error = ottla.fails("consume t --exit", 1, "t-0 at offset 0 from broker 1: checksum");
+    let error = ottla.fails(
+        "consume t --exit",
+        1,
+        "t-0 at offset 0 from broker 1: checksum",
+    );
     assert!(error.contains("ottla scrub"), "{error}");
 }
 
@@ -264,7 +292,12 @@ fn tools_name_the_likely_cause_of_a_closed_connection_at_once() {
     let node = crate::sasl::start(&[]);
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
     let address = node.address_of("SAFE").to_string();
-    command.args(["kafka-cluster", "cluster-id", "--bootstrap-server", &address]);
+    command.args([
+        "kafka-cluster",
+        "cluster-id",
+        "--bootstrap-server",
+        &address,
+    ]);
     let mut tool = Running(command.stderr(Stdio::piped()).spawn().unwrap());
     let mut lines = BufReader::new(tool.0.stderr.as_mut().unwrap()).lines();
     let warning = lines.next().unwrap().unwrap();
@@ -278,8 +311,8 @@ fn tools_name_the_likely_cause_of_a_closed_connection_at_once() {
 fn failed_logins_are_explained() {
     let node = crate::sasl::start(&[("connection.failed.authentication.delay.ms", "0")]);
     let ottla = Commands(node.address_of("SAFE"));
-    let list =
-        "topic list -X security.protocol=SASL_PLAINTEXT -X sasl.mechanisms=PLAIN -X sasl.username=alice";
+    let list = "topic list -X security.protocol=SASL_PLAINTEXT -X sasl.mechanisms=PLAIN -X \
+                sasl.username=alice";
     ottla.ok(&format!("{list} -X sasl.password=secret"));
     let error = ottla.fails(
         &format!("{list} -X sasl.password=wrong"),
@@ -363,7 +396,11 @@ fn a_member_without_partitions_exits() {
     ottla.fails("consume -r none.* -g g -e", 2, "no topic matches");
     let mut first = ottla.spawn("consume t -g g -X group.protocol=consumer");
     assert_eq!(first.read_line(), "a\n");
-    ottla.fails("consume t -g g -X group.protocol=consumer -e", 0, "other members");
+    ottla.fails(
+        "consume t -g g -X group.protocol=consumer -e",
+        0,
+        "other members",
+    );
 }
 
 #[test]
@@ -374,7 +411,10 @@ fn a_group_is_described_with_its_time_lag_and_verdict() {
     ottla.ok("group seek g --to start --topic t -y");
     let text = ottla.ok("group describe g --observe 100ms");
     let verdict = "Status       no members. The group has no members, and a lag of 1 record and ";
-    assert!(text.contains(verdict) && text.contains(" d\nStatus"), "{text}");
+    assert!(
+        text.contains(verdict) && text.contains(" d\nStatus"),
+        "{text}"
+    );
     let groups: serde_json::Value =
         serde_json::from_str(&ottla.ok("group describe g -o json")).expect("JSON");
     let group = &groups[0];

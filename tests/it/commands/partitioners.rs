@@ -11,7 +11,10 @@ fn existing_records_do_not_change_the_partitioner() {
 
     ottla.produce_json("", r#"{"key": "a", "value": "java"}"#);
     assert_eq!(ottla.ok("consume t -e -p 4"), "java\n");
-    ottla.produce_json("--partitioner crc32", r#"{"key": "a", "value": "librdkafka"}"#);
+    ottla.produce_json(
+        "--partitioner crc32",
+        r#"{"key": "a", "value": "librdkafka"}"#,
+    );
     assert_eq!(ottla.ok("consume t -e -p 3"), "first\nlibrdkafka\n");
 
     let warning = |options: &str| {

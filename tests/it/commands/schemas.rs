@@ -10,7 +10,8 @@ use super::start;
 const ORDER: &str = r#"{"type":"record","name":"Order","fields":[{"name":"id","type":"long"},
     {"name":"prices","type":{"type":"array","items":{"type":"bytes","logicalType":"decimal","precision":9,"scale":2}}}]}"#;
 
-/// Starts a stand-in for a schema registry with the subjects `t-value` and `name`. Returns its address.
+/// Starts a stand-in for a schema registry with the subjects `t-value` and `name`. Returns its
+/// address.
 pub fn start_registry() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("an address");
@@ -19,11 +20,16 @@ pub fn start_registry() -> SocketAddr {
             let lines = BufReader::new(&stream).lines().map_while(Result::ok);
             let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
             let (status, subject, id, schema) = match head[0].split(' ').nth(1) {
-                Some("/subjects/t-value/versions/latest" | "/schemas/ids/1") => (200, "t-value", 1, ORDER),
-                Some("/subjects/name/versions/1" | "/schemas/ids/2") => (200, "name", 2, r#""string""#),
+                Some("/subjects/t-value/versions/latest" | "/schemas/ids/1") => {
+                    (200, "t-value", 1, ORDER)
+                }
+                Some("/subjects/name/versions/1" | "/schemas/ids/2") => {
+                    (200, "name", 2, r#""string""#)
+                }
                 _ => (404, "", 0, ""),
             };
-            let body = json!({"subject": subject, "version": 1, "id": id, "schema": schema}).to_string();
+            let body =
+                json!({"subject": subject, "version": 1, "id": id, "schema": schema}).to_string();
             let _ = write!(
                 stream,
                 "HTTP/1.1 {status} Status\r\nContent-Length: {}\r\n\r\n{body}",
@@ -63,8 +69,9 @@ fn invalid_values_and_missing_schemas_are_reported() {
     let (_node, ottla) = start();
     ottla.create("");
     let registry = registry();
-    let fails =
-        |arguments: &str, part: &str| ottla.fails(&format!("produce t {arguments} {registry}"), 1, part);
+    let fails = |arguments: &str, part: &str| {
+        ottla.fails(&format!("produce t {arguments} {registry}"), 1, part)
+    };
     fails(
         r#"{"id":1,"prices":[]} {"id":1,"prices":[1,0.001]}"#,
         "schema 1: prices[1]: expected a decimal",

@@ -24,7 +24,8 @@ impl Commands {
     /// Returns the exit code and the JSON output.
     fn json(&self, arguments: &str) -> (i32, Value) {
         let (code, out, error) = self.spawn(&format!("{arguments} -o json")).finish();
-        let value = serde_json::from_str(&out).unwrap_or_else(|_| panic!("{arguments}: {out} {error}"));
+        let value =
+            serde_json::from_str(&out).unwrap_or_else(|_| panic!("{arguments}: {out} {error}"));
         (code.unwrap(), value)
     }
 
@@ -54,14 +55,19 @@ fn segment(cluster: &Cluster, broker: i32) -> PathBuf {
 }
 
 fn flip_bit(path: &Path, position: u64) {
-    let file = fs::File::options().read(true).write(true).open(path).unwrap();
+    let file = fs::File::options()
+        .read(true)
+        .write(true)
+        .open(path)
+        .unwrap();
     let mut byte = [0];
     file.read_exact_at(&mut byte, position).unwrap();
     file.write_all_at(&[byte[0] ^ 1], position).unwrap();
 }
 
 fn row(offset: i64, more: Value) -> Value {
-    let mut row = json!({"topic": "t", "partition": 0, "first_offset": offset, "last_offset": offset});
+    let mut row =
+        json!({"topic": "t", "partition": 0, "first_offset": offset, "last_offset": offset});
     row.as_object_mut()
         .unwrap()
         .extend(more.as_object().unwrap().clone());
@@ -89,7 +95,11 @@ fn a_scrub_finds_damage_and_the_brokers_repair_it() {
         assert_eq!(fs::read(segment(&cluster, broker)).unwrap(), original);
     }
     assert!(ottla.ok("scrub").contains("no damage"));
-    assert!(ottla.ok("cluster health").contains("The least recent scrub"));
+    assert!(
+        ottla
+            .ok("cluster health")
+            .contains("The least recent scrub")
+    );
 }
 
 #[test]
@@ -128,11 +138,12 @@ fn a_comparison_reports_a_replica_that_has_not_caught_up() {
     (1..=3).for_each(|broker| flip_bit(&segment(&cluster, broker), 2 * BATCH_BYTES - 2));
     ottla.fails("scrub t", 1, "3 problems");
     let path = cluster.data_dir().join("plan.json");
-    let plan =
-        json!({"version": 1, "partitions": [{"topic": "t", "partition": 0, "replicas": [1, 2, 3, 4]}]});
+    let plan = json!({"version": 1, "partitions": [{"topic": "t", "partition": 0, "replicas": [1, 2, 3, 4]}]});
     fs::write(&path, plan.to_string()).unwrap();
     ottla.ok(&format!("reassign apply {} --yes", path.display()));
-    wait_until(|| (ottla.spawn("scrub t --compare").finish().2).contains("the replica is not in sync"));
+    wait_until(|| {
+        (ottla.spawn("scrub t --compare").finish().2).contains("the replica is not in sync")
+    });
 }
 
 #[test]
@@ -147,7 +158,9 @@ fn a_loss_is_only_accepted_if_all_replicas_are_damaged() {
     let (cluster, ottla) = replicated(&[]);
     cluster.kill(3).unwrap();
     // Unsynced records would be dropped without an operator.
-    let checkpoint = cluster.data_dir().join("node-3/recovery-point-offset-checkpoint");
+    let checkpoint = cluster
+        .data_dir()
+        .join("node-3/recovery-point-offset-checkpoint");
     fs::write(checkpoint, "0\n1\nt 0 3\n").unwrap();
     (1..=3).for_each(|broker| flip_bit(&segment(&cluster, broker), 2 * BATCH_BYTES - 2));
     ottla.fails("scrub t --broker 1,2", 1, "2 problems");
@@ -182,7 +195,11 @@ fn a_single_broker_continues_after_an_accepted_loss() {
     let (node, ottla) = start();
     ottla.create("");
     ottla.produce_batches();
-    assert!(ottla.ok("repair t --accept-loss").contains("No records are lost"));
+    assert!(
+        ottla
+            .ok("repair t --accept-loss")
+            .contains("No records are lost")
+    );
     flip_bit(&node.data().join(SEGMENT), 2 * BATCH_BYTES - 2);
     ottla.fails("scrub", 1, "1 problem");
     ottla.wait_for_state("lost");
@@ -193,7 +210,10 @@ fn a_single_broker_continues_after_an_accepted_loss() {
     ottla.fails("repair --accept-loss", 2, "TOPIC");
     ottla.fails("repair t -p 1 --accept-loss", 2, "no partition 1");
     ottla.fails("repair t --accept-loss", 2, "--yes");
-    assert_eq!(ottla.json("repair t --accept-loss --dry-run"), (0, lost.clone()));
+    assert_eq!(
+        ottla.json("repair t --accept-loss --dry-run"),
+        (0, lost.clone())
+    );
     assert_eq!(ottla.json("repair t --accept-loss --yes"), (0, lost));
     assert_eq!(ottla.ok("consume t --exit"), "a\nc\nd\n");
     assert!(ottla.ok("scrub").contains("no damage"));
@@ -227,7 +247,8 @@ fn scrubs_and_losses_require_permissions() {
     ottla.ok("repair");
 }
 
-/// Writes an aborted value of the key `k` after a committed one, without a transaction index. Then starts a new segment.
+/// Writes an aborted value of the key `k` after a committed one, without a transaction index. Then
+/// starts a new segment.
 fn lose_transaction_index() -> (Node, Commands) {
     let mut node = Node::start_with(&[&SETTINGS[..], &[("log.cleaner.backoff.ms", "20")]].concat());
     let ottla = Commands(node.address());
@@ -254,20 +275,34 @@ fn lose_transaction_index() -> (Node, Commands) {
             marker,
         ];
         fs::write(data.join(SEGMENT), bytes.concat()).unwrap();
-        fs::write(data.join("recovery-point-offset-checkpoint"), "0\n1\nt 0 3\n").unwrap();
+        fs::write(
+            data.join("recovery-point-offset-checkpoint"),
+            "0\n1\nt 0 3\n",
+        )
+        .unwrap();
     });
     let ottla = Commands(node.address());
     ottla.ok("topic alter t -c segment.ms=1");
-    wait_until(|| ottla.succeeds("produce t -k other later") && segments(&node.data().join("t-0")).len() > 1);
+    wait_until(|| {
+        ottla.succeeds("produce t -k other later") && segments(&node.data().join("t-0")).len() > 1
+    });
     ottla.ok("topic alter t -c segment.ms=1d");
     let all = ottla.ok(READ_UNCOMMITTED);
     assert!(all.starts_with("committed\naborted\n"), "{all}");
-    assert!(!node.data().join(SEGMENT).with_extension("txnindex").exists());
+    assert!(
+        !node
+            .data()
+            .join(SEGMENT)
+            .with_extension("txnindex")
+            .exists()
+    );
     (node, ottla)
 }
 
 fn segments(dir: &Path) -> Vec<PathBuf> {
-    let paths = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    let paths = fs::read_dir(dir)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
     paths
         .filter(|path| path.extension().is_some_and(|end| end == "log"))
         .collect()
@@ -276,8 +311,17 @@ fn segments(dir: &Path) -> Vec<PathBuf> {
 #[test]
 fn a_missing_transaction_index_does_not_expose_aborted_records() {
     let (node, ottla) = lose_transaction_index();
-    assert!(ottla.ok("consume t --exit").starts_with("committed\nlater\n"));
-    assert!(node.data().join(SEGMENT).with_extension("txnindex").exists());
+    assert!(
+        ottla
+            .ok("consume t --exit")
+            .starts_with("committed\nlater\n")
+    );
+    assert!(
+        node.data()
+            .join(SEGMENT)
+            .with_extension("txnindex")
+            .exists()
+    );
     assert!(ottla.ok("scrub").contains("no damage"));
 }
 

@@ -32,7 +32,9 @@ fn on_terminal(arguments: &str) -> String {
     let mut bytes = Vec::new();
     // A terminal reports its end as an error.
     let _ = File::from(terminal.master).read_to_end(&mut bytes);
-    let text = String::from_utf8(bytes).expect("text").replace("\r\n", "\n");
+    let text = String::from_utf8(bytes)
+        .expect("text")
+        .replace("\r\n", "\n");
     text.replace("\x1b[1m", "").replace("\x1b[0m", "")
 }
 
@@ -59,10 +61,16 @@ fn commands_and_tools_escape_names_and_records() {
         (format!("group list -o json {server}"), ESCAPED_GROUP),
         (format!("group describe {GROUP} {server}"), ESCAPED_GROUP),
         (format!("group delete {GROUP} {server}"), ESCAPED_GROUP),
-        (format!("group describe {GROUP}2 {server}"), r"g\u001b]0;title"),
+        (
+            format!("group describe {GROUP}2 {server}"),
+            r"g\u001b]0;title",
+        ),
         (format!("top {server}"), ESCAPED_GROUP),
         (format!("kafka-groups --list {server}"), ESCAPED_GROUP),
-        (format!("kafka-consumer-groups --list {server}"), ESCAPED_GROUP),
+        (
+            format!("kafka-consumer-groups --list {server}"),
+            ESCAPED_GROUP,
+        ),
         (
             format!("kafka-consumer-groups --describe --all-groups {server}"),
             ESCAPED_GROUP,
@@ -80,7 +88,10 @@ fn commands_and_tools_escape_names_and_records() {
     ] {
         let text = on_terminal(&arguments);
         let has_control = text.contains(|c: char| c.is_control() && !matches!(c, '\n' | '\t'));
-        assert!(text.contains(expected) && !has_control, "{arguments:?}: {text:?}");
+        assert!(
+            text.contains(expected) && !has_control,
+            "{arguments:?}: {text:?}"
+        );
     }
     // Pipes get the exact bytes of records, and the exact output of Kafka's tools.
     assert_eq!(ottla.ok("consume t -e"), "a\x1b[2J\u{9b}\n");

@@ -20,7 +20,8 @@ use crate::sasl;
 
 const SUPER_USERS: (&str, &str) = ("super.users", "User:alice;User:ANONYMOUS");
 
-/// Returns the preview of a change, once the node has applied the earlier changes on which it depends.
+/// Returns the preview of a change, once the node has applied the earlier changes on which it
+/// depends.
 pub(super) fn wait_for_preview(page: &mut Browser, name: &str, change: &Value) -> Value {
     let route = format!("{name}/preview");
     until(&route, || page.change(&route, change).status != 404);
@@ -46,7 +47,9 @@ fn run(node: &Node, response: &Value) -> Output {
         node.address()
     );
     let mut shell = Command::new("/bin/sh");
-    shell.env_clear().env("PROGRAM", env!("CARGO_BIN_EXE_ottla"));
+    shell
+        .env_clear()
+        .env("PROGRAM", env!("CARGO_BIN_EXE_ottla"));
     shell.args(["-c", &script]).output().unwrap()
 }
 
@@ -72,9 +75,12 @@ fn grant(user: &str, permission: &str, resource_type: &str, name: &str, operatio
 #[test]
 fn a_denial_is_explained_and_allowed() {
     let node = sasl::start(&[HERE, AUTHORIZER, SUPER_USERS]);
-    let (mut page, mut bob) = (Browser::logged_in(&node, "alice", "secret"), log_in_bob(&node));
-    let topic =
-        MetadataRequestTopic::default().with_name(Some(TopicName(StrBytes::from_static_str("orders"))));
+    let (mut page, mut bob) = (
+        Browser::logged_in(&node, "alice", "secret"),
+        log_in_bob(&node),
+    );
+    let topic = MetadataRequestTopic::default()
+        .with_name(Some(TopicName(StrBytes::from_static_str("orders"))));
     let request = MetadataRequest::default()
         .with_topics(Some(vec![topic]))
         .with_allow_auto_topic_creation(false);
@@ -113,7 +119,11 @@ fn a_denial_is_explained_and_allowed() {
         b"allowed by: bob may write topic:orders\n"
     );
 
-    apply(&mut page, "create-acls", &grant("*", "deny", "topic", "*", "all"));
+    apply(
+        &mut page,
+        "create-acls",
+        &grant("*", "deny", "topic", "*", "all"),
+    );
     wait_for_total(
         &mut page,
         "acls?principal=bob&resource_type=topic&resource=orders",
@@ -126,7 +136,9 @@ fn a_denial_is_explained_and_allowed() {
         &grant("bob", "allow", "topic", "x", "read"),
     );
     assert!(
-        preview["consequences"].to_string().contains("everyone may not"),
+        preview["consequences"]
+            .to_string()
+            .contains("everyone may not"),
         "{preview}"
     );
 }
@@ -135,7 +147,8 @@ fn a_denial_is_explained_and_allowed() {
 fn previews_warn_of_lost_access() {
     let node = sasl::start(&[HERE, AUTHORIZER, ("allow.everyone.if.no.acl.found", "true")]);
     let mut page = Browser::logged_in(&node, "bob", "b");
-    let warnings = |preview: &Value, part: &str| preview["consequences"].to_string().matches(part).count();
+    let warnings =
+        |preview: &Value, part: &str| preview["consequences"].to_string().matches(part).count();
     let preview = wait_for_preview(
         &mut page,
         "create-acls",
@@ -165,7 +178,10 @@ fn previews_warn_of_lost_access() {
     let own = wait_for_total(&mut page, "acls", 1)[0].take();
     let preview = wait_for_preview(&mut page, "delete-acls", &own);
     assert_eq!(
-        (warnings(&preview, "cannot undo"), warnings(&preview, "opens it")),
+        (
+            warnings(&preview, "cannot undo"),
+            warnings(&preview, "opens it")
+        ),
         (0, 1)
     );
 
@@ -177,7 +193,10 @@ fn previews_warn_of_lost_access() {
     assert_eq!(preview["consequences"], json!([]));
     wait_for_total(&mut page, "acls", 2);
     assert_eq!(
-        warnings(&wait_for_preview(&mut page, "delete-acls", &own), "cannot undo"),
+        warnings(
+            &wait_for_preview(&mut page, "delete-acls", &own),
+            "cannot undo"
+        ),
         1
     );
     // As a filter, `any` would match every ACL of the principal.
@@ -191,8 +210,7 @@ fn previews_warn_of_lost_access() {
 
 #[test]
 fn a_change_that_locks_out_the_brokers_needs_a_confirmation() {
-    let login =
-        r#"org.apache.kafka.common.security.scram.ScramLoginModule required username="node" password="n";"#;
+    let login = r#"org.apache.kafka.common.security.scram.ScramLoginModule required username="node" password="n";"#;
     let node = sasl::start(&[
         HERE,
         AUTHORIZER,
@@ -211,7 +229,11 @@ fn a_change_that_locks_out_the_brokers_needs_a_confirmation() {
         );
     }
     let preview = wait_for_preview(&mut page, "delete-user", &json!({"user": "node"}));
-    assert!(preview["consequences"].to_string().contains("stops replication"));
+    assert!(
+        preview["consequences"]
+            .to_string()
+            .contains("stops replication")
+    );
 
     let rule = |permission| grant("node", permission, "cluster", "", "cluster_action");
     assert_eq!(
@@ -221,7 +243,11 @@ fn a_change_that_locks_out_the_brokers_needs_a_confirmation() {
     let allowed = wait_for_total(&mut page, "acls", 1)[0].take();
     for (name, change) in [("create-acls", rule("deny")), ("delete-acls", allowed)] {
         let preview = wait_for_preview(&mut page, name, &change);
-        assert!(preview["consequences"].to_string().contains("ClusterAction"));
+        assert!(
+            preview["consequences"]
+                .to_string()
+                .contains("ClusterAction")
+        );
         assert_eq!(preview["confirm"], "node");
     }
 }
@@ -295,7 +321,11 @@ fn responses_contain_no_passwords_and_no_token_secrets() {
     ]);
     let mut page = Browser::logged_in(&node, "alice", "secret");
     for (name, password) in [("create-user", "marker-1"), ("change-password", "marker-2")] {
-        let applied = apply(&mut page, name, &json!({"user": "carol", "password": password}));
+        let applied = apply(
+            &mut page,
+            name,
+            &json!({"user": "carol", "password": password}),
+        );
         assert!(!applied.to_string().contains("marker"), "{applied}");
         until("both mechanisms are stored", || {
             page.get("users").json()["items"][0]["mechanisms"][1].is_string()
@@ -353,5 +383,8 @@ fn a_misspelled_principal_has_no_command() {
     let mut page = Browser::logged_in(&node, "alice", "secret");
     let rule = wait_for_total(&mut page, "acls", 1)[0].take();
     // `ottla acl remove user:bob` would remove the ACLs of `User:bob`.
-    assert_eq!(wait_for_preview(&mut page, "delete-acls", &rule)["command"], "");
+    assert_eq!(
+        wait_for_preview(&mut page, "delete-acls", &rule)["command"],
+        ""
+    );
 }

@@ -1,5 +1,6 @@
-//! Attacks on the console of a broker process. Its memory stays within the limit of `docs/operating/console-limits.md`, an administrator can
-//! work, and the metrics and the probes are served.
+//! Attacks on the console of a broker process. Its memory stays within the limit of
+//! `docs/operating/console-limits.md`, an administrator can work, and the metrics and the probes
+//! are served.
 
 use std::collections::VecDeque;
 use std::io::{Read, Write};
@@ -20,10 +21,10 @@ use crate::node::Node;
 use crate::records::{batch, create_topic};
 
 const SMALL_BUDGET: (&str, &str) = ("ottla.console.memory.bytes", "67108864");
-/// The share of one user in the small budget, and a margin for the connections and the administrator.
+/// The share of one user in the small budget, and a margin for the connections and the
+/// administrator.
 const SMALL_GROWTH_BYTES_MAX: usize = (32 + 16) << 20;
-const USERS: &str =
-    r#"org.apache.kafka.common.security.plain.PlainLoginModule required user_admin="a" user_mallory="m";"#;
+const USERS: &str = r#"org.apache.kafka.common.security.plain.PlainLoginModule required user_admin="a" user_mallory="m";"#;
 
 struct Target {
     process: Running,
@@ -37,7 +38,10 @@ struct Target {
 
 impl Target {
     fn start(growth_bytes_max: usize, more: &[(&str, &str)]) -> Self {
-        let (folder, addresses) = (tempfile::tempdir().unwrap(), [(); 3].map(|()| free_address()));
+        let (folder, addresses) = (
+            tempfile::tempdir().unwrap(),
+            [(); 3].map(|()| free_address()),
+        );
         let settings = [
             (
                 "listeners",
@@ -115,7 +119,11 @@ impl Target {
             (self.probes, "/live"),
             (self.probes, "/started"),
         ] {
-            assert_eq!(get_as(address, "localhost", path).status, 200, "{attack}: {path}");
+            assert_eq!(
+                get_as(address, "localhost", path).status,
+                200,
+                "{attack}: {path}"
+            );
         }
         self.check_memory(attack);
         println!(
@@ -124,8 +132,8 @@ impl Target {
         );
     }
 
-    /// Returns true when the response contains `mark`, or false when the node reports that it is overloaded. Any other error
-    /// means that the attack has not happened. Reads nothing.
+    /// Returns true when the response contains `mark`, or false when the node reports that it is
+    /// overloaded. Any other error means that the attack has not happened. Reads nothing.
     fn is_served(&self, attack: &str, connection: &TcpStream, mark: &str) -> bool {
         let (mut buffer, mut text) = (vec![0; 64 << 10], String::new());
         until(attack, || {
@@ -165,8 +173,8 @@ fn bomb(value: &[u8]) -> Bytes {
 /// Part of every record in a response.
 const RECORD: &str = r#""timestamp_ms""#;
 
-/// Starts a node whose topic `bombs` has the batch in each of two partitions. Its limit is the share of one user in the default
-/// budget, and the working memory of each thread for scans.
+/// Starts a node whose topic `bombs` has the batch in each of two partitions. Its limit is the
+/// share of one user in the default budget, and the working memory of each thread for scans.
 fn with_bombs(records: &Bytes) -> Target {
     let threads = if thread::available_parallelism().unwrap().get() < 4 {
         1
@@ -186,19 +194,33 @@ fn with_bombs(records: &Bytes) -> Target {
 #[test]
 fn compression_bombs_in_unread_responses() {
     let letters = bomb(&vec![b'a'; 30_000_000]);
-    // Each control character is six bytes of JSON, and each nested array of MessagePack would be an allocation.
+    // Each control character is six bytes of JSON, and each nested array of MessagePack would be an
+    // allocation.
     let controls = bomb(&vec![1; 4 << 20]);
     let nested = [vec![0x91; 49], vec![0xc0]].concat().repeat(40_000);
     let arrays = bomb(&[b"\xdc\x9c\x40", &nested[..]].concat());
     let search = Some(json!({"topic": "bombs"}));
     let export = Some(json!({"search": search, "format": "csv"}));
-    let copy = json!({"topic": "bombs", "records": [{"partition": 0, "offset": "0"}], "to": "orders"});
+    let copy =
+        json!({"topic": "bombs", "records": [{"partition": 0, "offset": "0"}], "to": "orders"});
     let copy = Some(json!({"change": copy}));
     let record = "record?topic=bombs&partition=0&offset=0&value_encoding=text";
     for (records, count, route, body, mark) in [
         (&letters, 16, "records/search", &search, RECORD),
-        (&letters, 8, "records/export", &export, "too large for an export"),
-        (&letters, 16, "changes/send-again/preview", &copy, r#""summary""#),
+        (
+            &letters,
+            8,
+            "records/export",
+            &export,
+            "too large for an export",
+        ),
+        (
+            &letters,
+            16,
+            "changes/send-again/preview",
+            &copy,
+            r#""summary""#,
+        ),
         (&controls, 10, record, &None, RECORD),
         (&arrays, 0, "records/search", &search, RECORD),
     ] {
@@ -224,9 +246,10 @@ fn compression_bombs_in_unread_responses() {
 fn compression_bombs_in_unread_tails() {
     let letters = bomb(&vec![b'a'; 30_000_000]);
     let target = with_bombs(&letters);
-    let request = target
-        .user(3, "mallory")
-        .request("POST", "records/tail", r#"{"topic": "bombs"}"#);
+    let request =
+        target
+            .user(3, "mallory")
+            .request("POST", "records/tail", r#"{"topic": "bombs"}"#);
     let tails = flood(target.console, 16, &request);
     for tail in &tails {
         assert!(target.is_served("tails", tail, r#""is_ready":true"#));
@@ -263,7 +286,8 @@ fn streams_bodies_connections_and_wrong_passwords() {
     drop(streams);
 
     let scrape = "GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n";
-    let held = [target.console, target.metrics, target.probes].map(|address| flood(address, 80, scrape));
+    let held =
+        [target.console, target.metrics, target.probes].map(|address| flood(address, 80, scrape));
     target.check("connections");
     drop(held);
 
@@ -276,7 +300,8 @@ fn streams_bodies_connections_and_wrong_passwords() {
     target.check("wrong passwords");
 }
 
-/// Opens empty connections without a pause while `work` runs. It starts once the node has closed 100 of them.
+/// Opens empty connections without a pause while `work` runs. It starts once the node has closed
+/// 100 of them.
 fn while_flooded(address: SocketAddr, work: impl FnOnce() + Send) {
     let mut open = VecDeque::from(flood(address, 80, ""));
     let mut replace_oldest = || {
@@ -297,11 +322,15 @@ fn while_flooded(address: SocketAddr, work: impl FnOnce() + Send) {
 fn scrapes_and_probes_during_a_flood_from_their_own_address() {
     let target = Target::start(SMALL_GROWTH_BYTES_MAX, &[]);
     for (address, path) in [(target.metrics, "/metrics"), (target.probes, "/live")] {
-        let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-        // The flood can close a connection before the node has read its request, but not afterwards.
+        let request =
+            format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+        // The flood can close a connection before the node has read its request, but not
+        // afterwards.
         let is_served = || {
             let mut response = String::new();
-            flood(address, 1, &request)[0].read_to_string(&mut response).ok();
+            flood(address, 1, &request)[0]
+                .read_to_string(&mut response)
+                .ok();
             response.starts_with("HTTP/1.1 200")
         };
         while_flooded(address, || (0..10).for_each(|_| until(path, is_served)));
@@ -327,7 +356,10 @@ impl HangingProvider {
             (200, document)
         });
         issuer.get_or_init(|| discovery.url.clone());
-        Self { endpoint, discovery }
+        Self {
+            endpoint,
+            discovery,
+        }
     }
 
     fn start_target(&self) -> Target {
@@ -354,7 +386,11 @@ fn callback(mut visitor: Browser) -> String {
     let started = visitor.post("login/oidc", &json!({})).json();
     let mut parameters = started["url"].as_str().unwrap().split('&');
     let state = parameters.find(|parameter| parameter.starts_with("state="));
-    visitor.request("GET", &format!("login/callback?code=c&{}", state.unwrap()), "")
+    visitor.request(
+        "GET",
+        &format!("login/callback?code=c&{}", state.unwrap()),
+        "",
+    )
 }
 
 fn assert_provider_has_failed(callback: TcpStream) {
@@ -391,7 +427,11 @@ fn a_running_login_survives_a_flood_from_its_own_address() {
 
 #[test]
 fn the_port_of_an_open_console_serves_metrics_and_other_addresses() {
-    let node = Node::start_with(&[HERE, SMALL_BUDGET, ("ottla.console.trusted.proxies", "127.0.0.1")]);
+    let node = Node::start_with(&[
+        HERE,
+        SMALL_BUDGET,
+        ("ottla.console.trusted.proxies", "127.0.0.1"),
+    ]);
     create_topic(&mut node.client(), "t");
     let (mut attacker, mut other) = (Browser::open(&node), Browser::open(&node));
     attacker.set("x-forwarded-for", "127.0.0.2");

@@ -11,7 +11,10 @@ use crate::records::{batch, create_topic};
 fn each_attempt_is_one_line_that_a_name_cannot_break() {
     let (folder, address) = (tempfile::tempdir().unwrap(), free_address());
     let console = format!("--override=ottla.console.listeners={address}");
-    let node = Running::start(folder.path(), &[&FREE_PORTS[..], &[console.as_str()]].concat());
+    let node = Running::start(
+        folder.path(),
+        &[&FREE_PORTS[..], &[console.as_str()]].concat(),
+    );
     let mut page = Browser::at(address.parse().unwrap());
     let created = json!({"topic": "t", "settings": {"retention.ms": "1000"}});
     page.change("create-topic/preview", &created).json();
@@ -39,20 +42,27 @@ fn each_attempt_is_one_line_that_a_name_cannot_break() {
         "{refused}"
     );
     assert!(!refused.contains(r#"result="applied""#), "{refused}");
-    assert!(!log.contains("\nforged") && !log.contains('\u{1b}'), "{log}");
+    assert!(
+        !log.contains("\nforged") && !log.contains('\u{1b}'),
+        "{log}"
+    );
 }
 
 #[test]
 fn changes_and_exports_are_logged_at_every_log_level() {
     let (folder, address) = (tempfile::tempdir().unwrap(), free_address());
     let console = format!("--override=ottla.console.listeners={address}");
-    let node = Running::start(folder.path(), &[&FREE_PORTS[..], &[console.as_str()]].concat());
+    let node = Running::start(
+        folder.path(),
+        &[&FREE_PORTS[..], &[console.as_str()]].concat(),
+    );
     let mut page = Browser::at(address.parse().unwrap());
     for logger in ["root", "ottla.console"] {
         let level = json!({"broker": 1, "logger": logger, "level": "FATAL"});
         page.change("set-log-level/apply", &level).json();
     }
-    page.change("create-topic/apply", &json!({"topic": "t"})).json();
+    page.change("create-topic/apply", &json!({"topic": "t"}))
+        .json();
     let export = json!({"search": {"topic": "t", "filter": "a\nb", "limit": 7}, "format": "csv"});
     assert_eq!(page.post("records/export", &export).status, 200);
 
@@ -79,7 +89,10 @@ fn changes_and_exports_are_logged_at_every_log_level() {
 fn an_export_logs_the_offsets_of_its_cursor_and_its_whole_filter() {
     let (folder, address) = (tempfile::tempdir().unwrap(), free_address());
     let console = format!("--override=ottla.console.listeners={address}");
-    let node = Running::start(folder.path(), &[&FREE_PORTS[..], &[console.as_str()]].concat());
+    let node = Running::start(
+        folder.path(),
+        &[&FREE_PORTS[..], &[console.as_str()]].concat(),
+    );
     let topic = create_topic(&mut node.client(), "t");
     produce(&mut node.client(), &topic, batch(&["a", "b", "c"]));
     let mut page = Browser::at(address.parse().unwrap());
@@ -109,14 +122,20 @@ fn refused_attempts_have_a_few_short_lines_and_then_a_count() {
     let node = Running::start(folder.path(), &arguments);
     let mut page = Browser::at(address.parse().unwrap());
     let export = json!({"search": {"topic": "t"}, "format": "csv"});
-    assert_eq!(page.post("records/export", &export).error(), "403 forbidden");
+    assert_eq!(
+        page.post("records/export", &export).error(),
+        "403 forbidden"
+    );
     for _ in 0..29 {
         let change = json!({"topic": "\u{1b}".repeat(2000)});
         assert_eq!(page.change("create-topic/apply", &change).status, 403);
     }
 
     let log = node.stop_and_read_log();
-    let lines = Vec::from_iter(log.lines().filter(|line| line.contains("ottla_console::audit")));
+    let lines = Vec::from_iter(
+        log.lines()
+            .filter(|line| line.contains("ottla_console::audit")),
+    );
     assert!(
         lines[0].contains(r#"resource="topic/t" filter="" result="User:guest lacks"#),
         "{log}"
@@ -133,12 +152,16 @@ fn refused_attempts_have_a_few_short_lines_and_then_a_count() {
 fn passwords_are_not_logged() {
     let (folder, address) = (tempfile::tempdir().unwrap(), free_address());
     let console = format!("--override=ottla.console.listeners={address}");
-    let node = Running::start(folder.path(), &[&FREE_PORTS[..], &[console.as_str()]].concat());
+    let node = Running::start(
+        folder.path(),
+        &[&FREE_PORTS[..], &[console.as_str()]].concat(),
+    );
     let mut page = Browser::at(address.parse().unwrap());
     let login = |user: &str| json!({"user": user, "password": "marker-password"});
     page.change("create-user/apply", &login("carol")).json();
     assert_eq!(
-        page.change("change-password/apply", &login("unknown")).status,
+        page.change("change-password/apply", &login("unknown"))
+            .status,
         404
     );
 
@@ -154,8 +177,12 @@ fn passwords_are_not_logged() {
 fn a_group_id_cannot_break_the_line_of_an_attempt() {
     let (folder, address) = (tempfile::tempdir().unwrap(), free_address());
     let console = format!("--override=ottla.console.listeners={address}");
-    let node = Running::start(folder.path(), &[&FREE_PORTS[..], &[console.as_str()]].concat());
-    Browser::at(address.parse().unwrap()).change("delete-group/apply", &json!({"group": "a\nforged"}));
+    let node = Running::start(
+        folder.path(),
+        &[&FREE_PORTS[..], &[console.as_str()]].concat(),
+    );
+    Browser::at(address.parse().unwrap())
+        .change("delete-group/apply", &json!({"group": "a\nforged"}));
     let log = node.stop_and_read_log();
     assert!(
         log.contains(r#"resource="group/a\nforged""#) && !log.contains("\nforged"),

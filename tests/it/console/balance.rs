@@ -7,7 +7,8 @@ use super::cluster::apply;
 use super::{Browser, HERE};
 use crate::acls::{self, ALLOW, AUTHORIZER, CLUSTER, DENY, DESCRIBE, LITERAL, TOPIC};
 use crate::cluster::{
-    NO_RETENTION, controller_with, create_with, free_address, join_with, until, wait_until_led, write,
+    NO_RETENTION, controller_with, create_with, free_address, join_with, until, wait_until_led,
+    write,
 };
 use crate::node::Node;
 use crate::records::{Topic, create_topic};
@@ -99,7 +100,9 @@ impl Drop for Cluster {
 /// Returns the number of replicas of each broker, `before` or `after` the plan.
 fn replicas(status: &Value, time: &str) -> Value {
     let brokers = status["brokers"].as_array().unwrap().iter();
-    brokers.map(|broker| broker[time]["replicas"].clone()).collect()
+    brokers
+        .map(|broker| broker[time]["replicas"].clone())
+        .collect()
 }
 
 #[test]
@@ -115,10 +118,17 @@ fn a_broker_is_filled_and_another_one_is_removed() {
     );
     assert!(idle["deviation_percent"].as_f64() > Some(5.0), "{idle}");
 
-    apply(&mut cluster.page, "pause-balancer", &json!({"is_paused": true}));
+    apply(
+        &mut cluster.page,
+        "pause-balancer",
+        &json!({"is_paused": true}),
+    );
     let fill = json!({"scope": {"fill": [4]}, "rate_bytes_per_s": "1000000"});
     let preview = apply(&mut cluster.page, "balance", &fill);
-    assert_eq!(preview["command"], "ottla balance run --to=4 --rate=1000000");
+    assert_eq!(
+        preview["command"],
+        "ottla balance run --to=4 --rate=1000000"
+    );
     assert!(
         preview["consequences"].to_string().contains("is paused"),
         "{preview}"
@@ -133,7 +143,11 @@ fn a_broker_is_filled_and_another_one_is_removed() {
         json!([["fill broker 4"], "paused", [6, 6, 0]])
     );
     assert_eq!(paused["planned"]["total"], replicas(&paused, "after")[2]);
-    apply(&mut cluster.page, "pause-balancer", &json!({"is_paused": false}));
+    apply(
+        &mut cluster.page,
+        "pause-balancer",
+        &json!({"is_paused": false}),
+    );
     let filled = replicas(&cluster.wait_until_idle(), "before");
     assert!(filled[2].as_u64() >= Some(3), "{filled}");
 
@@ -217,7 +231,10 @@ fn impossible_requests_change_nothing() {
     }
     let settings = cluster.page.get("cluster/settings?broker=3").json();
     let mut names = settings["settings"].as_array().unwrap().iter();
-    assert!(names.all(|one| one["source"] != "cluster" || !one["name"].to_string().contains("balancer")));
+    assert!(
+        names
+            .all(|one| one["source"] != "cluster" || !one["name"].to_string().contains("balancer"))
+    );
     assert_eq!(cluster.page.get("balance").json()["is_idle"], true);
 }
 
@@ -271,7 +288,13 @@ fn a_stop_cancels_the_moves_and_removes_only_the_throttles_of_the_balancer() {
         json!([[], [], {"4": 1}, [1, 1, 0]])
     );
     assert_eq!(status["brokers"][0]["state"], "active");
-    assert!(!cluster.page.get("topic/settings?topic=t").body.contains("0:4"));
+    assert!(
+        !cluster
+            .page
+            .get("topic/settings?topic=t")
+            .body
+            .contains("0:4")
+    );
 }
 
 #[test]
@@ -280,11 +303,17 @@ fn maintenance_moves_the_leaders_and_locks_the_other_replicas() {
     let topic = cluster.create("t", &[4, 3, 2], 2);
     let begin = |broker: i32| json!({"broker": broker, "duration_ms": "3600000"});
     let preview = apply(&mut cluster.page, "begin-maintenance", &begin(4));
-    assert_eq!(preview["command"], "ottla broker maintenance begin 4 --for=3600s");
+    assert_eq!(
+        preview["command"],
+        "ottla broker maintenance begin 4 --for=3600s"
+    );
     wait_until_led(&[&cluster.nodes[2]], &topic, 3, &[2, 3, 4]);
     let brokers = cluster.page.get("cluster").json()["brokers"].clone();
     let until_ms = |index: usize| &brokers[index]["directives"]["maintenance_until_ms"];
-    assert!(until_ms(2).is_string() && until_ms(1).is_null(), "{brokers}");
+    assert!(
+        until_ms(2).is_string() && until_ms(1).is_null(),
+        "{brokers}"
+    );
     cluster.refuse(
         "begin-maintenance",
         &begin(2),
@@ -305,7 +334,8 @@ fn a_log_directory_is_emptied_and_used_again() {
         create_topic(&mut node.client(), name);
     }
     let mut page = Browser::open(&node);
-    let disk = |page: &mut Browser| page.get("cluster/reports").json()["reports"][0]["disks"][1].clone();
+    let disk =
+        |page: &mut Browser| page.get("cluster/reports").json()["reports"][0]["disks"][1].clone();
     assert_eq!(disk(&mut page)["replicas"], 1);
     let change = json!({"broker": 1, "log_dir": format!("{drained}/")});
     apply(&mut page, "decommission", &change);
@@ -318,7 +348,9 @@ fn a_log_directory_is_emptied_and_used_again() {
         json!([drained])
     );
     apply(&mut page, "cancel-decommission", &change);
-    until("the cordon is removed", || disk(&mut page)["state"] == "online");
+    until("the cordon is removed", || {
+        disk(&mut page)["state"] == "online"
+    });
 }
 
 #[test]
@@ -335,7 +367,9 @@ fn a_hidden_topic_denies_the_status() {
     add(TOPIC, "*", ALL, ALLOW);
     add(CLUSTER, "kafka-cluster", ALL, ALLOW);
     create_topic(&mut node.client(), "public");
-    until("the user has the ACLs", || page.get("balance").status == 200);
+    until("the user has the ACLs", || {
+        page.get("balance").status == 200
+    });
     create_topic(&mut node.client(), "secret");
     let refused = page.get("balance");
     assert!(
@@ -353,14 +387,24 @@ fn a_failure_of_the_driver_is_shown() {
     let mut cluster = Cluster::start(&[AUTHORIZER, ("allow.everyone.if.no.acl.found", "true")]);
     cluster.create("t", &[2], 1);
     let acls = [DESCRIBE, DESCRIBE_CONFIGS].map(|operation| {
-        acls::acl(TOPIC, "t", LITERAL, operation, ALLOW).with_principal(StrBytes::from_static_str("User:*"))
+        acls::acl(TOPIC, "t", LITERAL, operation, ALLOW)
+            .with_principal(StrBytes::from_static_str("User:*"))
     });
-    assert_eq!(acls::create(&mut cluster.nodes[2].client(), acls.into()), [0, 0]);
+    assert_eq!(
+        acls::create(&mut cluster.nodes[2].client(), acls.into()),
+        [0, 0]
+    );
     until("the console has the ACLs", || {
-        cluster.page.change("stop-balancer/preview", &json!({})).status == 403
+        cluster
+            .page
+            .change("stop-balancer/preview", &json!({}))
+            .status
+            == 403
     });
     apply(&mut cluster.page, "decommission", &json!({"broker": 2}));
-    let failing = cluster.wait_for("the driver fails", |status| status["driver_error"].is_string());
+    let failing = cluster.wait_for("the driver fails", |status| {
+        status["driver_error"].is_string()
+    });
     assert!(
         failing["driver_error"]
             .to_string()

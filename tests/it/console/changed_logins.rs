@@ -1,4 +1,5 @@
-//! Sends the requests that need no login with pseudorandom changes. Each gets a response, and none an internal error.
+//! Sends the requests that need no login with pseudorandom changes. Each gets a response, and none
+//! an internal error.
 
 use std::env;
 
@@ -21,7 +22,10 @@ fn changed_password_logins_cause_no_internal_error() {
     page.set("x-forwarded-proto", "http");
 
     let password = json!({"username": "alice", "password": "secret"}).to_string();
-    send_changed(&page, &[("POST", "login", &password), ("GET", "session", "")]);
+    send_changed(
+        &page,
+        &[("POST", "login", &password), ("GET", "session", "")],
+    );
 }
 
 #[test]
@@ -31,7 +35,10 @@ fn changed_openid_logins_cause_no_internal_error() {
     let callback = provider.authorize(&mut page, |claims| provider.sign(&claims));
 
     let start = json!({"return_to": "#/topics"}).to_string();
-    send_changed(&page, &[("POST", "login/oidc", &start), ("GET", &callback, "")]);
+    send_changed(
+        &page,
+        &[("POST", "login/oidc", &start), ("GET", &callback, "")],
+    );
 }
 
 /// Changes one part of a request at a time: the route, the body, a header or a cookie.
@@ -55,6 +62,10 @@ fn send_changed(page: &Browser, requests: &[(&str, &str, &str)]) {
         *part = String::from_utf8_lossy(&changed).replace(['\r', '\n'], " ");
 
         let request = page.request(method, &route, &body);
-        assert_ne!(page.exchange(method, &route, &body).status, 500, "{request}");
+        assert_ne!(
+            page.exchange(method, &route, &body).status,
+            500,
+            "{request}"
+        );
     }
 }

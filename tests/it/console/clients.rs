@@ -1,6 +1,8 @@
 //! Tests of the routes for clients, refusals, telemetry, history and lineage.
 
-use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use kafka_protocol::messages::{
     GetTelemetrySubscriptionsRequest, IncrementalAlterConfigsRequest, MetadataRequest,
 };
@@ -10,7 +12,9 @@ use serde_json::{Value, json};
 use super::{Browser, HERE, produce};
 use crate::acls::{self, ALLOW, AUTHORIZER, CLUSTER, DENY, DESCRIBE, LITERAL, READ, TOPIC, WRITE};
 use crate::client::Client;
-use crate::cluster::{controller_with, create_with, free_address, join_with, until, wait_until_led};
+use crate::cluster::{
+    controller_with, create_with, free_address, join_with, until, wait_until_led,
+};
 use crate::node::Node;
 use crate::records::{batch, batch_of, create_topic, fetch_request, produce_request};
 use crate::sasl;
@@ -42,7 +46,8 @@ fn grant(
     assert_eq!(acls::create(admin, vec![acl]), [0]);
 }
 
-/// Starts a controller and the brokers 2 and 3. Broker 2 has the console and the user `guest`, and no partitions.
+/// Starts a controller and the brokers 2 and 3. Broker 2 has the console and the user `guest`, and
+/// no partitions.
 fn start_cluster() -> [Node; 3] {
     let common = [AUTHORIZER, ("super.users", "User:ANONYMOUS")];
     let with_login = [
@@ -65,7 +70,8 @@ fn start_cluster() -> [Node; 3] {
     [console, join_with(&at, "3", &common), controller]
 }
 
-/// `shop` writes `orders`, which `billing` turns into `invoices`. Both also write `secret`, which `guest` may not describe.
+/// `shop` writes `orders`, which `billing` turns into `invoices`. Both also write `secret`, which
+/// `guest` may not describe.
 fn send_traffic(console: &Node, leader: &Node) {
     let mut admin = console.client();
     grant(
@@ -107,7 +113,11 @@ fn clients_of_other_brokers_are_listed_without_hidden_topics() {
     let mut page = Browser::logged_in(console, "guest", "p");
     let mut get = |route: &str| {
         let response = page.get(route);
-        assert!(!response.body.contains("secret"), "{route}: {}", response.body);
+        assert!(
+            !response.body.contains("secret"),
+            "{route}: {}",
+            response.body
+        );
         response.json()
     };
     let found = get("clients?filter=invoices");
@@ -130,12 +140,18 @@ fn clients_of_other_brokers_are_listed_without_hidden_topics() {
             .any(|row| row["client_id"] == "shop" && row["writes"]["records"] == 2),
         "{producers}"
     );
-    assert_eq!(producers["refusals"][0]["client"]["principal"], "User:guest");
+    assert_eq!(
+        producers["refusals"][0]["client"]["principal"],
+        "User:guest"
+    );
     let history = get("history?metrics=topic_bytes_in,node_produce_p99_ms&subject=orders");
     assert_eq!(history["series"].as_array().unwrap().len(), 3, "{history}");
     check_lineage(&mut get);
 
-    assert_eq!(get("refusals?filter=guest")["items"][0]["is_allowed_now"], false);
+    assert_eq!(
+        get("refusals?filter=guest")["items"][0]["is_allowed_now"],
+        false
+    );
     grant(&mut admin, "User:guest", TOPIC, "orders", WRITE, ALLOW);
     until("the refusal is allowed", || {
         get("refusals?filter=orders")["items"][0]["is_allowed_now"] == true

@@ -1,12 +1,13 @@
-//! Tests of the routes for brokers, reassignments and transactions. They change another broker than that of the console.
+//! Tests of the routes for brokers, reassignments and transactions. They change another broker than
+//! that of the console.
 
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
 use kafka_protocol::messages::{
-    AddPartitionsToTxnRequest, AlterPartitionReassignmentsRequest, InitProducerIdRequest, TopicName,
-    TransactionalId,
+    AddPartitionsToTxnRequest, AlterPartitionReassignmentsRequest, InitProducerIdRequest,
+    TopicName, TransactionalId,
 };
 use kafka_protocol::protocol::StrBytes;
 use serde_json::{Value, json};
@@ -14,7 +15,9 @@ use serde_json::{Value, json};
 use super::{Browser, HERE};
 use crate::acls::{self, ALLOW, AUTHORIZER, DESCRIBE, LITERAL, READ, TOPIC};
 use crate::client::Client;
-use crate::cluster::{controller_with, create_with, free_address, join_with, until, wait_until_led, write};
+use crate::cluster::{
+    controller_with, create_with, free_address, join_with, until, wait_until_led, write,
+};
 use crate::node::Node;
 use crate::records::{Topic, batch_of, create_topic};
 use crate::tls::Authority;
@@ -26,7 +29,8 @@ pub fn create_transaction_log(admin: &mut Client, broker: i32) {
     create_with(admin, "__transaction_state", &[broker], 1);
 }
 
-/// Starts a transaction that contains partition 0 of a topic, but no records. Returns the producer id and epoch.
+/// Starts a transaction that contains partition 0 of a topic, but no records. Returns the producer
+/// id and epoch.
 pub fn begin_transaction(coordinator: &Node, id: &str, topic: &str) -> (i64, i16) {
     let (mut client, id) = (
         coordinator.client(),
@@ -97,7 +101,10 @@ fn a_stopped_broker_is_explained_emptied_and_unregistered() {
     write(&third, &topic, "a");
     let mut page = Browser::open(&own);
     let health = page.get("cluster/health").json();
-    assert_eq!(json!([health["problems"], health["unchecked"]]), json!([[], []]));
+    assert_eq!(
+        json!([health["problems"], health["unchecked"]]),
+        json!([[], []])
+    );
     let report = &page.get("cluster/reports").json()["reports"][1];
     assert_eq!(
         json!([
@@ -154,7 +161,10 @@ fn check_fenced_broker_is_explained(page: &mut Browser) {
         ]),
         json!(["under_replicated", ["t"], [4], "fenced", 3])
     );
-    assert_eq!(page.get("cluster/settings?broker=4").error(), "503 unavailable");
+    assert_eq!(
+        page.get("cluster/settings?broker=4").error(),
+        "503 unavailable"
+    );
     for path in ["clients", "history?metrics=node_requests"] {
         let omissions = &page.get(path).json()["omissions"];
         assert_eq!(
@@ -168,7 +178,8 @@ fn check_fenced_broker_is_explained(page: &mut Browser) {
 fn check_fenced_broker_is_emptied(page: &mut Browser) {
     let unregister = json!({"broker": 4});
     assert_eq!(
-        page.change("unregister-broker/preview", &unregister).error(),
+        page.change("unregister-broker/preview", &unregister)
+            .error(),
         "400 invalid_request"
     );
     let lowered = apply(page, "set-replication-factor", &factor(1));
@@ -198,10 +209,14 @@ fn a_throttled_move_is_listed_and_cancelled() {
     let mut page = Browser::open(&own);
     let rate = json!({"broker": 3, "settings": {"leader.replication.throttled.rate": "1"}});
     apply(&mut page, "edit-broker-settings", &rate);
-    let replicas = json!({"topic": "t", "settings": {"leader.replication.throttled.replicas": "*"}});
+    let replicas =
+        json!({"topic": "t", "settings": {"leader.replication.throttled.replicas": "*"}});
     apply(&mut page, "edit-topic-settings", &replicas);
-    let is_throttled =
-        |page: &mut Browser| page.get("topic/settings?topic=t").body.contains(r#""value":"*""#);
+    let is_throttled = |page: &mut Browser| {
+        page.get("topic/settings?topic=t")
+            .body
+            .contains(r#""value":"*""#)
+    };
     until("the throttle is set", || is_throttled(&mut page));
 
     let all = json!({"topic": null});
@@ -212,7 +227,10 @@ fn a_throttled_move_is_listed_and_cancelled() {
     let request = AlterPartitionReassignmentsRequest::default().with_topics(vec![moved]);
     assert_eq!(own.client().call(0, &request).error_code, 0);
     let moving = &page.get("cluster/reassignments").json()["moves"][0];
-    assert_eq!(json!([moving["adding"], moving["removing"]]), json!([[2], []]));
+    assert_eq!(
+        json!([moving["adding"], moving["removing"]]),
+        json!([[2], []])
+    );
     assert!(moving["size_bytes"].is_string(), "{moving}");
     assert_eq!(
         page.get("topic?topic=t").json()["partitions"][0]["adding"],
@@ -226,14 +244,20 @@ fn a_throttled_move_is_listed_and_cancelled() {
         "3"
     );
     assert_eq!(page.get("cluster/reassignments").json()["moves"], json!([]));
-    assert!(is_throttled(&mut page), "the throttle belongs to the operator");
+    assert!(
+        is_throttled(&mut page),
+        "the throttle belongs to the operator"
+    );
 }
 
 #[test]
 fn settings_and_transactions_of_another_broker_are_changed() {
     let at = free_address();
     let _controller = controller_with(&at, "controller", &[]);
-    let (own, mut other) = (join_with(&at, "2", &[HERE]), join_with(&at, "3", &[UNVERIFIED]));
+    let (own, mut other) = (
+        join_with(&at, "2", &[HERE]),
+        join_with(&at, "3", &[UNVERIFIED]),
+    );
     let topic = create_with(&mut own.client(), "t", &[3], 1);
     wait_until_led(&[&own, &other], &topic, 3, &[3]);
     let mut page = Browser::open(&own);
@@ -253,16 +277,19 @@ fn check_settings_are_changed(mut page: Browser) {
     let change = json!({"broker": 3, "settings": values});
     assert_eq!(
         page.change("edit-broker-settings/preview", &change).json()["command"],
-        "ottla config set broker/3 log.retention.ms=7200000 && ottla config unset broker/3 log.cleaner.threads"
+        "ottla config set broker/3 log.retention.ms=7200000 && ottla config unset broker/3 \
+         log.cleaner.threads"
     );
-    let values =
-        json!({"log.retention.ms": "7200000", "plugin.token": "MARKER", "log.cleaner.threads": null});
+    let values = json!({"log.retention.ms": "7200000", "plugin.token": "MARKER", "log.cleaner.threads": null});
     let applied = apply(
         &mut page,
         "edit-broker-settings",
         &json!({"broker": 3, "settings": values}),
     );
-    assert_eq!(json!([applied["command"], applied["confirm"]]), json!(["", "3"]));
+    assert_eq!(
+        json!([applied["command"], applied["confirm"]]),
+        json!(["", "3"])
+    );
     until("the setting is shown", || {
         page.get("cluster/settings?broker=3")
             .body
@@ -303,7 +330,11 @@ fn check_offline_coordinator_is_reported(page: &mut Browser) {
 fn check_transactions_are_aborted(mut page: Browser) {
     let hanging = &page.get("cluster/transactions/hanging").json()["transactions"];
     assert_eq!(
-        json!([hanging[0]["producer_id"], hanging[0]["start_offset"], hanging[1]]),
+        json!([
+            hanging[0]["producer_id"],
+            hanging[0]["start_offset"],
+            hanging[1]
+        ]),
         json!(["77000", "0", null])
     );
     let coordinated = json!({"topic": "t", "partition": 0, "start_offset": "1"});
@@ -331,7 +362,10 @@ fn check_transactions_are_aborted(mut page: Browser) {
         "abort-transaction",
         &json!({"transactional_id": "open"}),
     );
-    assert_eq!(page.get("cluster/transactions").json()["transactions"], json!([]));
+    assert_eq!(
+        page.get("cluster/transactions").json()["transactions"],
+        json!([])
+    );
     let unknown = json!({"transactional_id": "none"});
     assert_eq!(
         page.change("abort-transaction/preview", &unknown).error(),
@@ -356,7 +390,9 @@ fn hanging_transactions_need_read_on_their_topic() {
             .with_principal(StrBytes::from_static_str("User:console"));
         assert_eq!(acls::create(&mut admin, vec![acl]), [0]);
     }
-    let found = Browser::open(&node).get("cluster/transactions/hanging").json();
+    let found = Browser::open(&node)
+        .get("cluster/transactions/hanging")
+        .json();
     assert_eq!(
         json!([
             found["transactions"][0]["topic"],
@@ -372,7 +408,10 @@ fn reports_contain_the_certificates() {
     let (authority, folder) = (Authority::new(), tempfile::tempdir().unwrap());
     let keystore = folder.path().join("broker.pem");
     std::fs::write(&keystore, authority.sign("broker").pem).unwrap();
-    let node = authority.node(&keystore, &[HERE, ("ottla.console.principal", "User:console")]);
+    let node = authority.node(
+        &keystore,
+        &[HERE, ("ottla.console.principal", "User:console")],
+    );
     let reports = Browser::open(&node).get("cluster/reports").json();
     let certificate = &reports["reports"][0]["certificates"][0];
     // The year 4096 is the default of rcgen.

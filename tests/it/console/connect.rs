@@ -22,7 +22,8 @@ fn stand_in() -> StandIn {
 }
 
 fn start(url: &str, more: &[(&str, &str)]) -> (Node, Browser) {
-    let node = Node::start_with(&[&[HERE, (CONNECT_URL, url), (REGISTRY_URL, url)][..], more].concat());
+    let node =
+        Node::start_with(&[&[HERE, (CONNECT_URL, url), (REGISTRY_URL, url)][..], more].concat());
     let page = Browser::open(&node);
     (node, page)
 }
@@ -58,7 +59,10 @@ fn a_failed_task_is_found_with_its_root_cause_and_restarted() {
     let (_node, mut page) = start(&worker.url, &[]);
     let listed = &connectors(&mut page)["items"][0];
     assert_eq!(listed["state"], "failed");
-    assert_eq!(listed["failure"], "SQLException: ******** cannot write orders-0.");
+    assert_eq!(
+        listed["failure"],
+        "SQLException: ******** cannot write orders-0."
+    );
     assert_eq!(listed["topics"], json!(["orders"]));
     let found = page.get("search?q=DB").json();
     assert_eq!(
@@ -71,10 +75,16 @@ fn a_failed_task_is_found_with_its_root_cause_and_restarted() {
     let restart = operation("db", &json!("restart_failed"));
     let path = "/connectors/db/restart?includeTasks=true&onlyFailed=true";
     let preview = submit(&mut page, "operate-connector/preview", &restart).json();
-    assert_eq!(preview["command"], format!("curl -X POST '{}{path}'", worker.url));
+    assert_eq!(
+        preview["command"],
+        format!("curl -X POST '{}{path}'", worker.url)
+    );
     assert!(worker.take_writes().is_empty());
     submit(&mut page, "operate-connector/apply", &restart).json();
-    assert_eq!(worker.take_writes(), [(format!("POST {path}"), Value::Null)]);
+    assert_eq!(
+        worker.take_writes(),
+        [(format!("POST {path}"), Value::Null)]
+    );
 
     let missing = operation("db", &json!({"restart_task": 1}));
     assert_eq!(
@@ -111,8 +121,12 @@ fn the_status_topic_shows_states_without_messages() {
         create_topic(&mut client, "status"),
         create_topic(&mut client, "other"),
     );
-    for (key, state) in [("status-connector-db", "RUNNING"), ("status-task-db-0", "FAILED")] {
-        let value = json!({"state": state, "trace": "a.Denied: MARKER", "generation": 1}).to_string();
+    for (key, state) in [
+        ("status-connector-db", "RUNNING"),
+        ("status-task-db-0", "FAILED"),
+    ] {
+        let value =
+            json!({"state": state, "trace": "a.Denied: MARKER", "generation": 1}).to_string();
         produce(
             &mut client,
             &status,
@@ -174,7 +188,9 @@ fn names_reach_only_their_own_path() {
         let encoded: String = name.bytes().map(encode).collect();
         let responses = [
             page.get(&format!("connector?cluster=main&connector={encoded}")),
-            page.get(&format!("connector/offsets?cluster=main&connector={encoded}")),
+            page.get(&format!(
+                "connector/offsets?cluster=main&connector={encoded}"
+            )),
             page.get(&format!("connect/plugin?cluster=main&class={encoded}")),
             page.get(&format!("subject?subject={encoded}")),
             submit(
@@ -190,11 +206,18 @@ fn names_reach_only_their_own_path() {
             submit(&mut page, "delete-schema/apply", &json!({"subject": name})),
         ];
         for response in responses {
-            assert!(matches!(response.status, 400 | 404), "{name}: {}", response.body);
+            assert!(
+                matches!(response.status, 400 | 404),
+                "{name}: {}",
+                response.body
+            );
         }
         for (request, _) in service.take_requests() {
             let segments: Vec<&str> = request.split('/').collect();
-            assert!(segments[2] == encoded && encoded != "..", "{name}: {request}");
+            assert!(
+                segments[2] == encoded && encoded != "..",
+                "{name}: {request}"
+            );
         }
     }
 }
@@ -212,7 +235,10 @@ fn no_parameter_redirect_or_reference_chooses_an_address() {
     ] {
         assert_eq!(page.get(route).error(), "503 unavailable", "{route}");
     }
-    let chosen = page.get(&format!("connector?cluster={}&connector=db&url={0}", trap.url));
+    let chosen = page.get(&format!(
+        "connector?cluster={}&connector=db&url={0}",
+        trap.url
+    ));
     assert_eq!(chosen.error(), "404 not_found");
     redirecting.take_requests();
     for keyword in ["$ref", "$schema"] {
@@ -226,7 +252,8 @@ fn no_parameter_redirect_or_reference_chooses_an_address() {
     assert!(redirecting.take_requests().is_empty() && trap.take_requests().is_empty());
 }
 
-/// Does not measure times: the other pages must respond while the requests to the services are still open.
+/// Does not measure times: the other pages must respond while the requests to the services are
+/// still open.
 #[test]
 fn services_that_hang_delay_no_other_page() {
     let hanging = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -237,7 +264,10 @@ fn services_that_hang_delay_no_other_page() {
         std::thread::spawn(move || page.get(route).error())
     });
     let waiting: Vec<_> = waiting.collect();
-    let open: Vec<TcpStream> = waiting.iter().map(|_| hanging.accept().unwrap().0).collect();
+    let open: Vec<TcpStream> = waiting
+        .iter()
+        .map(|_| hanging.accept().unwrap().0)
+        .collect();
     for _ in 0..3 {
         page.get("topics").json();
         let found = page.get("search?q=retention").json();
@@ -273,7 +303,10 @@ fn start_process(folder: &std::path::Path, log: &File, url: &str) -> (Process, B
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
     command.current_dir(folder).env("OTTLA_LOG", "debug");
     for (key, value) in [
-        ("listeners", "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
+        (
+            "listeners",
+            "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0",
+        ),
         (HERE.0, &address),
         (CONNECT_URL, url),
         (EDIT, "true"),
@@ -286,7 +319,9 @@ fn start_process(folder: &std::path::Path, log: &File, url: &str) -> (Process, B
         .stdout(log.try_clone().unwrap())
         .stderr(log.try_clone().unwrap());
     let process = Process(command.spawn().unwrap());
-    until("the console listens", || TcpStream::connect(&address).is_ok());
+    until("the console listens", || {
+        TcpStream::connect(&address).is_ok()
+    });
     (process, Browser::at(address.parse().unwrap()))
 }
 
@@ -297,12 +332,21 @@ fn secrets_appear_in_no_response_or_log_and_survive_an_edit() {
     let (_process, mut page) = start_process(folder.path(), log.as_file(), &worker.url);
     let mut texts = vec![connectors(&mut page).to_string()];
     for route in ["connector", "connector/offsets", "connect/plugin"] {
-        texts.push(page.get(&format!("{route}?{DB}&class=Jdbc")).json().to_string());
+        texts.push(
+            page.get(&format!("{route}?{DB}&class=Jdbc"))
+                .json()
+                .to_string(),
+        );
     }
     let mut form = page.get(&format!("connector?{DB}")).json()["settings"].clone();
     form["table"] = json!("other");
-    let mut edit =
-        |settings: &Value| submit(&mut page, "edit-connector/apply", &with_settings("db", settings));
+    let mut edit = |settings: &Value| {
+        submit(
+            &mut page,
+            "edit-connector/apply",
+            &with_settings("db", settings),
+        )
+    };
     texts.push(edit(&form).json().to_string());
     let patch = (
         "PATCH /connectors/db/config".to_owned(),
@@ -323,7 +367,10 @@ fn secrets_appear_in_no_response_or_log_and_survive_an_edit() {
             .iter()
             .all(|(request, _)| request.ends_with("/validate"))
     );
-    let new = with_settings("new", &json!({"connector.class": "Jdbc", "login": "new-MARKER"}));
+    let new = with_settings(
+        "new",
+        &json!({"connector.class": "Jdbc", "login": "new-MARKER"}),
+    );
     let created = submit(&mut page, "create-connector/apply", &new).json();
     assert!(
         created["command"]
@@ -391,7 +438,10 @@ fn a_schema_is_registered_only_if_it_is_new_and_compatible() {
 fn the_compatibility_level_is_set_for_a_subject_or_as_the_default() {
     let registry = stand_in();
     let (_node, mut page) = start(&registry.url, &[]);
-    assert_eq!(page.get("subjects").json()["default_compatibility"], "BACKWARD");
+    assert_eq!(
+        page.get("subjects").json()["default_compatibility"],
+        "BACKWARD"
+    );
     for (subject, old, request) in [
         (Some("orders-value"), None, "PUT /config/orders-value"),
         (None, Some("BACKWARD"), "PUT /config"),

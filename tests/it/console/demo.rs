@@ -22,7 +22,11 @@ struct Demo {
 fn demo_command(dir: &Path, console_port: u16) -> Command {
     let mut command = Command::new(OTTLA);
     command.env_clear().env("TMPDIR", dir);
-    command.args(["demo", "--port=0", &format!("--console-port={console_port}")]);
+    command.args([
+        "demo",
+        "--port=0",
+        &format!("--console-port={console_port}"),
+    ]);
     command
 }
 
@@ -37,7 +41,9 @@ impl Demo {
         let lines = BufReader::new(child.stdout.take().unwrap())
             .lines()
             .map(Result::unwrap);
-        let banner = lines.take_while(|line| !line.starts_with("  stop")).collect();
+        let banner = lines
+            .take_while(|line| !line.starts_with("  stop"))
+            .collect();
         Self { child, banner }
     }
 
@@ -65,7 +71,9 @@ impl Demo {
     }
 
     fn wait_for(&self, arguments: &str, part: &str) {
-        until(part, || self.run(arguments).is_some_and(|out| out.contains(part)));
+        until(part, || {
+            self.run(arguments).is_some_and(|out| out.contains(part))
+        });
     }
 
     /// Returns the committed offset of the group `accounting`.
@@ -91,12 +99,18 @@ fn assert_chart_matches_records(demo: &Demo, browser: &mut Browser) {
     let first_ms: usize = chart["times_ms"][0].as_str().unwrap().parse().unwrap();
     let mut written = [0.0; 84];
     for time_ms in demo.run("consume refunds --exit -f %T\\n").unwrap().lines() {
-        if let Some(count) = written.get_mut((time_ms.parse::<usize>().unwrap() - first_ms) / 10_000) {
+        if let Some(count) =
+            written.get_mut((time_ms.parse::<usize>().unwrap() - first_ms) / 10_000)
+        {
             *count += 1.0;
         }
     }
     let rates = chart["series"][0]["values"].as_array().unwrap().iter();
-    let charted = Vec::from_iter(rates.take(84).map(|rate| (rate.as_f64().unwrap() * 10.0).round()));
+    let charted = Vec::from_iter(
+        rates
+            .take(84)
+            .map(|rate| (rate.as_f64().unwrap() * 10.0).round()),
+    );
     assert_eq!(charted, written);
 }
 
@@ -104,7 +118,9 @@ fn assert_chart_matches_records(demo: &Demo, browser: &mut Browser) {
 fn a_visitor_fixes_the_problems_of_the_demo() {
     let dir = tempfile::tempdir().unwrap();
     let mut demo = Demo::start(dir.path());
-    assert!(demo.address("console").ip().is_loopback() && demo.address("clients").ip().is_loopback());
+    assert!(
+        demo.address("console").ip().is_loopback() && demo.address("clients").ip().is_loopback()
+    );
 
     let mut browser = Browser::at(demo.address("console"));
     assert_eq!(browser.get("topics").status, 401);
@@ -120,7 +136,8 @@ fn a_visitor_fixes_the_problems_of_the_demo() {
 
     demo.wait_for("client refusals", "Write on Topic reviews");
     assert_eq!(demo.run("consume reviews --exit").unwrap(), "");
-    demo.run("acl allow review-service write topic:reviews").unwrap();
+    demo.run("acl allow review-service write topic:reviews")
+        .unwrap();
     demo.wait_for("consume reviews --exit", "stars");
 
     let refunds = demo.run("consume refunds --exit").unwrap();
@@ -128,7 +145,10 @@ fn a_visitor_fixes_the_problems_of_the_demo() {
     let malformed = malformed.map(|offset| offset as i64);
     assert!(malformed.is_some());
     until("accounting is stuck", || demo.refunds_offset() == malformed);
-    demo.wait_for("group describe accounting", "stuck. A consumer fetches offset");
+    demo.wait_for(
+        "group describe accounting",
+        "stuck. A consumer fetches offset",
+    );
     writeln!(demo.child.stdin.as_ref().unwrap()).unwrap();
     demo.wait_for("group seek accounting --to=+1 --yes", "");
     until("accounting continues", || {
@@ -139,7 +159,11 @@ fn a_visitor_fixes_the_problems_of_the_demo() {
 
     kill(Pid::from_raw(demo.child.id() as i32), Signal::SIGINT).unwrap();
     assert!(demo.child.wait().unwrap().success());
-    assert_eq!(dir.path().read_dir().unwrap().count(), 0, "the data is deleted");
+    assert_eq!(
+        dir.path().read_dir().unwrap().count(),
+        0,
+        "the data is deleted"
+    );
 }
 
 #[test]

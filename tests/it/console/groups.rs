@@ -3,7 +3,9 @@
 use serde_json::{Value, json};
 
 use super::{Browser, HERE, produce};
-use crate::cluster::{controller_with, create_with, free_address, join_with, until, wait_until_led};
+use crate::cluster::{
+    controller_with, create_with, free_address, join_with, until, wait_until_led,
+};
 use crate::groups::{commit_offset, find_coordinator, join_share_group};
 use crate::node::Node;
 use crate::records::{Topic, batch, create_topic};
@@ -20,7 +22,8 @@ pub(super) fn commit(brokers: &[Node], group: &str, topic: &str, offset: i64) {
     });
 }
 
-/// Starts a node with five records in topic `t`. Their timestamps are 1_700_000_000_000 plus their offset.
+/// Starts a node with five records in topic `t`. Their timestamps are 1_700_000_000_000 plus their
+/// offset.
 fn start() -> ([Node; 1], Topic) {
     let node = Node::start_with(&[
         HERE,
@@ -29,7 +32,11 @@ fn start() -> ([Node; 1], Topic) {
         ("group.share.assignment.interval.ms", "0"),
     ]);
     let topic = create_topic(&mut node.client(), "t");
-    produce(&mut node.client(), &topic, batch(&["a", "b", "c", "d", "e"]));
+    produce(
+        &mut node.client(),
+        &topic,
+        batch(&["a", "b", "c", "d", "e"]),
+    );
     ([node], topic)
 }
 
@@ -52,7 +59,10 @@ fn groups_are_listed_with_their_lag_and_counted_for_their_topics() {
     }
     let page = &mut Browser::open(&nodes[0]);
     for (route, expected) in [
-        ("groups?sort=lag&order=desc", json!([["b", "6"], ["a", "4"]])),
+        (
+            "groups?sort=lag&order=desc",
+            json!([["b", "6"], ["a", "4"]]),
+        ),
         (
             "groups?sort=lag&order=desc&topic=t",
             json!([["a", "4"], ["b", "3"]]),
@@ -175,7 +185,10 @@ fn offsets_are_reset_and_skipped_as_previewed() {
 
     let skip = json!({"group": HOSTILE, "topic": "t", "partition": 0, "offset": "2"});
     page.change("skip-record/apply", &skip).json();
-    assert_eq!(page.change("skip-record/apply", &skip).error(), "409 conflict");
+    assert_eq!(
+        page.change("skip-record/apply", &skip).error(),
+        "409 conflict"
+    );
     assert_eq!(lag(page), "2");
 
     let delete = json!({"group": HOSTILE});
@@ -204,7 +217,10 @@ fn a_share_group_with_a_member_is_shown_but_not_changed() {
         json!(["share", ["t"], {"topic": "", "records": "0"}])
     );
     for (route, change) in [
-        ("reset-offsets/preview", json!({"group": "g", "to": "start"})),
+        (
+            "reset-offsets/preview",
+            json!({"group": "g", "to": "start"}),
+        ),
         ("delete-group/preview", json!({"group": "g"})),
     ] {
         assert_eq!(page.change(route, &change).error(), "409 conflict");

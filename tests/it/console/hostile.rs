@@ -1,4 +1,5 @@
-//! Tests with records, names and request patterns that try to exhaust the node or to reveal hidden names.
+//! Tests with records, names and request patterns that try to exhaust the node or to reveal hidden
+//! names.
 
 use std::io::Write;
 use std::net::TcpListener;
@@ -75,15 +76,21 @@ fn abandoned_changes_count_towards_the_limit_of_their_user() {
     let node = sasl::start(&[HERE, budget, ("ottla.console.connect.main.url", &url)]);
     let mut page = Browser::logged_in(&node, "alice", "secret");
     let pause = json!({"change": {"cluster": "main", "connector": "db", "action": "pause"}});
-    let request = page.request("POST", "changes/operate-connector/apply", &pause.to_string());
+    let request = page.request(
+        "POST",
+        "changes/operate-connector/apply",
+        &pause.to_string(),
+    );
     // Each change holds a little more than 1 MiB of the 32 MiB of its user.
     let waiting = [(); 31].map(|()| {
         let mut abandoned = connect(page.address);
         abandoned.write_all(request.as_bytes()).unwrap();
         worker.accept().unwrap()
     });
-    let create =
-        |page: &mut Browser, topic: &str| page.change("create-topic/apply", &json!({"topic": topic})).status;
+    let create = |page: &mut Browser, topic: &str| {
+        page.change("create-topic/apply", &json!({"topic": topic}))
+            .status
+    };
     assert_eq!(create(&mut page, "a"), 429);
     assert_eq!(create(&mut Browser::logged_in(&node, "bob", "b"), "b"), 200);
     drop(waiting);
@@ -105,12 +112,16 @@ fn an_error_quotes_only_the_start_of_a_request() {
 fn a_long_name_is_refused_and_not_logged() {
     let (folder, address) = (tempfile::tempdir().unwrap(), free_address());
     let console = format!("--override=ottla.console.listeners={address}");
-    let node = Running::start(folder.path(), &[&FREE_PORTS[..], &[console.as_str()]].concat());
+    let node = Running::start(
+        folder.path(),
+        &[&FREE_PORTS[..], &[console.as_str()]].concat(),
+    );
     let (mut page, name) = (Browser::at(address.parse().unwrap()), "x".repeat(100_000));
     let searched = page.post("records/search", &json!({"topic": name}));
     assert_eq!(searched.error(), "400 invalid_request");
     assert_ne!(
-        page.change("delete-topic/apply", &json!({"topic": name})).status,
+        page.change("delete-topic/apply", &json!({"topic": name}))
+            .status,
         200
     );
     let log = node.stop_and_read_log();
@@ -127,10 +138,11 @@ fn the_reason_of_a_rebalance_names_no_hidden_topic() {
         ("group.initial.rebalance.delay.ms", "0"),
     ]);
     let mut client = node.client();
-    let visible = [(CLUSTER, "kafka-cluster"), (GROUP, "g"), (TOPIC, "orders")].map(|(kind, name)| {
-        acls::acl(kind, name, LITERAL, DESCRIBE, ALLOW)
-            .with_principal(StrBytes::from_static_str("User:alice"))
-    });
+    let visible =
+        [(CLUSTER, "kafka-cluster"), (GROUP, "g"), (TOPIC, "orders")].map(|(kind, name)| {
+            acls::acl(kind, name, LITERAL, DESCRIBE, ALLOW)
+                .with_principal(StrBytes::from_static_str("User:alice"))
+        });
     assert_eq!(acls::create(&mut client, visible.into()), [0; 3]);
     for name in ["orders", "salaries"] {
         create_topic(&mut client, name);
@@ -155,7 +167,10 @@ fn the_reason_of_a_rebalance_names_no_hidden_topic() {
 
 #[test]
 fn only_a_context_can_precede_the_topic_in_a_subject() {
-    let registry = StandIn::with_topics(vec!["payroll:orders".to_owned(), ":.test:orders".to_owned()]);
+    let registry = StandIn::with_topics(vec![
+        "payroll:orders".to_owned(),
+        ":.test:orders".to_owned(),
+    ]);
     let node = Node::start_with(&[HERE, ("ottla.console.schema.registry.url", &registry.url)]);
     let listed = Browser::open(&node).get("subjects?topic=orders").json();
     assert_eq!(
@@ -216,15 +231,19 @@ fn metrics_and_produce_are_served_beside_20_searches_and_20_tails() {
         produce(&mut node.client(), &searched, batch(&[large.as_str(); 25]));
     }
     let page = Browser::open(&node);
-    let open =
-        |route: &str, query: Value| Vec::from_iter((0..20).map(|_| Stream::open(&page, route, &query)));
+    let open = |route: &str, query: Value| {
+        Vec::from_iter((0..20).map(|_| Stream::open(&page, route, &query)))
+    };
     let mut tails = open("records/tail", json!({"topic": "followed"}));
     for tail in &mut tails {
         until("the tail is ready", || {
             tail.next_line()["item"]["status"]["is_ready"] == true
         });
     }
-    let searches = open("records/search", json!({"topic": "searched", "limit": 1000}));
+    let searches = open(
+        "records/search",
+        json!({"topic": "searched", "limit": 1000}),
+    );
     assert!(searches.iter().all(|search| search.status == 200));
     assert!(!metrics(&node).is_empty());
     produce(&mut node.client(), &followed, batch(&["new"]));
@@ -238,7 +257,10 @@ fn metrics_and_produce_are_served_beside_20_searches_and_20_tails() {
 
 #[test]
 fn a_broker_without_the_controller_reads_no_records_of_other_brokers() {
-    let (at, secured) = (free_address(), [AUTHORIZER, ("super.users", "User:ANONYMOUS")]);
+    let (at, secured) = (
+        free_address(),
+        [AUTHORIZER, ("super.users", "User:ANONYMOUS")],
+    );
     let mut controller = controller_with(&at, "controller", &secured);
     let leader = join_with(&at, "2", &secured);
     let console = [HERE, ("ottla.console.principal", "User:ANONYMOUS")];
@@ -250,7 +272,9 @@ fn a_broker_without_the_controller_reads_no_records_of_other_brokers() {
     let mut record = || page.get("record?topic=t&partition=0&offset=0").body;
     until("the record is read", || record().contains("salary"));
     controller.close();
-    until("the ACLs are stale", || record().contains("may be out of date"));
+    until("the ACLs are stale", || {
+        record().contains("may be out of date")
+    });
     assert!(!record().contains("salary"));
     controller.restart();
     until("the record is read again", || record().contains("salary"));

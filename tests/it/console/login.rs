@@ -84,8 +84,12 @@ fn each_login_gets_a_new_session_which_ends_with_the_logout() {
 fn wrong_passwords_are_slowed_down() {
     let node = sasl::start(&[HERE]);
     let mut page = Browser::open(&node);
-    let errors: Vec<String> = (0..100).map(|_| page.log_in("alice", "wrong").error()).collect();
-    let delayed = errors.iter().filter(|error| *error == "429 too_many_requests");
+    let errors: Vec<String> = (0..100)
+        .map(|_| page.log_in("alice", "wrong").error())
+        .collect();
+    let delayed = errors
+        .iter()
+        .filter(|error| *error == "429 too_many_requests");
     assert!(delayed.count() >= 80, "{errors:?}");
 }
 
@@ -135,7 +139,9 @@ fn only_a_trusted_proxy_can_pass_a_host_acl_with_a_header() {
         create_topic(&mut node.client(), "t");
         let mut page = Browser::open(&node);
         page.set("x-forwarded-for", "10.1.2.3");
-        until("the ACL applies", || page.get("topic?topic=t").status == status);
+        until("the ACL applies", || {
+            page.get("topic?topic=t").status == status
+        });
         page.set("x-forwarded-for", "10.1.2.3, 10.6.6.6");
         assert_eq!(page.get("topic?topic=t").error(), "403 forbidden");
     }
@@ -151,7 +157,8 @@ fn a_client_certificate_logs_the_user_in() {
         let name = ServerName::try_from("localhost").unwrap();
         let session = ClientConnection::new(authority.client(certificate), name).unwrap();
         let stream = StreamOwned::new(session, connect(node.console_address()));
-        let request = "GET /api/v1/session HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
+        let request =
+            "GET /api/v1/session HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
         send(stream, request).json()["user"].clone()
     };
     assert!(user(None).is_null());
@@ -161,7 +168,11 @@ fn a_client_certificate_logs_the_user_in() {
 
 #[test]
 fn the_console_follows_a_reload_of_the_key_store() {
-    let (first, second, folder) = (Authority::new(), Authority::new(), tempfile::tempdir().unwrap());
+    let (first, second, folder) = (
+        Authority::new(),
+        Authority::new(),
+        tempfile::tempdir().unwrap(),
+    );
     let keystore = folder.path().join("broker.pem");
     fs::write(&keystore, first.sign("broker").pem).unwrap();
     let node = first.node(&keystore, &[HERE, ("ottla.console.tls.listener", "ssl")]);
@@ -169,6 +180,8 @@ fn the_console_follows_a_reload_of_the_key_store() {
     assert!(is_signed_by(&first) && !is_signed_by(&second));
     fs::write(&keystore, second.sign("broker").pem).unwrap();
     assert_eq!(set_key_store(&node, &keystore).0, 0);
-    until("the console has the new certificate", || is_signed_by(&second));
+    until("the console has the new certificate", || {
+        is_signed_by(&second)
+    });
     assert!(!is_signed_by(&first));
 }

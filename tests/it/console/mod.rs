@@ -72,7 +72,9 @@ impl HttpResponse {
 
 fn connect(address: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    stream
+        .set_read_timeout(Some(Duration::from_secs(30)))
+        .unwrap();
     stream
 }
 
@@ -154,7 +156,8 @@ impl Browser {
         )
     }
 
-    /// Sends a change to `route`, such as `delete-topic/preview`, and confirms it with the name of its topic.
+    /// Sends a change to `route`, such as `delete-topic/preview`, and confirms it with the name of
+    /// its topic.
     fn change(&mut self, route: &str, change: &Value) -> HttpResponse {
         let body = serde_json::json!({"change": change, "confirm": change["topic"]});
         self.post(&format!("changes/{route}"), &body)
@@ -184,8 +187,14 @@ impl Browser {
                 .iter()
                 .map(|(name, value)| format!("{name}: {value}")),
         );
-        let cookies = self.cookies.iter().map(|(name, value)| format!("{name}={value}"));
-        lines.push(format!("cookie: {}", cookies.collect::<Vec<_>>().join("; ")));
+        let cookies = self
+            .cookies
+            .iter()
+            .map(|(name, value)| format!("{name}={value}"));
+        lines.push(format!(
+            "cookie: {}",
+            cookies.collect::<Vec<_>>().join("; ")
+        ));
         lines.push(format!("content-length: {}", body.len()));
         format!("{}\r\nconnection: close\r\n\r\n{body}", lines.join("\r\n"))
     }
@@ -200,7 +209,9 @@ pub fn metrics_at(address: SocketAddr) -> BTreeMap<String, f64> {
     let response = get_as(address, "localhost", "/metrics");
     assert_eq!(response.status, 200);
     assert!(
-        response.head.contains("content-type: text/plain; version=0.0.4"),
+        response
+            .head
+            .contains("content-type: text/plain; version=0.0.4"),
         "{}",
         response.head
     );

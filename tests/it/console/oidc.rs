@@ -73,17 +73,24 @@ impl Provider {
             })
             .to_string(),
         };
-        let response = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        let response = format!(
+            "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
         reader.get_mut().write_all(response.as_bytes()).unwrap();
     }
 
-    /// Starts a login and returns its callback. `token` receives valid claims and returns the ID token.
+    /// Starts a login and returns its callback. `token` receives valid claims and returns the ID
+    /// token.
     pub(super) fn authorize(&self, page: &mut Browser, token: impl Fn(Value) -> String) -> String {
-        let started = page.post("login/oidc", &json!({"return_to": "#/topics"})).json();
+        let started = page
+            .post("login/oidc", &json!({"return_to": "#/topics"}))
+            .json();
         let (_, query) = started["url"].as_str().unwrap().split_once('?').unwrap();
         let query = parameters(query);
         assert!(query["redirect_uri"].ends_with("%2Fkafka%2Fapi%2Fv1%2Flogin%2Fcallback"));
-        let claims = json!({"iss": self.issuer, "aud": "console", "nonce": query["nonce"], "email": "a@b"});
+        let claims =
+            json!({"iss": self.issuer, "aud": "console", "nonce": query["nonce"], "email": "a@b"});
         *self.login.lock() = (query["code_challenge"].to_owned(), token(claims));
         format!("login/callback?code=c&state={}", query["state"])
     }
@@ -94,7 +101,9 @@ impl Provider {
 }
 
 fn parameters(form: &str) -> BTreeMap<&str, &str> {
-    form.split('&').filter_map(|pair| pair.split_once('=')).collect()
+    form.split('&')
+        .filter_map(|pair| pair.split_once('='))
+        .collect()
 }
 
 fn assert_refused(page: &mut Browser, response: &HttpResponse, code: &str) {
@@ -135,7 +144,10 @@ fn tokens_for_other_logins_and_unsigned_ones_are_refused() {
     }
     let callback = provider.authorize(&mut page, |claims| {
         let header = BASE64.encode(r#"{"alg":"none"}"#);
-        format!("{header}.{}.", provider.sign(&claims).split('.').nth(1).unwrap())
+        format!(
+            "{header}.{}.",
+            provider.sign(&claims).split('.').nth(1).unwrap()
+        )
     });
     let response = page.get(&callback);
     assert_refused(&mut page, &response, "token");

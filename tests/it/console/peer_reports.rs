@@ -22,9 +22,13 @@ fn a_search_reports_that_an_open_transaction_hides_records() {
     let topic = create_topic(&mut node.client(), "t");
     let page = Browser::open(&node);
     let outcome = |includes_uncommitted: bool| {
-        let query = json!({"topic": "t", "filter": "plain", "includes_uncommitted": includes_uncommitted});
+        let query =
+            json!({"topic": "t", "filter": "plain", "includes_uncommitted": includes_uncommitted});
         let (found, progress) = search(&page, &query);
-        json!([found.len(), progress["partitions"][0]["ends_at_open_transaction"]])
+        json!([
+            found.len(),
+            progress["partitions"][0]["ends_at_open_transaction"]
+        ])
     };
     produce(&mut node.client(), &topic, batch(&["plain"]));
     assert_eq!(outcome(false), json!([1, false]));
@@ -39,17 +43,25 @@ fn a_search_reports_that_an_open_transaction_hides_records() {
 fn a_search_does_not_continue_in_a_new_topic_with_the_same_name() {
     let node = Node::start_with(&[HERE]);
     let topic = create_topic(&mut node.client(), "t");
-    // The responses exceed the buffers of the connection, so the search waits until the test reads them.
+    // The responses exceed the buffers of the connection, so the search waits until the test reads
+    // them.
     let large = "x".repeat(32_000);
     for _ in 0..40 {
         produce(&mut node.client(), &topic, batch(&[large.as_str(); 25]));
     }
     let mut page = Browser::open(&node);
-    let mut stream = Stream::open(&page, "records/search", &json!({"topic": "t", "limit": 1000}));
+    let mut stream = Stream::open(
+        &page,
+        "records/search",
+        &json!({"topic": "t", "limit": 1000}),
+    );
     let mut progress = stream.next_line()["item"]["progress"].take();
     let next = json!({"topic": "t", "cursor": progress["cursor"]});
-    page.change("delete-topic/apply", &json!({"topic": "t"})).json();
-    until("the topic is deleted", || page.get("topic?topic=t").status == 404);
+    page.change("delete-topic/apply", &json!({"topic": "t"}))
+        .json();
+    until("the topic is deleted", || {
+        page.get("topic?topic=t").status == 404
+    });
     create_topic(&mut node.client(), "t");
     while let Value::Object(mut item) = stream.next_line()["item"].take() {
         progress = item["progress"].take();
@@ -73,7 +85,10 @@ fn the_preview_of_a_trim_refuses_compacted_topics_and_negative_times() {
         until("the topic exists", || {
             page.get(&format!("topic?topic={topic}")).status == 200
         });
-        let response = page.change("trim-topic/preview", &json!({"topic": topic, "before": before}));
+        let response = page.change(
+            "trim-topic/preview",
+            &json!({"topic": topic, "before": before}),
+        );
         assert_eq!(response.status, status, "{}", response.body);
     }
 }
@@ -81,17 +96,26 @@ fn the_preview_of_a_trim_refuses_compacted_topics_and_negative_times() {
 /// confluentinc/kafka#1617
 #[test]
 fn the_preview_of_an_acl_warns_of_an_asterisk_that_is_no_wildcard() {
-    let node = sasl::start(&[HERE, AUTHORIZER, ("super.users", "User:alice;User:ANONYMOUS")]);
+    let node = sasl::start(&[
+        HERE,
+        AUTHORIZER,
+        ("super.users", "User:alice;User:ANONYMOUS"),
+    ]);
     let mut page = Browser::logged_in(&node, "alice", "secret");
     for (name, pattern_type, warns) in [
         ("*", "prefixed", true),
         ("a*", "literal", true),
         ("*", "literal", false),
     ] {
-        let resource = json!({"resource_type": "topic", "name": name, "pattern_type": pattern_type});
+        let resource =
+            json!({"resource_type": "topic", "name": name, "pattern_type": pattern_type});
         let grants = json!([{"resource": resource, "operations": ["read"]}]);
-        let change = json!({"principal": "bob", "permission": "allow", "host": "*", "grants": grants});
-        let preview = page.change("create-acls/preview", &change).json().to_string();
+        let change =
+            json!({"principal": "bob", "permission": "allow", "host": "*", "grants": grants});
+        let preview = page
+            .change("create-acls/preview", &change)
+            .json()
+            .to_string();
         assert_eq!(preview.contains("not a wildcard"), warns, "{preview}");
     }
 }
@@ -99,12 +123,18 @@ fn the_preview_of_an_acl_warns_of_an_asterisk_that_is_no_wildcard() {
 /// provectus/kafka-ui#4381
 #[test]
 fn the_offsets_of_one_topic_are_deleted() {
-    let nodes = [Node::start_with(&[HERE, ("offsets.topic.num.partitions", "1")])];
+    let nodes = [Node::start_with(&[
+        HERE,
+        ("offsets.topic.num.partitions", "1"),
+    ])];
     for topic in ["kept", "old"] {
         create_topic(&mut nodes[0].client(), topic);
         commit(&nodes, "g", topic, 0);
     }
-    let (mut page, change) = (Browser::open(&nodes[0]), json!({"group": "g", "topic": "old"}));
+    let (mut page, change) = (
+        Browser::open(&nodes[0]),
+        json!({"group": "g", "topic": "old"}),
+    );
     let applied = page.change("delete-offsets/apply", &change).json();
     assert_eq!(applied["command"], "ottla group delete g --topic=old");
     assert_eq!(
@@ -148,7 +178,10 @@ fn a_restarting_connector_is_listed_without_topic_tracking() {
             return (403, json!({"message": "Topic tracking is disabled."}));
         }
         let status = json!({"connector": {"state": "RESTARTING"}, "tasks": []});
-        (200, json!({"db": {"info": {"config": {}}, "status": status}}))
+        (
+            200,
+            json!({"db": {"info": {"config": {}}, "status": status}}),
+        )
     });
     let node = Node::start_with(&[HERE, ("ottla.console.connect.main.url", &worker.url)]);
     let mut page = Browser::open(&node);

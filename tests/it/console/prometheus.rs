@@ -19,7 +19,8 @@ use crate::cluster::until;
 use crate::node::Node;
 use crate::records::{batch, create_topic, fetch_request, produce_request};
 
-/// Expected metrics after three Produce requests with five records in total, one fetch and one commit.
+/// Expected metrics after three Produce requests with five records in total, one fetch and one
+/// commit.
 const DONE: &str = r#"kafka_server_brokertopicmetrics_messagesin_total{topic="kept"} 4
 kafka_server_brokertopicmetrics_bytesin_total{topic="kept"} BYTES
 kafka_server_brokertopicmetrics_bytesout_total{topic="kept"} BYTES
@@ -114,7 +115,8 @@ fn replicas_on_a_failed_disk_are_offline() {
         ..Environment::default()
     });
     let mut client = node.client();
-    // The controller chooses the log directory, so create topics until one is in the second directory.
+    // The controller chooses the log directory, so create topics until one is in the second
+    // directory.
     let mut names = (0..).map(|number| format!("t{number}"));
     let lost = names.find_map(|name| {
         let topic = create_topic(&mut client, &name);
@@ -173,9 +175,11 @@ fn a_node_serves_the_documented_metrics() {
         environment: &|_| None,
     };
     let catalog = Catalog::of(&BrokerConfig::load(&source).unwrap()).unwrap();
-    // These need an event, TLS or another broker: see `groups::dead_letters`, `monitoring`, `compat/monitoring` and `compat/tiered`.
-    let optional = "_errors_ _throttle _certificate_ ottla_client_ _balancer_blocked_ topicmetrics_remote topicmetrics_buildremote ottla_tiered_ \
-        _deadletterqueue produce_byte_rate fetch_byte_rate request_request_time _consumerlag";
+    // These need an event, TLS or another broker: see `groups::dead_letters`, `monitoring`,
+    // `compat/monitoring` and `compat/tiered`.
+    let optional = "_errors_ _throttle _certificate_ ottla_client_ _balancer_blocked_ \
+                    topicmetrics_remote topicmetrics_buildremote ottla_tiered_ _deadletterqueue \
+                    produce_byte_rate fetch_byte_rate request_request_time _consumerlag";
     let is_expected =
         |name: &&str| served.contains(name) || !optional.split(' ').any(|part| name.contains(part));
     assert_eq!(served, catalog.names().filter(is_expected).collect());

@@ -31,7 +31,10 @@ fn configured_topics_are_decoded_and_encoded_with_the_descriptor_set() {
         let topic = create_topic(&mut node.client(), name);
         produce(&mut node.client(), &topic, batch(&["\x08\x07", "text"]));
     }
-    let (found, progress) = search(&page, &json!({"topic": "orders-eu", "filter": "value.id == 7"}));
+    let (found, progress) = search(
+        &page,
+        &json!({"topic": "orders-eu", "filter": "value.id == 7"}),
+    );
     assert_eq!(
         json!([found, progress["undecodable"]]),
         json!([[r#"{"id":7}"#], "1"])
@@ -41,8 +44,7 @@ fn configured_topics_are_decoded_and_encoded_with_the_descriptor_set() {
         assert_eq!(search(&page, &json!({"topic": topic})).0, ["text", "CAc="]);
     }
 
-    let record =
-        |topic: &str, text: &str| json!({"topic": topic, "key": {"text": "k"}, "value": {"text": text}});
+    let record = |topic: &str, text: &str| json!({"topic": topic, "key": {"text": "k"}, "value": {"text": text}});
     apply_twice(
         &node,
         &mut page,
@@ -50,7 +52,8 @@ fn configured_topics_are_decoded_and_encoded_with_the_descriptor_set() {
         &record("orders-eu", r#"{"id":9}"#),
         "",
     );
-    let as_bytes = json!({"topic": "orders-eu", "filter": r#"key == "k""#, "value_encoding": "bytes"});
+    let as_bytes =
+        json!({"topic": "orders-eu", "filter": r#"key == "k""#, "value_encoding": "bytes"});
     assert_eq!(search(&page, &as_bytes).0, ["CAk="; 2]);
     for (topic, error) in [
         ("orders-eu", "400 invalid_request"),

@@ -1,15 +1,19 @@
-//! Tests of the byte rate quotas and the budget for records that the console reads and writes, on this broker and on another.
+//! Tests of the byte rate quotas and the budget for records that the console reads and writes, on
+//! this broker and on another.
 
 use serde_json::json;
 
 use super::records::search;
 use super::{Browser, HERE, produce, produce_to_each};
-use crate::cluster::{controller_with, create_with, free_address, join_with, until, wait_until_led};
+use crate::cluster::{
+    controller_with, create_with, free_address, join_with, until, wait_until_led,
+};
 use crate::node::Node;
 use crate::quotas;
 use crate::records::batch;
 
-/// Returns the controller, the broker with the console and the topic `local`, and the broker with the topic `remote`.
+/// Returns the controller, the broker with the console and the topic `local`, and the broker with
+/// the topic `remote`.
 fn start(record_bytes: usize) -> [Node; 3] {
     let at = free_address();
     let controller = controller_with(&at, "controller", &[]);
@@ -25,7 +29,11 @@ fn start(record_bytes: usize) -> [Node; 3] {
     for (name, id, leader) in [("local", 2, &console), ("remote", 3, &other)] {
         let topic = create_with(&mut console.client(), name, &[id], 1);
         wait_until_led(&[&console, &other], &topic, id, &[id]);
-        produce(&mut leader.client(), &topic, batch(&[&"x".repeat(record_bytes)]));
+        produce(
+            &mut leader.client(),
+            &topic,
+            batch(&[&"x".repeat(record_bytes)]),
+        );
     }
     [controller, console, other]
 }
@@ -67,7 +75,8 @@ fn a_throttled_reader_is_refused_instead_of_holding_a_connection() {
         let [_controller, console, _other] = start(500_000);
         let mut page = Browser::open(&console);
         set_quota(&console, "consumer_byte_rate", Some(1000.0));
-        // The throttle time of one record is several minutes, far longer than the timeout of a response.
+        // The throttle time of one record is several minutes, far longer than the timeout of a
+        // response.
         until("a read is refused", || {
             let response = page.get(&format!("record?topic={topic}&partition=0&offset=0"));
             response.status == 429 && response.body.contains("consumer_byte_rate")
@@ -83,7 +92,10 @@ fn a_batch_that_exceeds_the_share_is_refused() {
         // The filter matches nothing, so only the response of the broker needs memory.
         let query = json!({"topic": topic, "filter": "offset < 0"});
         let body = Browser::open(&console).post("records/search", &query).body;
-        assert!(body.contains("ottla.console.memory.bytes"), "{topic}: {body}");
+        assert!(
+            body.contains("ottla.console.memory.bytes"),
+            "{topic}: {body}"
+        );
     }
 }
 
@@ -96,8 +108,11 @@ fn searches_adapt_to_a_small_share() {
     ];
     let node = Node::start_with(&settings);
     let mut page = Browser::open(&node);
-    // The newest matches of all partitions exceed the share of 24 MiB, and so do eight of the large batches.
-    for (name, partitions, records, record_bytes) in [("wide", 32, 50, 20_000), ("large", 8, 1, 4 << 20)] {
+    // The newest matches of all partitions exceed the share of 24 MiB, and so do eight of the large
+    // batches.
+    for (name, partitions, records, record_bytes) in
+        [("wide", 32, 50, 20_000), ("large", 8, 1, 4 << 20)]
+    {
         let topic = json!({"topic": name, "partitions": partitions});
         page.change("create-topic/apply", &topic).json();
         let value = "x".repeat(record_bytes);

@@ -9,7 +9,9 @@ use kafka_protocol::protocol::StrBytes;
 use serde_json::{Value, json};
 
 use super::{Browser, HERE, connect, produce};
-use crate::cluster::{controller_with, create_with, free_address, join_with, until, wait_until_led};
+use crate::cluster::{
+    controller_with, create_with, free_address, join_with, until, wait_until_led,
+};
 use crate::commands::schemas::start_registry;
 use crate::node::Node;
 use crate::quotas;
@@ -38,7 +40,9 @@ impl Stream {
         // The other lines are headers and chunk sizes.
         let objects = lines.filter(|line| line.starts_with('{')).take(60);
         let mut values = objects.map(|line| serde_json::from_str::<Value>(&line).unwrap());
-        values.find(|line| line["type"] != "heartbeat").expect("a line")
+        values
+            .find(|line| line["type"] != "heartbeat")
+            .expect("a line")
     }
 }
 
@@ -97,7 +101,13 @@ fn shell(node: &Node, script: &str) {
 
 /// Applies a change, and then runs its equivalent command with further options.
 #[track_caller]
-pub(super) fn apply_twice(node: &Node, page: &mut Browser, name: &str, change: &Value, options: &str) {
+pub(super) fn apply_twice(
+    node: &Node,
+    page: &mut Browser,
+    name: &str,
+    change: &Value,
+    options: &str,
+) {
     let preview = page.change(&format!("{name}/apply"), change).json();
     shell(
         node,
@@ -183,7 +193,10 @@ fn a_cancelled_search_continues_without_duplicates() {
         }
         (cursor, requests) = (chunk["progress"]["cursor"].clone(), requests + 1);
     }
-    assert!(requests > 1 && offsets.iter().copied().eq(0..20), "{offsets:?}");
+    assert!(
+        requests > 1 && offsets.iter().copied().eq(0..20),
+        "{offsets:?}"
+    );
 }
 
 #[test]
@@ -191,7 +204,10 @@ fn records_are_encoded_decoded_and_searched_with_their_schema() {
     let address = start_registry();
     let node = Node::start_with(&[
         HERE,
-        ("ottla.console.schema.registry.url", &format!("http://{address}")),
+        (
+            "ottla.console.schema.registry.url",
+            &format!("http://{address}"),
+        ),
     ]);
     let topic = create_topic(&mut node.client(), "t");
     let mut page = Browser::open(&node);
@@ -201,7 +217,10 @@ fn records_are_encoded_decoded_and_searched_with_their_schema() {
     let registry = format!("-X schema.registry.url={address}");
     apply_twice(&node, &mut page, "produce-record", &change, &registry);
     let written = contents(&page, "t");
-    assert!(written.len() == 2 && written[0] == written[1], "{written:?}");
+    assert!(
+        written.len() == 2 && written[0] == written[1],
+        "{written:?}"
+    );
     let invalid = json!({"topic": "t", "value": {"text": r#"{"id":1,"prices":[true]}"#}});
     assert!(
         page.change("produce-record/preview", &invalid)
@@ -219,8 +238,11 @@ fn records_are_encoded_decoded_and_searched_with_their_schema() {
         assert_eq!(found, [order; 2]);
         assert_eq!(progress["undecodable"], "1");
     }
-    let mut value =
-        |query: &str| page.get(&format!("record?topic=t&partition=0&{query}")).json()["value"].take();
+    let mut value = |query: &str| {
+        page.get(&format!("record?topic=t&partition=0&{query}"))
+            .json()["value"]
+            .take()
+    };
     assert_eq!(value("offset=0")["schema"]["kind"], "AVRO");
     assert_eq!(value("offset=0&value_encoding=bytes")["form"], "base64");
     assert!(value("offset=2")["problem"].is_string());
@@ -237,7 +259,10 @@ fn records_are_encoded_decoded_and_searched_with_their_schema() {
 
 #[test]
 fn a_search_fails_if_the_registry_is_unavailable() {
-    let node = Node::start_with(&[HERE, ("ottla.console.schema.registry.url", "http://127.0.0.1:1")]);
+    let node = Node::start_with(&[
+        HERE,
+        ("ottla.console.schema.registry.url", "http://127.0.0.1:1"),
+    ]);
     let topic = create_topic(&mut node.client(), "t");
     produce(&mut node.client(), &topic, batch(&["\0\0\0\0\x01a"]));
     let mut page = Browser::open(&node);
@@ -253,9 +278,13 @@ fn a_search_fails_if_the_registry_is_unavailable() {
 fn copies_and_exports_keep_the_bytes() {
     let node = Node::start_with(&[HERE]);
     let mut page = Browser::open(&node);
-    page.change("create-topic/apply", &json!({"topic": "orders", "partitions": 5}))
-        .json();
-    let [queue, ..] = ["queue", "copy", "import"].map(|name| create_topic(&mut node.client(), name));
+    page.change(
+        "create-topic/apply",
+        &json!({"topic": "orders", "partitions": 5}),
+    )
+    .json();
+    let [queue, ..] =
+        ["queue", "copy", "import"].map(|name| create_topic(&mut node.client(), name));
     let letters = batch_of(&["a\nb", "skipped", "c", ""], |record| {
         record.key = Some(Bytes::from_static(b"=cmd()"));
         record.value = record.value.take().filter(|value| !value.is_empty());
@@ -264,9 +293,10 @@ fn copies_and_exports_keep_the_bytes() {
             ("__dlq.errors.partition", b"3"),
             ("h", b"\xff"),
         ] {
-            record
-                .headers
-                .insert(StrBytes::from_static_str(name), Some(Bytes::from_static(value)));
+            record.headers.insert(
+                StrBytes::from_static_str(name),
+                Some(Bytes::from_static(value)),
+            );
         }
     });
     produce(&mut node.client(), &queue, letters);
@@ -277,7 +307,13 @@ fn copies_and_exports_keep_the_bytes() {
             .map(|offset| json!({"partition": 0, "offset": offset}));
         json!({"topic": "queue", "to": to, "records": records.collect::<Value>()})
     };
-    apply_twice(&node, &mut page, "send-again", &change("copy", &["2", "0"]), "");
+    apply_twice(
+        &node,
+        &mut page,
+        "send-again",
+        &change("copy", &["2", "0"]),
+        "",
+    );
     let mut expected = [0, 2, 0, 2].map(|index| originals[index].clone());
     assert_eq!(contents(&page, "copy"), expected);
     apply_twice(
@@ -366,7 +402,8 @@ fn copies_to_a_compacted_topic_need_its_name() {
 fn only_the_chosen_partitioner_places_a_key() {
     let node = Node::start_with(&[HERE]);
     let mut page = Browser::open(&node);
-    let table = json!({"topic": "table", "partitions": 6, "settings": {"cleanup.policy": "compact"}});
+    let table =
+        json!({"topic": "table", "partitions": 6, "settings": {"cleanup.policy": "compact"}});
     page.change("create-topic/apply", &table).json();
     let source = create_topic(&mut node.client(), "source");
     let keyed = batch_of(&["a"], |record| record.key = Some(Bytes::from_static(b"a")));
@@ -375,7 +412,8 @@ fn only_the_chosen_partitioner_places_a_key() {
     shell(&node, "ottla produce table -k a -p 3 old");
 
     let tombstone = json!({"topic": "table", "key": {"text": "a"}});
-    let copy = json!({"topic": "source", "to": "table", "records": [{"partition": 0, "offset": "0"}]});
+    let copy =
+        json!({"topic": "source", "to": "table", "records": [{"partition": 0, "offset": "0"}]});
     for (name, mut change) in [
         ("produce-record/preview", tombstone),
         ("send-again/preview", copy),
@@ -425,7 +463,10 @@ fn records_and_export_can_be_switched_off() {
         let exported = page.post("records/export", &json!({"search": query, "format": "csv"}));
         assert!(exported.error() == "403 disabled" && exported.body.contains(key));
         let download = json!({"topic": "t", "partition": 0, "offset": "0"});
-        assert_eq!(page.post("records/download", &download).error(), "403 disabled");
+        assert_eq!(
+            page.post("records/download", &download).error(),
+            "403 disabled"
+        );
         let statuses = [
             page.get("record?topic=t&partition=0&offset=0").status,
             page.post("records/search", &query).status,

@@ -1,4 +1,5 @@
-//! Tests of the console's HTTP server: files, host names, limits, and the protection against other sites.
+//! Tests of the console's HTTP server: files, host names, limits, and the protection against other
+//! sites.
 
 use std::net::TcpStream;
 
@@ -19,13 +20,17 @@ fn the_page_is_cached_compressed_and_runs_only_its_own_scripts() {
         "frame-ancestors 'none'",
         "require-trusted-types-for",
     ] {
-        assert!(policy.contains(rule) && !policy.contains("unsafe"), "{policy}");
+        assert!(
+            policy.contains(rule) && !policy.contains("unsafe"),
+            "{policy}"
+        );
     }
     for absolute in ["=\"/", "src=\"http"] {
         assert!(!page.body.contains(absolute), "{absolute}");
     }
     let with = |header: &str| {
-        let request = format!("GET / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{header}\r\n\r\n");
+        let request =
+            format!("GET / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{header}\r\n\r\n");
         send(connect(node.console_address()), &request)
     };
     assert_eq!(
@@ -92,7 +97,10 @@ fn changes_without_a_login_need_an_open_cluster_and_a_loopback_listener() {
     ] {
         let node = Node::start_with(&[HERE, setting]);
         let mut page = Browser::open(&node);
-        assert!(page.session()["read_only_reason"].is_string(), "{setting:?}");
+        assert!(
+            page.session()["read_only_reason"].is_string(),
+            "{setting:?}"
+        );
         let response = page.change("create-topic/apply", &json!({"topic": "t"}));
         assert_eq!(response.error(), "403 read_only", "{setting:?}");
         assert_eq!(page.get("topics").json()["total"], 0);
@@ -106,7 +114,8 @@ fn a_setting_allows_changes_from_other_machines_only_on_an_open_cluster() {
         ("ottla.console.anonymous.changes.enable", "true"),
     ];
     for (principal, status) in [("", 200), ("User:console", 403)] {
-        let node = Node::start_with(&[&settings[..], &[("ottla.console.principal", principal)]].concat());
+        let node =
+            Node::start_with(&[&settings[..], &[("ottla.console.principal", principal)]].concat());
         let response = Browser::open(&node).change("create-topic/apply", &json!({"topic": "t"}));
         assert_eq!(response.status, status, "{}", response.body);
     }

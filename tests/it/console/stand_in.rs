@@ -1,4 +1,5 @@
-//! A stand-in for a Connect worker and a schema registry. Its responses have the shapes of Apache Kafka 4.4 and Confluent's API.
+//! A stand-in for a Connect worker and a schema registry. Its responses have the shapes of Apache
+//! Kafka 4.4 and Confluent's API.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -17,8 +18,8 @@ pub struct StandIn {
 }
 
 impl StandIn {
-    /// `respond` receives the method and the target, and the body. It returns the status and the body; that of a redirect is
-    /// its location.
+    /// `respond` receives the method and the target, and the body. It returns the status and the
+    /// body; that of a redirect is its location.
     pub fn start(respond: impl Fn(&str, &Value) -> (u16, Value) + Send + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
@@ -36,17 +37,23 @@ impl StandIn {
                     "HTTP/1.1 {status} \r\nLocation: {location}\r\nContent-Length: {}",
                     body.len()
                 );
-                stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).ok();
+                stream
+                    .write_all(format!("{head}\r\n\r\n{body}").as_bytes())
+                    .ok();
             }
         });
         Self { url, requests }
     }
 
-    /// Serves the stopped sink `db`, which reads `topics` and whose task has failed, and the subject `TOPIC-value` of each topic.
+    /// Serves the stopped sink `db`, which reads `topics` and whose task has failed, and the
+    /// subject `TOPIC-value` of each topic.
     pub fn with_topics(topics: Vec<String>) -> Self {
         Self::start(move |request, body| {
-            let response = worker(&topics, request, body).or_else(|| registry(&topics, request, body));
-            response.map_or((404, json!({"message": "not found"})), |response| (200, response))
+            let response =
+                worker(&topics, request, body).or_else(|| registry(&topics, request, body));
+            response.map_or((404, json!({"message": "not found"})), |response| {
+                (200, response)
+            })
         })
     }
 
@@ -67,7 +74,9 @@ fn read_request(stream: &TcpStream) -> Option<(String, Value)> {
     let mut reader = BufReader::new(stream);
     let lines = reader.by_ref().lines().map_while(Result::ok);
     let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-    let length = head.iter().find_map(|line| line.strip_prefix("content-length: "));
+    let length = head
+        .iter()
+        .find_map(|line| line.strip_prefix("content-length: "));
     let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
     reader.read_exact(&mut body).ok()?;
     let request = head.first()?.strip_suffix(" HTTP/1.1")?;
@@ -89,8 +98,9 @@ fn worker(topics: &[String], request: &str, body: &Value) -> Option<Value> {
         "url": "postgres://app:url-MARKER@host/db",
     }});
     let trace = format!(
-        "a.ConnectException: task failed\n\tat a.Task.put(Task.java:74)\n\
-         Caused by: java.sql.SQLException: typed-MARKER cannot write {}-0.\n\tat a.Driver.login(Driver.java:92)\n",
+        "a.ConnectException: task failed\n\tat a.Task.put(Task.java:74)\nCaused by: \
+         java.sql.SQLException: typed-MARKER cannot write {}-0.\n\tat \
+         a.Driver.login(Driver.java:92)\n",
         topics.join("-0, ")
     );
     let status = json!({
@@ -99,18 +109,23 @@ fn worker(topics: &[String], request: &str, body: &Value) -> Option<Value> {
     });
     let offset = |topic: &String| json!({"partition": {"kafka_topic": topic, "kafka_partition": 0}, "offset": {"kafka_offset": 9_007_199_254_740_993_i64}});
     Some(match request {
-        "GET /connectors?expand=status&expand=info" => json!({"db": {"info": info, "status": status}}),
+        "GET /connectors?expand=status&expand=info" => {
+            json!({"db": {"info": info, "status": status}})
+        }
         "GET /connectors/db" => info,
         "GET /connectors/db/status" => status,
         "GET /connectors/db/topics" => json!({"db": {"topics": topics}}),
-        "GET /connectors/db/offsets" => json!({"offsets": topics.iter().map(offset).collect::<Vec<_>>()}),
+        "GET /connectors/db/offsets" => {
+            json!({"offsets": topics.iter().map(offset).collect::<Vec<_>>()})
+        }
         "GET /connector-plugins?connectorsOnly=false" => json!([{"class": "Jdbc", "type": "sink"}]),
         "GET /connector-plugins/Jdbc/config" => {
             json!([{"name": "login", "type": "PASSWORD", "default_value": "default-MARKER"}])
         }
         "PUT /connector-plugins/Jdbc/config/validate" => {
-            let errors =
-                Vec::from_iter((body["table"] == "invalid").then(|| format!("{} is refused", body["login"])));
+            let errors = Vec::from_iter(
+                (body["table"] == "invalid").then(|| format!("{} is refused", body["login"])),
+            );
             let value = json!({"name": "login", "value": body["login"], "errors": errors, "recommended_values": [], "visible": true});
             json!({"configs": [{"value": value}]})
         }
@@ -119,9 +134,13 @@ fn worker(topics: &[String], request: &str, body: &Value) -> Option<Value> {
     })
 }
 
-/// Each subject has the versions 1 and 2, and refers to the subject of the first topic. Only `"int"` is incompatible.
+/// Each subject has the versions 1 and 2, and refers to the subject of the first topic. Only
+/// `"int"` is incompatible.
 fn registry(topics: &[String], request: &str, body: &Value) -> Option<Value> {
-    let subjects: Vec<String> = topics.iter().map(|topic| format!("{topic}-value")).collect();
+    let subjects: Vec<String> = topics
+        .iter()
+        .map(|topic| format!("{topic}-value"))
+        .collect();
     let (method, path) = request.split_once(" /")?;
     let segments: Vec<&str> = path.split('/').collect();
     let exists = |subject: &str| subjects.iter().any(|known| known == subject);
@@ -140,7 +159,9 @@ fn registry(topics: &[String], request: &str, body: &Value) -> Option<Value> {
         ("POST", ["compatibility", .., "versions?verbose=true"]) => {
             json!({"is_compatible": body["schema"] != "\"int\"", "messages": ["type mismatch"]})
         }
-        ("POST", ["subjects", _, "versions"]) | ("DELETE" | "PUT", ["subjects" | "config", ..]) => json!({}),
+        ("POST", ["subjects", _, "versions"]) | ("DELETE" | "PUT", ["subjects" | "config", ..]) => {
+            json!({})
+        }
         _ => return None,
     })
 }

@@ -1,4 +1,5 @@
-//! Tests of streamed responses: their limit, and their end when the browser or the user's access is gone.
+//! Tests of streamed responses: their limit, and their end when the browser or the user's access is
+//! gone.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -32,10 +33,14 @@ impl Watch {
         stream.write_all(request.as_bytes()).unwrap();
         let (mut reader, mut status_line) = (BufReader::new(stream), String::new());
         reader.read_line(&mut status_line).unwrap();
-        Self { status_line, reader }
+        Self {
+            status_line,
+            reader,
+        }
     }
 
-    /// Returns the next line that is not a heartbeat. There is one heartbeat per second, so it must be among the next few.
+    /// Returns the next line that is not a heartbeat. There is one heartbeat per second, so it must
+    /// be among the next few.
     fn next_line(&mut self) -> Value {
         let lines = (&mut self.reader).lines().map(Result::unwrap);
         // The other lines are headers and chunk sizes.
@@ -43,23 +48,36 @@ impl Watch {
         let mut values = objects
             .map(|line| serde_json::from_str::<Value>(&line).unwrap())
             .take(30);
-        values.find(|line| line["type"] != "heartbeat").expect("a line")
+        values
+            .find(|line| line["type"] != "heartbeat")
+            .expect("a line")
     }
 }
 
 #[test]
 fn a_stream_ends_when_its_acl_or_its_user_is_deleted() {
-    let node = sasl::start(&[HERE, AUTHORIZER, ("super.users", "User:ANONYMOUS;User:dave")]);
+    let node = sasl::start(&[
+        HERE,
+        AUTHORIZER,
+        ("super.users", "User:ANONYMOUS;User:dave"),
+    ]);
     let mut client = node.client();
     let acl = acls::acl(TOPIC, "t", LITERAL, DESCRIBE, ALLOW)
         .with_principal(StrBytes::from_static_str("User:alice"));
     assert_eq!(acls::create(&mut client, vec![acl]), [0]);
-    assert_eq!(sasl::set_password(&mut client, "dave", Mechanism::Sha256, "d"), 0);
+    assert_eq!(
+        sasl::set_password(&mut client, "dave", Mechanism::Sha256, "d"),
+        0
+    );
     let topic = create_topic(&mut client, "t");
     let mut of_alice = Watch::open(&Browser::logged_in(&node, "alice", "secret"));
     let mut of_dave = Watch::open(&Browser::logged_in(&node, "dave", "d"));
-    let end_offset = |watch: &mut Watch| watch.next_line()["item"]["partitions"][0]["end_offset"].clone();
-    assert_eq!([end_offset(&mut of_alice), end_offset(&mut of_dave)], ["0", "0"]);
+    let end_offset =
+        |watch: &mut Watch| watch.next_line()["item"]["partitions"][0]["end_offset"].clone();
+    assert_eq!(
+        [end_offset(&mut of_alice), end_offset(&mut of_dave)],
+        ["0", "0"]
+    );
 
     client.call(
         3,
@@ -123,5 +141,7 @@ fn streams_count_towards_the_budget_and_end_with_their_connection() {
         "the oldest stream is still open"
     );
     open.pop();
-    until("the closed stream has ended", || is_accepted(&Watch::open(&page)));
+    until("the closed stream has ended", || {
+        is_accepted(&Watch::open(&page))
+    });
 }

@@ -1,10 +1,13 @@
-//! Tests of the topic routes, on one node and in a cluster in which the console's node has no replica.
+//! Tests of the topic routes, on one node and in a cluster in which the console's node has no
+//! replica.
 
 use serde_json::{Value, json};
 
 use super::{Browser, HERE, produce};
 use crate::acls::AUTHORIZER;
-use crate::cluster::{controller_with, create_with, free_address, join_with, until, wait_until_led, write};
+use crate::cluster::{
+    controller_with, create_with, free_address, join_with, until, wait_until_led, write,
+};
 use crate::node::Node;
 use crate::records::{batch, create_topic};
 
@@ -32,16 +35,26 @@ fn lists_are_filtered_sorted_and_paged() {
         ("topics?sort=size_bytes", &["reorders", "other", "Orders"]),
         ("topics?order=desc&offset=1&limit=1", &["other"]),
         ("search?q=orders", &["Orders", "reorders"]),
-        ("search?q=cleanup.p", &["cleanup.policy", "log.cleanup.policy"]),
+        (
+            "search?q=cleanup.p",
+            &["cleanup.policy", "log.cleanup.policy"],
+        ),
     ] {
         assert_eq!(names(&page.get(route).json()), expected, "{route}");
     }
     let first = page.get("topics?limit=1").json();
     assert_eq!(
-        json!([first["total"], first["items"][0]["records"], first["omissions"]]),
+        json!([
+            first["total"],
+            first["items"][0]["records"],
+            first["omissions"]
+        ]),
         json!([3, "3", []])
     );
-    assert_eq!(page.get("topics?sort=colour").error(), "400 invalid_request");
+    assert_eq!(
+        page.get("topics?sort=colour").error(),
+        "400 invalid_request"
+    );
     assert_eq!(page.get("topic?topic=none").error(), "404 not_found");
 }
 
@@ -49,7 +62,8 @@ fn lists_are_filtered_sorted_and_paged() {
 fn a_preview_changes_nothing_and_a_destructive_change_needs_the_name() {
     let node = Node::start_with(&[HERE]);
     let mut page = Browser::open(&node);
-    let create = json!({"topic": "t", "partitions": 2, "settings": {"retention.ms": "9007199254740993"}});
+    let create =
+        json!({"topic": "t", "partitions": 2, "settings": {"retention.ms": "9007199254740993"}});
     let preview = page.change("create-topic/preview", &create).json();
     assert_eq!(
         preview["command"],
@@ -89,20 +103,25 @@ fn a_preview_changes_nothing_and_a_destructive_change_needs_the_name() {
     page.change("edit-topic-settings/apply", &lower).json();
     until("the setting has its new value", || {
         let listed = page.get("topic/settings?topic=t").json();
-        listed["settings"].as_array().unwrap().iter().any(|setting| {
-            let found = json!([
-                setting["name"],
-                setting["value"],
-                setting["default"],
-                setting["source"]
-            ]);
-            found == json!(["retention.ms", "86400000", "604800000", "topic"])
-        })
+        listed["settings"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|setting| {
+                let found = json!([
+                    setting["name"],
+                    setting["value"],
+                    setting["default"],
+                    setting["source"]
+                ]);
+                found == json!(["retention.ms", "86400000", "604800000", "topic"])
+            })
     });
     page.change("add-partitions/apply", &json!({"topic": "t", "total": 3}))
         .json();
     assert_eq!(page.get("topic?topic=t").json()["topic"]["partitions"], 3);
-    page.change("delete-topic/apply", &json!({"topic": "t"})).json();
+    page.change("delete-topic/apply", &json!({"topic": "t"}))
+        .json();
     assert_eq!(page.get("topic?topic=t").status, 404);
 }
 
@@ -213,7 +232,11 @@ fn a_change_is_refused_if_its_preview_is_out_of_date() {
         let preview = page.change(&format!("{name}/preview"), change).json();
         json!({"change": change, "confirm": "t", "fingerprint": preview["fingerprint"]})
     };
-    let trim = previewed(&mut page, "trim-topic", &json!({"topic": "t", "before": "end"}));
+    let trim = previewed(
+        &mut page,
+        "trim-topic",
+        &json!({"topic": "t", "before": "end"}),
+    );
     produce(&mut node.client(), &topic, batch(&["a"]));
     assert!(
         page.post("changes/trim-topic/apply", &trim)

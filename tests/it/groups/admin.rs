@@ -39,7 +39,10 @@ fn groups_are_described_in_all_versions() {
             (0, "Stable")
         );
         assert_eq!(
-            (described.protocol_type.as_str(), described.protocol_data.as_str()),
+            (
+                described.protocol_type.as_str(),
+                described.protocol_data.as_str()
+            ),
             ("consumer", "range")
         );
         assert_eq!(described.members.len(), 1);
@@ -83,11 +86,17 @@ fn groups_are_listed_in_all_versions() {
     assert_eq!(stable.len(), 1);
     assert_eq!(stable[0].group_id, group("stable"));
     assert_eq!(
-        (stable[0].group_state.as_str(), stable[0].group_type.as_str()),
+        (
+            stable[0].group_state.as_str(),
+            stable[0].group_type.as_str()
+        ),
         ("Stable", "classic")
     );
     assert_eq!(
-        client.call(5, &filtered(&["Empty"], &["Classic"])).groups.len(),
+        client
+            .call(5, &filtered(&["Empty"], &["Classic"]))
+            .groups
+            .len(),
         10
     );
     assert_eq!(client.call(5, &filtered(&[], &["share"])).groups, []);

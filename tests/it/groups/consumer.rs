@@ -1,5 +1,5 @@
-//! Tests for groups of the consumer protocol: members join, share partitions, learn of changed topics, and leave. Group
-//! configs apply at once, and a restart preserves the group.
+//! Tests for groups of the consumer protocol: members join, share partitions, learn of changed
+//! topics, and leave. Group configs apply at once, and a restart preserves the group.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 use kafka_protocol::messages::consumer_group_describe_response::DescribedGroup;
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
-use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use kafka_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
     CreatePartitionsRequest, IncrementalAlterConfigsRequest,
@@ -19,7 +21,8 @@ use crate::client::{Client, TIMEOUT};
 use crate::node::Node;
 
 fn start() -> Node {
-    // Compute new assignments without a delay, so that the result does not depend on the speed of the test.
+    // Compute new assignments without a delay, so that the result does not depend on the speed of
+    // the test.
     Node::start_with(&[
         ("offsets.topic.num.partitions", "4"),
         ("group.consumer.assignment.interval.ms", "0"),
@@ -62,14 +65,22 @@ impl Member {
     }
 
     /// Sends a heartbeat and applies the assignment in the response.
-    fn beat(&mut self, client: &mut Client, version: i16, topic_id: Uuid) -> ConsumerGroupHeartbeatResponse {
+    fn beat(
+        &mut self,
+        client: &mut Client,
+        version: i16,
+        topic_id: Uuid,
+    ) -> ConsumerGroupHeartbeatResponse {
         let response = client.call(version, &self.request(topic_id));
         if response.error_code != 0 {
             return response;
         }
         self.epoch = response.member_epoch;
         if let Some(assignment) = &response.assignment {
-            let partitions = assignment.topic_partitions.iter().flat_map(|t| &t.partitions);
+            let partitions = assignment
+                .topic_partitions
+                .iter()
+                .flat_map(|t| &t.partitions);
             self.owned = partitions.copied().collect();
         }
         response
@@ -137,8 +148,8 @@ fn members_share_existing_and_new_partitions() {
     assert_eq!(settle(&mut client, topic_id, &mut members[1..])[0].len(), 6);
 }
 
-/// The response to a join does not wait until the regular expression is resolved. A later heartbeat returns the
-/// assignment.
+/// The response to a join does not wait until the regular expression is resolved. A later heartbeat
+/// returns the assignment.
 #[test]
 fn a_regular_expression_is_resolved_apart_from_the_heartbeat() {
     let node = start();
@@ -157,7 +168,10 @@ fn a_regular_expression_is_resolved_apart_from_the_heartbeat() {
         client.call(1, &request)
     };
     let refused = beat(&mut client, 0, Some("(?:.?){5000}x"));
-    assert_eq!(refused.error_code, code(ErrorCode::InvalidRegularExpression));
+    assert_eq!(
+        refused.error_code,
+        code(ErrorCode::InvalidRegularExpression)
+    );
     let mut response = beat(&mut client, 0, Some("t|other.*"));
     let started = Instant::now();
     while response

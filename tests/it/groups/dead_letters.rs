@@ -2,7 +2,9 @@
 
 use kafka_protocol::messages::read_share_group_state_request::{PartitionData, ReadStateData};
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
-use kafka_protocol::messages::{MetadataRequest, ReadShareGroupStateRequest, UpdateFeaturesRequest};
+use kafka_protocol::messages::{
+    MetadataRequest, ReadShareGroupStateRequest, UpdateFeaturesRequest,
+};
 use kafka_protocol::records::{Record, RecordBatchDecoder};
 
 use super::share::{GROUP_RESOURCE, configure, fetch, join, read};
@@ -34,7 +36,8 @@ struct Member {
 }
 
 impl Member {
-    /// Creates the topic and the internal topics. The node must be the only broker, so that it leads all of them.
+    /// Creates the topic and the internal topics. The node must be the only broker, so that it
+    /// leads all of them.
     fn start(node: &Node) -> Self {
         let mut client = node.client();
         find_coordinator(&mut client);
@@ -46,7 +49,10 @@ impl Member {
         ] {
             configure(&mut client, GROUP_RESOURCE, "g", key, value);
         }
-        client.call(13, &produce_request(&topic, 13, -1, batch(&["a", "b", "c", "d"])));
+        client.call(
+            13,
+            &produce_request(&topic, 13, -1, batch(&["a", "b", "c", "d"])),
+        );
         join(&mut client, &topic);
         assert_eq!(read(&mut client, &topic, 0, &[]), [(0, 3, 1)]);
         Self {
@@ -60,7 +66,10 @@ impl Member {
         self.session_epoch += 1;
         let request = fetch(&self.topic, self.session_epoch, &[(first, last, REJECT)]);
         let response = self.client.call(1, &request.with_max_wait_ms(0));
-        assert_eq!(response.responses[0].partitions[0].acknowledge_error_code, 0);
+        assert_eq!(
+            response.responses[0].partitions[0].acknowledge_error_code,
+            0
+        );
     }
 
     /// Returns the offsets that the share coordinator stores as archiving.
@@ -113,19 +122,25 @@ fn dead_letters(leader: &Node, count: usize) -> Vec<String> {
             .clone()
             .unwrap_or_default();
         let batches = RecordBatchDecoder::decode_all(&mut bytes).unwrap();
-        records = batches.into_iter().flat_map(|batch| batch.records).collect();
+        records = batches
+            .into_iter()
+            .flat_map(|batch| batch.records)
+            .collect();
         records.len() >= count
     });
     let shown = |record: &Record| {
         let fields = [&record.value].into_iter().chain(record.headers.values());
-        let fields = fields.map(|field| String::from_utf8(field.clone().unwrap().to_vec()).unwrap());
+        let fields =
+            fields.map(|field| String::from_utf8(field.clone().unwrap().to_vec()).unwrap());
         fields.collect::<Vec<_>>().join(" ")
     };
     records.iter().map(shown).collect()
 }
 
 fn metric(node: &Node, name: &str) -> Option<f64> {
-    metrics(node).get(&format!(r#"{name}{{group="g"}}"#)).copied()
+    metrics(node)
+        .get(&format!(r#"{name}{{group="g"}}"#))
+        .copied()
 }
 
 #[test]
@@ -133,9 +148,12 @@ fn a_missing_queue_is_created_only_if_that_is_enabled() {
     let node = Node::start_with(SETTINGS);
     let mut member = Member::start(&node);
     member.reject(0, 1);
-    let rejected = r#"kafka_server_sharegroupmetrics_recordacknowledgements_total{ackType="Reject"}"#;
+    let rejected =
+        r#"kafka_server_sharegroupmetrics_recordacknowledgements_total{ackType="Reject"}"#;
     assert_eq!(metrics(&node)[rejected], 2.0);
-    until("records are archived", || member.archiving(&node).is_empty());
+    until("records are archived", || {
+        member.archiving(&node).is_empty()
+    });
     assert_eq!(
         metric(&node, "ottla_deadletterqueue_dropped_records_total"),
         Some(2.0)
@@ -144,8 +162,13 @@ fn a_missing_queue_is_created_only_if_that_is_enabled() {
     let key = "errors.deadletterqueue.auto.create.topics.enable";
     configure(&mut member.client, BROKER_RESOURCE, "", key, "true");
     member.reject(2, 2);
-    until("the record is archived", || member.archiving(&node).is_empty());
-    assert_eq!(dead_letters(&node, 1), ["c t 0 2 g 1 Offset rejected by client."]);
+    until("the record is archived", || {
+        member.archiving(&node).is_empty()
+    });
+    assert_eq!(
+        dead_letters(&node, 1),
+        ["c t 0 2 g 1 Offset rejected by client."]
+    );
     for (name, value) in [
         ("recordcount_count", 1.0),
         ("totalproducerequests_total", 1.0),
@@ -166,8 +189,14 @@ fn the_acls_of_the_broker_apply_to_a_queue_on_the_same_broker() {
     ];
     for denied in [None, Some(CREATE), Some(WRITE)] {
         let address = free_address();
-        let node =
-            Node::start_with(&[SETTINGS, &settings, &[("ottla.metrics.listeners", &address)]].concat());
+        let node = Node::start_with(
+            &[
+                SETTINGS,
+                &settings,
+                &[("ottla.metrics.listeners", &address)],
+            ]
+            .concat(),
+        );
         let mut member = Member::start(&node);
         let rules = denied
             .map(|operation| (operation, DENY))
@@ -180,12 +209,16 @@ fn the_acls_of_the_broker_apply_to_a_queue_on_the_same_broker() {
         let codes = acls::create(&mut member.client, rules.collect());
         assert!(codes.iter().all(|code| *code == 0), "{codes:?}");
         member.reject(0, 0);
-        until("the record is archived", || member.archiving(&node).is_empty());
-        let dropped =
-            metrics_at(address.parse().unwrap())[r#"ottla_deadletterqueue_dropped_records_total{group="g"}"#];
+        until("the record is archived", || {
+            member.archiving(&node).is_empty()
+        });
+        let dropped = metrics_at(address.parse().unwrap())[r#"ottla_deadletterqueue_dropped_records_total{group="g"}"#];
         assert_eq!(dropped, f64::from(denied.is_some()), "{denied:?}");
         if denied.is_none() {
-            assert_eq!(dead_letters(&node, 1), ["a t 0 0 g 1 Offset rejected by client."]);
+            assert_eq!(
+                dead_letters(&node, 1),
+                ["a t 0 0 g 1 Offset rejected by client."]
+            );
         }
     }
 }
@@ -206,7 +239,10 @@ fn share_version_1_has_no_dead_letter_queues() {
         assert_eq!(member.client.call(2, &request).error_code, 0);
         member.reject(offset, offset);
     }
-    assert_eq!(dead_letters(&node, 1), ["b t 0 1 g 1 Offset rejected by client."]);
+    assert_eq!(
+        dead_letters(&node, 1),
+        ["b t 0 1 g 1 Offset rejected by client."]
+    );
 }
 
 #[test]
@@ -221,9 +257,12 @@ fn a_queue_on_another_broker_receives_the_records_also_across_a_restart() {
         dead_letters(&other, 1),
         ["a t 0 0 g 1 Offset rejected by client."]
     );
-    until("the record is archived", || member.archiving(&source).is_empty());
+    until("the record is archived", || {
+        member.archiving(&source).is_empty()
+    });
 
-    // The source restarts between the first and the last step: the queue has no leader, so the write is being retried.
+    // The source restarts between the first and the last step: the queue has no leader, so the
+    // write is being retried.
     other.close();
     member.reject(2, 3);
     assert_eq!(member.archiving(&source), [2, 3]);

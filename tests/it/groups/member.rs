@@ -33,9 +33,14 @@ pub fn join_request(group_id: &str, member_id: &str) -> JoinGroupRequest {
         .with_rebalance_timeout_ms(10_000)
 }
 
-/// Joins as clients do: since version 4, the first response only returns the member id, with which the client joins
-/// again.
-fn join_response(client: &mut Client, version: i16, group_id: &str, member_id: &str) -> JoinGroupResponse {
+/// Joins as clients do: since version 4, the first response only returns the member id, with which
+/// the client joins again.
+fn join_response(
+    client: &mut Client,
+    version: i16,
+    group_id: &str,
+    member_id: &str,
+) -> JoinGroupResponse {
     let response = client.call(version, &join_request(group_id, member_id));
     if response.error_code != code(ErrorCode::MemberIdRequired) {
         return response;
@@ -62,7 +67,11 @@ pub fn join(client: &mut Client, version: i16, group_id: &str) -> Member {
     }
 }
 
-fn sync_request(member: &Member, version: i16, assignment: Option<&'static [u8]>) -> SyncGroupRequest {
+fn sync_request(
+    member: &Member,
+    version: i16,
+    assignment: Option<&'static [u8]>,
+) -> SyncGroupRequest {
     let assigned = assignment.map(|assignment| {
         SyncGroupRequestAssignment::default()
             .with_member_id(text(&member.id))
@@ -123,7 +132,11 @@ fn a_member_joins_syncs_beats_and_leaves_in_all_versions() {
         let group_id = format!("group-{version}");
         let member = join(&mut client, version, &group_id);
         sync(&mut client, version.min(5), &member, b"everything");
-        assert_eq!(heartbeat(&mut client, version.min(4), &member), 0, "v{version}");
+        assert_eq!(
+            heartbeat(&mut client, version.min(4), &member),
+            0,
+            "v{version}"
+        );
         assert_eq!(leave(&mut client, version.min(5), &member), 0, "v{version}");
         assert_eq!(
             heartbeat(&mut client, version.min(4), &member),
@@ -167,7 +180,13 @@ fn a_second_member_makes_the_first_one_join_again() {
         ..alone
     };
     sync(&mut first, 5, &leader, b"leader's");
-    assert_eq!(second.receive::<SyncGroupRequest>(5, waiting).assignment.len(), 0);
+    assert_eq!(
+        second
+            .receive::<SyncGroupRequest>(5, waiting)
+            .assignment
+            .len(),
+        0
+    );
 }
 
 #[test]
@@ -242,7 +261,10 @@ fn a_group_survives_a_restart_with_its_members() {
     while is_starting(synced.error_code) {
         synced = client.call(5, &sync_request(&member, 5, None));
     }
-    assert_eq!((synced.error_code, &synced.assignment[..]), (0, &b"mine"[..]));
+    assert_eq!(
+        (synced.error_code, &synced.assignment[..]),
+        (0, &b"mine"[..])
+    );
     assert_eq!(heartbeat(&mut client, 4, &member), 0);
     assert_eq!(leave(&mut client, 5, &member), 0);
 }

@@ -1,4 +1,5 @@
-//! Tests for groups over the protocol: every API in every version, requests while a member waits, and restarts.
+//! Tests for groups over the protocol: every API in every version, requests while a member waits,
+//! and restarts.
 
 mod admin;
 mod consumer;
@@ -41,12 +42,15 @@ fn code(error: ErrorCode) -> i16 {
     error.code()
 }
 
-/// Returns whether the client must retry, because the node does not lead the coordinator's partitions yet or is still
-/// loading them.
+/// Returns whether the client must retry, because the node does not lead the coordinator's
+/// partitions yet or is still loading them.
 pub fn is_starting(error_code: i16) -> bool {
-    [ErrorCode::NotCoordinator, ErrorCode::CoordinatorLoadInProgress]
-        .map(code)
-        .contains(&error_code)
+    [
+        ErrorCode::NotCoordinator,
+        ErrorCode::CoordinatorLoadInProgress,
+    ]
+    .map(code)
+    .contains(&error_code)
 }
 
 /// Creates a topic with two partitions.
@@ -77,7 +81,9 @@ fn the_coordinator_is_this_node_for_groups_in_all_versions() {
     for version in 0..=6 {
         let request = match version {
             0..4 => FindCoordinatorRequest::default().with_key(text("g")),
-            _ => FindCoordinatorRequest::default().with_coordinator_keys(vec![text("g"), text("h")]),
+            _ => {
+                FindCoordinatorRequest::default().with_coordinator_keys(vec![text("g"), text("h")])
+            }
         };
         let response = client.call(version, &request);
         let found: Vec<(i16, i32, String, i32)> = match version {
@@ -98,7 +104,12 @@ fn the_coordinator_is_this_node_for_groups_in_all_versions() {
         for coordinator in found {
             assert_eq!(
                 coordinator,
-                (0, 1, "127.0.0.1".to_owned(), i32::from(node.address().port())),
+                (
+                    0,
+                    1,
+                    "127.0.0.1".to_owned(),
+                    i32::from(node.address().port())
+                ),
                 "v{version}"
             );
         }

@@ -1,5 +1,5 @@
-//! Tests for committed offsets: by topic name and id, of one or several groups, after a restart, and after the topic
-//! was deleted.
+//! Tests for committed offsets: by topic name and id, of one or several groups, after a restart,
+//! and after the topic was deleted.
 
 use bytes::Bytes;
 use kafka_protocol::messages::offset_commit_request::{
@@ -9,7 +9,8 @@ use kafka_protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
 };
 use kafka_protocol::messages::{
-    DeleteTopicsRequest, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
+    DeleteTopicsRequest, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest,
+    OffsetFetchResponse,
 };
 use kafka_protocol::protocol::Decodable;
 use ottla_base::schema::{Schema, Writer};
@@ -18,7 +19,12 @@ use ottla_base::{ErrorCode, Uuid, record_schema};
 use super::{code, create_topic, find_coordinator, group, is_starting, start, text, topic};
 use crate::client::Client;
 
-pub fn commit_request(group_id: &str, name: &str, partition: i32, offset: i64) -> OffsetCommitRequest {
+pub fn commit_request(
+    group_id: &str,
+    name: &str,
+    partition: i32,
+    offset: i64,
+) -> OffsetCommitRequest {
     let partition = OffsetCommitRequestPartition::default()
         .with_partition_index(partition)
         .with_committed_offset(offset)
@@ -110,8 +116,8 @@ fn offsets_are_committed_and_fetched_in_all_versions() {
     assert_eq!(fetch(&mut client, 9, "nobody", "t"), (-1, 0));
 }
 
-/// The metadata of an offset can be a thousand times larger than a request entry, so duplicate entries must not repeat
-/// it in the response.
+/// The metadata of an offset can be a thousand times larger than a request entry, so duplicate
+/// entries must not repeat it in the response.
 #[test]
 fn duplicate_groups_and_partitions_are_returned_once() {
     let node = start();
@@ -162,11 +168,17 @@ fn all_offsets_of_several_groups_at_once() {
     assert_eq!(of_group(0), ("h".to_owned(), 0, vec![("t".to_owned(), 3)]));
     assert_eq!(
         of_group(1),
-        ("g".to_owned(), 0, vec![("t".to_owned(), 1), ("u".to_owned(), 2)])
+        (
+            "g".to_owned(),
+            0,
+            vec![("t".to_owned(), 1), ("u".to_owned(), 2)]
+        )
     );
     assert_eq!(of_group(2), ("nobody".to_owned(), 0, Vec::new()));
     assert_eq!(
-        response.groups[0].topics[0].partitions[0].metadata.as_deref(),
+        response.groups[0].topics[0].partitions[0]
+            .metadata
+            .as_deref(),
         Some("note")
     );
 }
@@ -197,7 +209,10 @@ fn invalid_commits() {
         noted.topics[0].partitions[0].error_code,
         code(ErrorCode::OffsetMetadataTooLarge)
     );
-    for (version, error) in [(9, ErrorCode::GroupIdNotFound), (8, ErrorCode::IllegalGeneration)] {
+    for (version, error) in [
+        (9, ErrorCode::GroupIdNotFound),
+        (8, ErrorCode::IllegalGeneration),
+    ] {
         let mut stray = commit_request("nobody", "t", 0, 1).with_generation_id_or_member_epoch(4);
         let beyond = commit_request("nobody", "t", 7, 1);
         stray.topics[0]
@@ -320,7 +335,10 @@ fn topics_by_id() {
         .iter()
         .map(|topic| (topic.topic_id, topic.partitions[0].error_code))
         .collect();
-    assert_eq!(errors, [(unknown, code(ErrorCode::UnknownTopicId)), (id, 0)]);
+    assert_eq!(
+        errors,
+        [(unknown, code(ErrorCode::UnknownTopicId)), (id, 0)]
+    );
     for topics in [None, Some(vec![id, unknown])] {
         let of_topic = |topic_id| FetchedTopic {
             topic_id,
@@ -338,9 +356,15 @@ fn topics_by_id() {
         };
         let fetched: OffsetFetchResponse = call_by_id(&mut client, 9, &fetch);
         let topic = &fetched.groups[0].topics[0];
-        assert_eq!((topic.topic_id, topic.partitions[0].committed_offset), (id, 11));
+        assert_eq!(
+            (topic.topic_id, topic.partitions[0].committed_offset),
+            (id, 11)
+        );
         if let Some(topic) = fetched.groups[0].topics.get(1) {
-            assert_eq!(topic.partitions[0].error_code, code(ErrorCode::UnknownTopicId));
+            assert_eq!(
+                topic.partitions[0].error_code,
+                code(ErrorCode::UnknownTopicId)
+            );
         }
     }
     assert_eq!(fetch(&mut client, 9, "g", "t"), (11, 0));

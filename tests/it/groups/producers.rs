@@ -45,16 +45,25 @@ fn invalid_producer_requests() {
     let mut client = node.client();
     let nothing = |error: ErrorCode| (-1, -1, code(error));
     let half = plain().with_producer_id(ProducerId(7));
-    assert_eq!(init(&mut client, 3, &half), nothing(ErrorCode::InvalidRequest));
+    assert_eq!(
+        init(&mut client, 3, &half),
+        nothing(ErrorCode::InvalidRequest)
+    );
     let unnamed = plain().with_transactional_id(Some(text("").into()));
-    assert_eq!(init(&mut client, 3, &unnamed), nothing(ErrorCode::InvalidRequest));
+    assert_eq!(
+        init(&mut client, 3, &unnamed),
+        nothing(ErrorCode::InvalidRequest)
+    );
     let timeless = plain().with_transactional_id(Some(text("tx").into()));
     assert_eq!(
         init(&mut client, 3, &timeless),
         nothing(ErrorCode::InvalidTransactionTimeout)
     );
-    // The internal topic of the transaction coordinator does not exist yet, because there was no FindCoordinator
-    // request.
+    // The internal topic of the transaction coordinator does not exist yet, because there was no
+    // FindCoordinator request.
     let early = timeless.with_transaction_timeout_ms(60_000);
-    assert_eq!(init(&mut client, 3, &early), nothing(ErrorCode::NotCoordinator));
+    assert_eq!(
+        init(&mut client, 3, &early),
+        nothing(ErrorCode::NotCoordinator)
+    );
 }

@@ -1,11 +1,17 @@
-//! Tests for share groups: a member acquires records and acknowledges them, and the group's state outlives a restart.
+//! Tests for share groups: a member acquires records and acknowledges them, and the group's state
+//! outlives a restart.
 
 use std::time::{Duration, Instant};
 
-use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use kafka_protocol::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use kafka_protocol::messages::share_fetch_request::{
+    AcknowledgementBatch, FetchPartition, FetchTopic,
+};
 use kafka_protocol::messages::{
-    IncrementalAlterConfigsRequest, ShareFetchRequest, ShareFetchResponse, ShareGroupHeartbeatRequest,
+    IncrementalAlterConfigsRequest, ShareFetchRequest, ShareFetchResponse,
+    ShareGroupHeartbeatRequest,
 };
 
 use super::{find_coordinator, group, text};
@@ -49,15 +55,24 @@ fn released_records_are_redelivered_but_accepted_ones_are_not() {
     assert_eq!(read(&mut client, &topic, 1, &said), [(1, 1, 2)]);
     // The lag does not include records that were acknowledged after an unacknowledged one.
     let response = client.call(1, &fetch(&topic, 2, &[(3, 3, ACCEPT)]));
-    let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-    assert!(response.error_code == 0 && partitions.all(|partition| partition.acknowledge_error_code == 0));
+    let mut partitions = response
+        .responses
+        .iter()
+        .flat_map(|topic| &topic.partitions);
+    assert!(
+        response.error_code == 0
+            && partitions.all(|partition| partition.acknowledge_error_code == 0)
+    );
     let lag = r#"kafka_consumergroup_lag{consumergroup="g",topic="t",partition="0"}"#;
     assert_eq!(metrics(&node).get(lag), Some(&2.0));
 
     // Acquisition locks are lost in a restart, so the other records are delivered again.
     node.restart();
     let given = read(&mut node.client(), &topic, 0, &[]);
-    let offsets: Vec<i64> = given.iter().flat_map(|(first, last, _)| *first..=*last).collect();
+    let offsets: Vec<i64> = given
+        .iter()
+        .flat_map(|(first, last, _)| *first..=*last)
+        .collect();
     assert_eq!(offsets, [1, 2], "{given:?}");
 }
 
@@ -73,7 +88,8 @@ pub fn configure(client: &mut Client, resource_type: i8, resource: &str, key: &s
     assert_eq!(client.call(1, &request).responses[0].error_code, 0);
 }
 
-/// Sends heartbeats until the member has an assignment. The share state of the partition is then initialized.
+/// Sends heartbeats until the member has an assignment. The share state of the partition is then
+/// initialized.
 pub fn join(client: &mut Client, topic: &Topic) {
     let deadline = Instant::now() + TIMEOUT;
     let mut says = ShareGroupHeartbeatRequest::default()
@@ -98,7 +114,12 @@ pub fn join(client: &mut Client, topic: &Topic) {
 }
 
 /// Acknowledges records, and fetches until there are new ones.
-pub fn read(client: &mut Client, topic: &Topic, epoch: i32, said: &[(i64, i64, i8)]) -> Vec<Acquired> {
+pub fn read(
+    client: &mut Client,
+    topic: &Topic,
+    epoch: i32,
+    said: &[(i64, i64, i8)],
+) -> Vec<Acquired> {
     let deadline = Instant::now() + TIMEOUT;
     let mut request = fetch(topic, epoch, said);
     loop {
@@ -109,8 +130,8 @@ pub fn read(client: &mut Client, topic: &Topic, epoch: i32, said: &[(i64, i64, i
         }
         assert!(Instant::now() < deadline, "nothing comes: {response:?}");
         std::thread::sleep(Duration::from_millis(20));
-        // If the node did not lead the partition yet, the share session was not created, so request a new one with
-        // epoch 0 again. Otherwise, continue the session with the next epoch.
+        // If the node did not lead the partition yet, the share session was not created, so request
+        // a new one with epoch 0 again. Otherwise, continue the session with the next epoch.
         let next_epoch = match request.share_session_epoch {
             0 => 0,
             epoch => epoch + 1,
@@ -143,9 +164,18 @@ pub fn fetch(topic: &Topic, epoch: i32, said: &[(i64, i64, i8)]) -> ShareFetchRe
 }
 
 fn acquired(response: &ShareFetchResponse) -> Vec<Acquired> {
-    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+    let partitions = response
+        .responses
+        .iter()
+        .flat_map(|topic| &topic.partitions);
     let acquired = partitions.flat_map(|partition| &partition.acquired_records);
     acquired
-        .map(|records| (records.first_offset, records.last_offset, records.delivery_count))
+        .map(|records| {
+            (
+                records.first_offset,
+                records.last_offset,
+                records.delivery_count,
+            )
+        })
         .collect()
 }

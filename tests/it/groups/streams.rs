@@ -1,5 +1,5 @@
-//! Tests for Kafka Streams groups: the broker creates the internal topics of the topology and assigns its tasks, a
-//! restart preserves them, and invalid topologies are rejected.
+//! Tests for Kafka Streams groups: the broker creates the internal topics of the topology and
+//! assigns its tasks, a restart preserves them, and invalid topologies are rejected.
 
 use std::time::{Duration, Instant};
 
@@ -105,7 +105,10 @@ fn a_topology_gets_its_topics_and_its_tasks() {
     let joined: StreamsGroupHeartbeatResponse = call(&mut client, HEARTBEAT, &joins("input"));
     assert_eq!((joined.error_code, joined.member_epoch), (0, 2));
     const MISSING_INTERNAL_TOPICS: i8 = 3;
-    assert_eq!(joined.status.unwrap()[0].status_code, MISSING_INTERNAL_TOPICS);
+    assert_eq!(
+        joined.status.unwrap()[0].status_code,
+        MISSING_INTERNAL_TOPICS
+    );
 
     let assigned = beat_until(&mut client, &beats(2, Vec::new()), |response| {
         response.member_epoch == 3
@@ -128,7 +131,13 @@ fn a_topology_gets_its_topics_and_its_tasks() {
         .find(|group| group.group_id == "app")
         .unwrap();
     assert_eq!((&*group.group_state, group.members.len()), ("Stable", 1));
-    let topology = group.topology.as_ref().unwrap().subtopologies.as_ref().unwrap();
+    let topology = group
+        .topology
+        .as_ref()
+        .unwrap()
+        .subtopologies
+        .as_ref()
+        .unwrap();
     assert_eq!(topology[0].state_changelog_topics[0].partitions, 2);
     let nobody = before
         .groups
@@ -143,7 +152,11 @@ fn a_topology_gets_its_topics_and_its_tasks() {
         !is_starting(response.error_code)
     });
     assert_eq!(
-        (goes_on.error_code, goes_on.member_epoch, goes_on.active_tasks),
+        (
+            goes_on.error_code,
+            goes_on.member_epoch,
+            goes_on.active_tasks
+        ),
         (0, 3, None)
     );
     let after: StreamsGroupDescribeResponse = call(&mut client, DESCRIBE, &request);

@@ -12,7 +12,10 @@ fn the_node_serves_its_data_and_can_be_upgraded() {
         "server.properties",
         &[
             ("log.dirs", &archive.path("data")),
-            ("listeners", &format!("PLAINTEXT://127.0.0.1:0,CONTROLLER://{at}")),
+            (
+                "listeners",
+                &format!("PLAINTEXT://127.0.0.1:0,CONTROLLER://{at}"),
+            ),
             ("controller.quorum.voters", &format!("1@{at}")),
         ],
     );

@@ -1,4 +1,5 @@
-//! Tests on data directories that older releases of Apache Kafka wrote. `tests/golden/history/README.md` describes them.
+//! Tests on data directories that older releases of Apache Kafka wrote.
+//! `tests/golden/history/README.md` describes them.
 
 mod kraft_3_3;
 mod zookeeper_born;
@@ -17,7 +18,9 @@ const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/history"
 /// Extracts a `.tar.gz` file into a directory.
 pub fn extract(archive: &str, into: &Path) {
     let file = fs::File::open(archive).unwrap();
-    tar::Archive::new(GzDecoder::new(file)).unpack(into).unwrap();
+    tar::Archive::new(GzDecoder::new(file))
+        .unpack(into)
+        .unwrap();
 }
 
 /// An unpacked archive. It must outlive the nodes that run on it.
@@ -42,16 +45,20 @@ impl Archive {
         self.root.join(relative).to_string_lossy().into_owned()
     }
 
-    /// Starts a node with the settings of a properties file of the archive, and then with `overrides`.
+    /// Starts a node with the settings of a properties file of the archive, and then with
+    /// `overrides`.
     fn start(&self, properties: &str, overrides: &[(&str, &str)]) -> Node {
         let text = fs::read_to_string(self.path(properties)).unwrap();
-        let settings: Vec<_> = text.lines().filter_map(|line| line.split_once('=')).collect();
+        let settings: Vec<_> = text
+            .lines()
+            .filter_map(|line| line.split_once('='))
+            .collect();
         Node::start_on_existing(&[&settings, overrides].concat()).unwrap()
     }
 }
 
-/// Runs one of Apache Kafka's tools, whose arguments are separated by spaces. Returns the standard output, or the standard
-/// error if it fails.
+/// Runs one of Apache Kafka's tools, whose arguments are separated by spaces. Returns the standard
+/// output, or the standard error if it fails.
 fn try_tool(node: &Node, arguments: &str) -> Result<String, String> {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
     command.env_clear().args(arguments.split_whitespace());
@@ -77,23 +84,30 @@ fn tool(node: &Node, arguments: &str) -> String {
     try_tool(node, arguments).unwrap_or_else(|error| panic!("{arguments}: {error}"))
 }
 
-/// Returns the first `count` committed records of partition 0, each with its timestamp, offset and key.
+/// Returns the first `count` committed records of partition 0, each with its timestamp, offset and
+/// key.
 fn consume(node: &Node, topic: &str, count: usize) -> Vec<String> {
-    let fields =
-        ["timestamp", "offset", "key"].map(|field| format!("--formatter-property print.{field}=true"));
+    let fields = ["timestamp", "offset", "key"]
+        .map(|field| format!("--formatter-property print.{field}=true"));
     let arguments = format!(
-        "kafka-console-consumer --topic {topic} --partition 0 --offset earliest --isolation-level read_committed \
-         --max-messages {count} --timeout-ms 30000 {}",
+        "kafka-console-consumer --topic {topic} --partition 0 --offset earliest --isolation-level \
+         read_committed --max-messages {count} --timeout-ms 30000 {}",
         fields.join(" ")
     );
     tool(node, &arguments).lines().map(str::to_owned).collect()
 }
 
-/// Returns the contents of all segments of a partition, such as `t-0`, or `None` if the log directory does not have it.
+/// Returns the contents of all segments of a partition, such as `t-0`, or `None` if the log
+/// directory does not have it.
 fn segments(log_dir: &Path, partition: &str) -> Option<Vec<u8>> {
     let files = fs::read_dir(log_dir.join(partition)).ok()?;
     let mut paths: Vec<PathBuf> = files.map(|file| file.unwrap().path()).collect();
     paths.retain(|path| path.extension().is_some_and(|suffix| suffix == "log"));
     paths.sort();
-    Some(paths.iter().flat_map(|path| fs::read(path).unwrap()).collect())
+    Some(
+        paths
+            .iter()
+            .flat_map(|path| fs::read(path).unwrap())
+            .collect(),
+    )
 }

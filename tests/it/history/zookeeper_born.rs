@@ -1,4 +1,5 @@
-//! A cluster that was migrated from ZooKeeper, with messages of the formats v0 and v1 and with removed settings.
+//! A cluster that was migrated from ZooKeeper, with messages of the formats v0 and v1 and with
+//! removed settings.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,8 +8,12 @@ use std::path::PathBuf;
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use kafka_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
-use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use kafka_protocol::messages::alter_replica_log_dirs_request::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic,
+};
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
@@ -68,7 +73,9 @@ impl Cluster {
     /// Starts broker 1 with an empty log directory.
     fn add_broker(&self) -> Node {
         let meta = fs::read_to_string(self.archive.path("disk1/meta.properties")).unwrap();
-        let cluster_id = meta.lines().find_map(|line| line.strip_prefix("cluster.id="));
+        let cluster_id = meta
+            .lines()
+            .find_map(|line| line.strip_prefix("cluster.id="));
         let dir = self.archive.path("new");
         let options = FormatOptions {
             cluster_id: cluster_id.unwrap().to_owned(),
@@ -94,7 +101,10 @@ impl Cluster {
         });
         let request = AlterPartitionReassignmentsRequest::default().with_topics(topics.collect());
         let response = self.broker.client().call(0, &request);
-        let mut results = response.responses.iter().flat_map(|topic| &topic.partitions);
+        let mut results = response
+            .responses
+            .iter()
+            .flat_map(|topic| &topic.partitions);
         assert!(results.all(|result| result.error_code == 0), "{response:?}");
         until("the reassignments are complete", || {
             let request = ListPartitionReassignmentsRequest::default().with_topics(None);
@@ -117,7 +127,9 @@ impl Cluster {
         until("the move is accepted", || {
             self.broker.client().call(2, &request).results[0].partitions[0].error_code == 0
         });
-        until("the partition has moved", || target.join(&partition).exists());
+        until("the partition has moved", || {
+            target.join(&partition).exists()
+        });
         target
     }
 
@@ -156,7 +168,9 @@ fn partitions() -> impl Iterator<Item = (&'static str, i32)> {
 }
 
 fn stored(node: &Node, partition: &str) -> Option<Vec<u8>> {
-    node.log_dirs().iter().find_map(|dir| segments(dir, partition))
+    node.log_dirs()
+        .iter()
+        .find_map(|dir| segments(dir, partition))
 }
 
 /// Returns the records of each topic as Apache Kafka serves them.
@@ -206,7 +220,9 @@ fn users_acls_and_quotas_apply() {
     ] {
         let client = &mut Client::connect(cluster.broker.address_of("SASL"));
         assert_eq!(
-            scram_extended(client, user, mechanism, password, "").1.error_code,
+            scram_extended(client, user, mechanism, password, "")
+                .1
+                .error_code,
             0,
             "{user}"
         );
@@ -320,7 +336,10 @@ fn scrubs_and_comparisons_find_nothing_in_old_messages() {
     let _second = cluster.add_broker();
     cluster.reassign(&[0, 1]);
     assert_intact(&cluster.broker);
-    let report = tool(&cluster.broker, &format!("scrub --compare {}", TOPICS.join(" ")));
+    let report = tool(
+        &cluster.broker,
+        &format!("scrub --compare {}", TOPICS.join(" ")),
+    );
     assert!(
         report.contains("6 partitions") && report.contains("no difference"),
         "{report}"

@@ -8,8 +8,8 @@ use rdkafka::consumer::{CommitMode, Consumer};
 use rdkafka::error::RDKafkaErrorCode;
 
 use super::{
-    GROUP, TIMEOUT, TOPIC, admin, admin_options, block_on, cluster_with_topic, consumer, first_partition_at,
-    flush, leaders, poll, producer, read_numbers, send, until,
+    GROUP, TIMEOUT, TOPIC, admin, admin_options, block_on, cluster_with_topic, consumer,
+    first_partition_at, flush, leaders, poll, producer, read_numbers, send, until,
 };
 
 #[test]
@@ -20,12 +20,21 @@ fn a_topic_is_created_extended_and_deleted() {
     assert_eq!(leaders(&admin), [1, 1]);
     let duplicate = NewTopic::new(TOPIC, 1, TopicReplication::Fixed(1));
     let created = block_on(admin.create_topics([&duplicate], &options));
-    assert_eq!(created.unwrap(), failed(RDKafkaErrorCode::TopicAlreadyExists));
+    assert_eq!(
+        created.unwrap(),
+        failed(RDKafkaErrorCode::TopicAlreadyExists)
+    );
 
-    let resize = |count| block_on(admin.create_partitions([&NewPartitions::new(TOPIC, count)], &options));
+    let resize =
+        |count| block_on(admin.create_partitions([&NewPartitions::new(TOPIC, count)], &options));
     assert_eq!(resize(3).unwrap(), [Ok(TOPIC.to_owned())]);
-    until("the topic has three partitions", || leaders(&admin) == [1, 1, 1]);
-    assert_eq!(resize(1).unwrap(), failed(RDKafkaErrorCode::InvalidPartitions));
+    until("the topic has three partitions", || {
+        leaders(&admin) == [1, 1, 1]
+    });
+    assert_eq!(
+        resize(1).unwrap(),
+        failed(RDKafkaErrorCode::InvalidPartitions)
+    );
 
     let delete = || block_on(admin.delete_topics(&[TOPIC], &options));
     assert_eq!(delete().unwrap(), [Ok(TOPIC.to_owned())]);
@@ -54,13 +63,15 @@ fn the_configuration_of_a_topic_is_validated_and_changed() {
     let cluster = cluster_with_topic(1, 1);
     let (admin, options) = (admin(&cluster), admin_options());
     let describe = || {
-        let described = block_on(admin.describe_configs([&ResourceSpecifier::Topic(TOPIC)], &options));
+        let described =
+            block_on(admin.describe_configs([&ResourceSpecifier::Topic(TOPIC)], &options));
         let entries = described.unwrap().remove(0).unwrap().entries;
         let entry = entries.into_iter().find(|entry| entry.name == KEY).unwrap();
         (entry.value.unwrap(), entry.source)
     };
     assert_eq!(describe(), ("604800000".to_owned(), ConfigSource::Default));
-    // rdkafka drops the error of a resource in an AlterConfigs response, so the validation is tested with CreateTopics.
+    // rdkafka drops the error of a resource in an AlterConfigs response, so the validation is
+    // tested with CreateTopics.
     let invalid = NewTopic::new("invalid", 1, TopicReplication::Fixed(1)).set(KEY, "soon");
     let created = block_on(admin.create_topics([&invalid], &options)).unwrap();
     assert_eq!(
@@ -111,7 +122,9 @@ fn a_group_is_described_and_can_be_deleted_when_it_is_empty() {
     );
 
     drop(member);
-    until("the group is empty", || list().groups()[0].state() == "Empty");
+    until("the group is empty", || {
+        list().groups()[0].state() == "Empty"
+    });
     assert_eq!(delete(), [Ok(GROUP.to_owned())]);
     assert_eq!(
         delete(),

@@ -2,7 +2,9 @@
 
 use ottla_testing::Fault;
 
-use super::{TIMEOUT, TOPIC, admin, cluster_with_topic, flush, leaders, producer, read_numbers, send, until};
+use super::{
+    TIMEOUT, TOPIC, admin, cluster_with_topic, flush, leaders, producer, read_numbers, send, until,
+};
 
 #[test]
 fn the_failure_of_a_leader_neither_loses_nor_duplicates_records() {
@@ -13,8 +15,11 @@ fn the_failure_of_a_leader_neither_loses_nor_duplicates_records() {
     send(&producer, 0, 0..100);
     flush(&producer);
 
-    // The followers receive a batch that is never acknowledged, so the producer sends it again to the next leader.
-    cluster.inject(Fault::drop_response("Produce").always()).unwrap();
+    // The followers receive a batch that is never acknowledged, so the producer sends it again to
+    // the next leader.
+    cluster
+        .inject(Fault::drop_response("Produce").always())
+        .unwrap();
     send(&producer, 0, 100..200);
     until("an unacknowledged batch is replicated", || {
         let watermarks = admin.inner().fetch_watermarks(TOPIC, 0, TIMEOUT);

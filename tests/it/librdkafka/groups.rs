@@ -4,7 +4,9 @@ use std::ops::Range;
 
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 
-use super::{TOPIC, TestProducer, cluster_with_topic, consumer, flush, number, poll, producer, send, until};
+use super::{
+    TOPIC, TestProducer, cluster_with_topic, consumer, flush, number, poll, producer, send, until,
+};
 
 const PARTITIONS: i32 = 4;
 
@@ -31,7 +33,8 @@ fn a_group_of_the_consumer_protocol_rebalances() {
     rebalance(&[("group.protocol", "consumer")]);
 }
 
-/// A second member joins and leaves. The new owner of a partition continues at the committed offset.
+/// A second member joins and leaves. The new owner of a partition continues at the committed
+/// offset.
 fn rebalance(settings: &[(&str, &str)]) {
     let cluster = cluster_with_topic(1, PARTITIONS);
     let producer = producer(&cluster, &[("enable.idempotence", "true")]);
@@ -48,16 +51,25 @@ fn rebalance(settings: &[(&str, &str)]) {
     share_records(&producer, &[&first], 40..60);
 }
 
-/// Waits for an even assignment, writes the numbers to the partitions in turn, and lets the members read and commit them.
+/// Waits for an even assignment, writes the numbers to the partitions in turn, and lets the members
+/// read and commit them.
 fn share_records(producer: &TestProducer, members: &[&BaseConsumer], numbers: Range<i32>) {
     until("the members have equal shares of the partitions", || {
         for member in members {
-            assert!(poll(member).0.is_empty(), "a committed record was read again");
+            assert!(
+                poll(member).0.is_empty(),
+                "a committed record was read again"
+            );
         }
         let share = PARTITIONS as usize / members.len();
-        members.iter().all(|member| assignment(member).len() == share)
+        members
+            .iter()
+            .all(|member| assignment(member).len() == share)
     });
-    let mut assigned: Vec<i32> = members.iter().flat_map(|member| assignment(member)).collect();
+    let mut assigned: Vec<i32> = members
+        .iter()
+        .flat_map(|member| assignment(member))
+        .collect();
     assigned.sort_unstable();
     assert_eq!(assigned, Vec::from_iter(0..PARTITIONS));
 

@@ -72,7 +72,9 @@ fn consumer(cluster: &Cluster, settings: &[(&str, &str)]) -> BaseConsumer {
         ("enable.auto.commit", "false"),
         ("check.crcs", "true"),
     ];
-    config(cluster, &[&defaults, settings].concat()).create().unwrap()
+    config(cluster, &[&defaults, settings].concat())
+        .create()
+        .unwrap()
 }
 
 fn until(what: &str, mut is_done: impl FnMut() -> bool) {
@@ -106,7 +108,9 @@ fn cluster_with_topic(brokers: usize, partitions: i32) -> Cluster {
     let topic = NewTopic::new(TOPIC, partitions, replication);
     let created = block_on(admin.create_topics([&topic], &admin_options()));
     assert_eq!(created.unwrap(), [Ok(TOPIC.to_owned())]);
-    until("the topic is in the metadata", || !leaders(&admin).is_empty());
+    until("the topic is in the metadata", || {
+        !leaders(&admin).is_empty()
+    });
     cluster
 }
 
@@ -114,7 +118,10 @@ fn cluster_with_topic(brokers: usize, partitions: i32) -> Cluster {
 fn leaders(admin: &Admin) -> Vec<i32> {
     // A request that names the topic would create it.
     let metadata = admin.inner().fetch_metadata(None, TIMEOUT).unwrap();
-    let topics = metadata.topics().iter().filter(|topic| topic.name() == TOPIC);
+    let topics = metadata
+        .topics()
+        .iter()
+        .filter(|topic| topic.name() == TOPIC);
     let partitions = topics.flat_map(|topic| topic.partitions());
     partitions.map(|partition| partition.leader()).collect()
 }
@@ -137,7 +144,12 @@ fn flush(producer: &TestProducer) {
 }
 
 fn number(record: &impl Message) -> i32 {
-    record.payload_view::<str>().unwrap().unwrap().parse().unwrap()
+    record
+        .payload_view::<str>()
+        .unwrap()
+        .unwrap()
+        .parse()
+        .unwrap()
 }
 
 /// Returns the records that have arrived, and whether the end of a partition follows them.
@@ -164,8 +176,13 @@ fn first_partition_at(offset: Offset) -> TopicPartitionList {
 
 /// Reads the first partition of [`TOPIC`] from its start to its end.
 fn read_partition(cluster: &Cluster, settings: &[(&str, &str)]) -> Vec<OwnedMessage> {
-    let consumer = consumer(cluster, &[&[("enable.partition.eof", "true")], settings].concat());
-    consumer.assign(&first_partition_at(Offset::Beginning)).unwrap();
+    let consumer = consumer(
+        cluster,
+        &[&[("enable.partition.eof", "true")], settings].concat(),
+    );
+    consumer
+        .assign(&first_partition_at(Offset::Beginning))
+        .unwrap();
     let mut records = Vec::new();
     until("the consumer reaches the end of the partition", || {
         let (polled, is_at_end) = poll(&consumer);
@@ -176,5 +193,8 @@ fn read_partition(cluster: &Cluster, settings: &[(&str, &str)]) -> Vec<OwnedMess
 }
 
 fn read_numbers(cluster: &Cluster, settings: &[(&str, &str)]) -> Vec<i32> {
-    read_partition(cluster, settings).iter().map(number).collect()
+    read_partition(cluster, settings)
+        .iter()
+        .map(number)
+        .collect()
 }

@@ -85,7 +85,8 @@ fn stored_codecs(cluster: &Cluster) -> BTreeSet<u8> {
     let mut codecs = BTreeSet::new();
     while rest.has_remaining() {
         let (_base_offset, length) = (rest.get_i64(), rest.get_u32());
-        // The leader epoch, the magic byte and the checksum precede the two bytes of the attributes.
+        // The leader epoch, the magic byte and the checksum precede the two bytes of the
+        // attributes.
         codecs.insert(rest[10] & 0b111);
         rest.advance(length as usize);
     }

@@ -9,8 +9,8 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::Producer;
 
 use super::{
-    TIMEOUT, TOPIC, TestProducer, cluster_with_topic, consumer, first_partition_at, flush, poll, producer,
-    read_numbers, send, until,
+    TIMEOUT, TOPIC, TestProducer, cluster_with_topic, consumer, first_partition_at, flush, poll,
+    producer, read_numbers, send, until,
 };
 
 const READ_COMMITTED: &[(&str, &str)] = &[("isolation.level", "read_committed")];
@@ -41,7 +41,9 @@ fn offsets_are_committed_and_aborted_with_their_transaction() {
     producer.commit_transaction(TIMEOUT).unwrap();
     let member = consumer(&cluster, READ_COMMITTED);
     member.subscribe(&[TOPIC]).unwrap();
-    until("the member receives a record", || !poll(&member).0.is_empty());
+    until("the member receives a record", || {
+        !poll(&member).0.is_empty()
+    });
     let begin_with_offset = |offset| {
         let offsets = first_partition_at(Offset::Offset(offset));
         let group = member.group_metadata().unwrap();
@@ -68,7 +70,10 @@ fn a_new_producer_fences_the_old_one_and_aborts_its_transaction() {
     let Err(KafkaError::Transaction(error)) = old.commit_transaction(TIMEOUT) else {
         panic!("the commit of the fenced producer did not fail with a transaction error");
     };
-    assert_eq!((error.code(), error.is_fatal()), (RDKafkaErrorCode::Fenced, true));
+    assert_eq!(
+        (error.code(), error.is_fatal()),
+        (RDKafkaErrorCode::Fenced, true)
+    );
 
     begin_with(&new, 2..4);
     new.commit_transaction(TIMEOUT).unwrap();
@@ -92,7 +97,8 @@ fn begin_with(producer: &TestProducer, numbers: Range<i32>) {
     flush(producer);
 }
 
-/// The coordinator responds to a commit before it writes the markers, so the last transaction becomes visible later.
+/// The coordinator responds to a commit before it writes the markers, so the last transaction
+/// becomes visible later.
 fn assert_committed(cluster: &Cluster, expected: &[i32]) {
     let mut numbers = Vec::new();
     until("the last transaction is visible", || {

@@ -46,7 +46,8 @@ fn clients_of_before_kip_890_name_their_partitions() {
     let node = start(&[]);
     let mut producer = Producer::begin(&node, "tx", 60_000);
     producer.version = TxnProtocol::Before890;
-    // Before KIP-890, the client must add the partition to the transaction first, so this batch is rejected.
+    // Before KIP-890, the client must add the partition to the transaction first, so this batch is
+    // rejected.
     assert_eq!(producer.send(&["lost"]), Err(ErrorCode::InvalidTxnState));
     for value in ["a", "b"] {
         producer.add().expect("is added");
@@ -101,8 +102,8 @@ fn open_transactions_survive_a_restart() {
     assert_eq!(committed(&node), ["before", "behind"]);
 }
 
-/// Simulates a crash after the commit decision: the coordinator finds the decision in its log and writes the markers
-/// again.
+/// Simulates a crash after the commit decision: the coordinator finds the decision in its log and
+/// writes the markers again.
 #[test]
 fn a_decided_transaction_is_completed_after_a_crash() {
     let mut node = start(&[("transaction.state.log.num.partitions", "1")]);
@@ -112,7 +113,8 @@ fn a_decided_transaction_is_completed_after_a_crash() {
     node.restart_after(|data| {
         let log = data.join("__transaction_state-0/00000000000000000000.log");
         forget_last_batch(&log);
-        std::fs::remove_file(data.join("recovery-point-offset-checkpoint")).expect("the log was synced");
+        std::fs::remove_file(data.join("recovery-point-offset-checkpoint"))
+            .expect("the log was synced");
         std::fs::remove_file(data.join(".kafka_cleanshutdown")).expect("the stop was clean");
     });
     producer.client = node.client();
@@ -177,7 +179,8 @@ fn describe(client: &mut Client, id: &TransactionalId) -> TransactionState {
     client.call(0, &request).transaction_states[0].clone()
 }
 
-/// Returns the values visible to a read_committed consumer, based on the list of aborted transactions in the response.
+/// Returns the values visible to a read_committed consumer, based on the list of aborted
+/// transactions in the response.
 fn committed(node: &Node) -> Vec<String> {
     visible(&fetch(&mut node.client(), 0))
 }
@@ -209,13 +212,16 @@ fn visible(partition: &PartitionData) -> Vec<String> {
     let mut values = Vec::new();
     for record in batches.iter().flat_map(|batch| &batch.records) {
         let ends = |transaction: &fetch_response::AbortedTransaction| {
-            transaction.producer_id.0 == record.producer_id && transaction.first_offset <= record.offset
+            transaction.producer_id.0 == record.producer_id
+                && transaction.first_offset <= record.offset
         };
         let hidden = aborted.iter().position(ends);
         match (record.control, hidden) {
             (true, Some(ended)) => drop(aborted.remove(ended)),
             (true, None) | (false, Some(_)) => {}
-            (false, None) => values.push(String::from_utf8(record.value.clone().unwrap().to_vec()).unwrap()),
+            (false, None) => {
+                values.push(String::from_utf8(record.value.clone().unwrap().to_vec()).unwrap())
+            }
         }
     }
     values
@@ -228,7 +234,11 @@ fn forget_last_batch(log: &Path) {
     let mut last = 0;
     let mut position = 0;
     while position + PREFIX_BYTES <= bytes.len() {
-        let length = i32::from_be_bytes(bytes[position + 8..position + PREFIX_BYTES].try_into().unwrap());
+        let length = i32::from_be_bytes(
+            bytes[position + 8..position + PREFIX_BYTES]
+                .try_into()
+                .unwrap(),
+        );
         last = position;
         position += PREFIX_BYTES + length as usize;
     }

@@ -1,4 +1,5 @@
-//! Tests of a single node that has lost unsynced writes. It must serve without an operator, and must not expose aborted records.
+//! Tests of a single node that has lost unsynced writes. It must serve without an operator, and
+//! must not expose aborted records.
 
 use std::fs;
 use std::sync::Arc;
@@ -66,9 +67,12 @@ fn each_unsynced_file_may_be_lost() {
         for damage in damages {
             let mut node = original.copy(&[], Environment::default());
             lose_power(&mut node, |data| {
-                let dirs =
-                    ["ledger-0", "__transaction_state-0"].map(|name| fs::read_dir(data.join(name)).unwrap());
-                let files = dirs.into_iter().flatten().map(|entry| entry.unwrap().path());
+                let dirs = ["ledger-0", "__transaction_state-0"]
+                    .map(|name| fs::read_dir(data.join(name)).unwrap());
+                let files = dirs
+                    .into_iter()
+                    .flatten()
+                    .map(|entry| entry.unwrap().path());
                 files
                     .filter(|file| file.to_string_lossy().ends_with(suffix))
                     .for_each(|file| damage(&file));
@@ -107,7 +111,9 @@ fn a_transaction_that_its_coordinator_has_lost_is_aborted() {
     open.send(&["kept"]).expect("is taken");
     lost.send(&["never committed"]).expect("is taken");
 
-    lose_power(&mut node, |data| forget_last_batch(&data.join(STATE_SEGMENT)));
+    lose_power(&mut node, |data| {
+        forget_last_batch(&data.join(STATE_SEGMENT))
+    });
 
     open.client = node.client();
     commit(&mut open, "continued");
@@ -120,7 +126,9 @@ fn the_producer_of_a_lost_transaction_is_fenced() {
     let mut producer = Producer::begin(&node, "tx", 60_000);
     producer.send(&["aborted"]).expect("is taken");
 
-    lose_power(&mut node, |data| forget_last_batch(&data.join(STATE_SEGMENT)));
+    lose_power(&mut node, |data| {
+        forget_last_batch(&data.join(STATE_SEGMENT))
+    });
 
     producer.client = node.client();
     assert!(producer.send(&["rest"]).is_err());
@@ -191,7 +199,8 @@ fn no_combination_of_lost_tails_commits_an_open_transaction() {
         original.close();
 
         for state_end in batch_ends(&state) {
-            // The partition ends with the record "b", with its marker, or with the open transaction.
+            // The partition ends with the record "b", with its marker, or with the open
+            // transaction.
             for (count, records_end) in (1..).zip(batch_ends(&records)).skip(2) {
                 let mut node = original.copy(&[], Environment::default());
                 lose_power(&mut node, |data| {

@@ -1,6 +1,8 @@
-//! A transactional producer that sends exactly the requested steps, with the protocol from before or after KIP-890.
+//! A transactional producer that sends exactly the requested steps, with the protocol from before
+//! or after KIP-890.
 //!
-//! Methods that begin with `ask` try once and return the broker's error. The others retry while the error is retriable.
+//! Methods that begin with `ask` try once and return the broker's error. The others retry while the
+//! error is retriable.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
@@ -71,9 +73,15 @@ impl Producer {
         }
     }
 
-    /// Initializes a producer as clients do, and retries while an earlier transaction is being completed.
+    /// Initializes a producer as clients do, and retries while an earlier transaction is being
+    /// completed.
     pub fn begin(node: &Node, transactional_id: &'static str, timeout_ms: i32) -> Self {
-        let mut producer = Self::new(node.client(), transactional_id, TxnProtocol::Since890, timeout_ms);
+        let mut producer = Self::new(
+            node.client(),
+            transactional_id,
+            TxnProtocol::Since890,
+            timeout_ms,
+        );
         producer
             .patiently(Self::ask_to_begin)
             .expect("the transaction before ends");
@@ -121,10 +129,13 @@ impl Producer {
             .with_v3_and_below_producer_epoch(self.epoch)
             .with_v3_and_below_topics(vec![topic]);
         let response = self.client.call(3, &request);
-        check(response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code)
+        check(
+            response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code,
+        )
     }
 
-    /// Sends a batch. With the protocol from before KIP-890, adds the partition to the transaction first.
+    /// Sends a batch. With the protocol from before KIP-890, adds the partition to the transaction
+    /// first.
     pub fn ask_to_send(&mut self, partition: i32, values: &[&str]) -> Result<(), ErrorCode> {
         if self.version == TxnProtocol::Before890 {
             self.ask_to_add(partition)?;
@@ -183,7 +194,8 @@ impl Producer {
         check(response.topics[0].partitions[0].error_code)
     }
 
-    /// Ends the transaction. The response arrives after the decision; the markers are written later.
+    /// Ends the transaction. The response arrives after the decision; the markers are written
+    /// later.
     pub fn ask_to_end(&mut self, committed: bool) -> Result<(), ErrorCode> {
         let request = EndTxnRequest::default()
             .with_transactional_id(self.transactional_id.clone())
@@ -205,7 +217,8 @@ impl Producer {
         state.transaction_state.starts_with("Complete")
     }
 
-    /// Retries while the coordinator is loading or completing an earlier transaction, and returns any other result.
+    /// Retries while the coordinator is loading or completing an earlier transaction, and returns
+    /// any other result.
     fn patiently(
         &mut self,
         mut ask: impl FnMut(&mut Self) -> Result<(), ErrorCode>,
@@ -213,7 +226,9 @@ impl Producer {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             match ask(self) {
-                Err(error) if passes(error) && Instant::now() < deadline => sleep(Duration::from_millis(5)),
+                Err(error) if passes(error) && Instant::now() < deadline => {
+                    sleep(Duration::from_millis(5))
+                }
                 response => return response,
             }
         }
@@ -228,7 +243,8 @@ impl Producer {
             record.producer_id = self.producer_id;
             record.producer_epoch = self.epoch;
             record.sequence = first_sequence + record.offset as i32;
-            // Use the current time, as the markers do; otherwise the log would roll a new segment for each marker.
+            // Use the current time, as the markers do; otherwise the log would roll a new segment
+            // for each marker.
             record.timestamp = now_ms;
         })
     }

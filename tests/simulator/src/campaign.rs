@@ -1,4 +1,5 @@
-//! Runs many seeds, each in its own process, and reports what they have found and what they have never reached.
+//! Runs many seeds, each in its own process, and reports what they have found and what they have
+//! never reached.
 
 use std::collections::BTreeMap;
 use std::os::unix::process::CommandExt as _;
@@ -82,15 +83,18 @@ impl Campaign {
             signal_hook::flag::register_conditional_default(signal, is_stopped.clone())?;
             signal_hook::flag::register(signal, is_stopped.clone())?;
         }
-        let first = self.from.unwrap_or_else(|| fastrand::u64(..1_000_000_000_000));
+        let first = self
+            .from
+            .unwrap_or_else(|| fastrand::u64(..1_000_000_000_000));
         let (start, started, mut totals) = (Instant::now(), AtomicU64::new(0), Totals::default());
         let next_seed = || {
             let index = started.fetch_add(1, Relaxed);
             let has_time = self
                 .minutes
                 .is_none_or(|minutes| start.elapsed().as_secs() / 60 < minutes);
-            let continues =
-                has_time && self.seeds.is_none_or(|seeds| index < seeds) && !is_stopped.load(Relaxed);
+            let continues = has_time
+                && self.seeds.is_none_or(|seeds| index < seeds)
+                && !is_stopped.load(Relaxed);
             continues.then_some(first.wrapping_add(index))
         };
         let jobs = self.jobs.map_or_else(thread::available_parallelism, Ok)?;
@@ -119,7 +123,9 @@ impl Campaign {
         let has_all_actions = totals.print_actions() || totals.seeds < SEEDS_FOR_ALL_ACTIONS;
         totals.print_statements(self.unreached.as_deref())?;
         println!("{}", totals.summary());
-        Ok(ExitCode::from(u8::from(totals.findings > 0 || !has_all_actions)))
+        Ok(ExitCode::from(u8::from(
+            totals.findings > 0 || !has_all_actions,
+        )))
     }
 
     fn check(&self, seed: u64, job: usize) -> Report {
@@ -141,7 +147,8 @@ impl Campaign {
 }
 
 fn run_seed(seed: u64, job: usize) -> Result<Report> {
-    // This path stays valid if the program is built again. With its own process group, the seed completes after Ctrl-C.
+    // This path stays valid if the program is built again. With its own process group, the seed
+    // completes after Ctrl-C.
     let mut command = Command::new("/proc/self/exe");
     let output = command
         .args([seed.to_string(), format!("--job={job}")])
@@ -172,15 +179,17 @@ impl Totals {
     }
 
     fn summary(&self) -> String {
-        let cpu_s = getrusage(UsageWho::RUSAGE_CHILDREN)
-            .map_or(0, |usage| (usage.user_time() + usage.system_time()).num_seconds());
+        let cpu_s = getrusage(UsageWho::RUSAGE_CHILDREN).map_or(0, |usage| {
+            (usage.user_time() + usage.system_time()).num_seconds()
+        });
         let faults: u64 = FAULTS
             .iter()
             .chain(LOSSES)
             .map(|fault| self.count(fault.name))
             .sum();
         format!(
-            "{} seeds, {:.1} simulated hours with {:.1} nodes, {:.1} CPU minutes, {faults} faults, {} verified records, {} findings",
+            "{} seeds, {:.1} simulated hours with {:.1} nodes, {:.1} CPU minutes, {faults} \
+             faults, {} verified records, {} findings",
             self.seeds,
             self.simulated.as_secs_f64() / 3600.0,
             self.count("nodes") as f64 / self.seeds.max(1) as f64,
@@ -230,7 +239,9 @@ impl Totals {
             find_statements(folder, &mut statements)
                 .with_context(|| format!("failed to read {REPOSITORY}/{folder}"))?;
         }
-        let unreached = statements.iter().filter(|(place, _)| self.count(place) == 0);
+        let unreached = statements
+            .iter()
+            .filter(|(place, _)| self.count(place) == 0);
         let lines: Vec<_> = unreached
             .map(|(place, message)| format!("{place}: {message}\n"))
             .collect();

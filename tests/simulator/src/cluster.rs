@@ -96,7 +96,12 @@ impl Cluster {
             &self.next_controller_id
         };
         let id = next_id.replace(next_id.get() + 1);
-        let node: &Node = Box::leak(Box::new(Node::new(&self.plan, id, is_broker, is_controller)));
+        let node: &Node = Box::leak(Box::new(Node::new(
+            &self.plan,
+            id,
+            is_broker,
+            is_controller,
+        )));
         self.nodes.borrow_mut().push(node);
         spawn_local(node.supervise(self));
         node
@@ -113,16 +118,23 @@ impl Cluster {
     }
 
     pub fn nodes_where(&self, condition: impl Fn(&Node) -> bool) -> Vec<&'static Node> {
-        self.nodes().into_iter().filter(|node| condition(node)).collect()
+        self.nodes()
+            .into_iter()
+            .filter(|node| condition(node))
+            .collect()
     }
 
     pub fn brokers(&self) -> Vec<&'static Node> {
         self.nodes_where(|node| node.is_broker)
     }
 
-    /// Chooses a node for a fault, with a preference for the one that has logged the last rare event.
+    /// Chooses a node for a fault, with a preference for the one that has logged the last rare
+    /// event.
     pub fn victim(&self, is_candidate: impl Fn(&Node) -> bool) -> Result<&'static Node> {
-        let (nodes, process) = (self.nodes_where(is_candidate), RARE_EVENT_PROCESS.load(Relaxed));
+        let (nodes, process) = (
+            self.nodes_where(is_candidate),
+            RARE_EVENT_PROCESS.load(Relaxed),
+        );
         match nodes.iter().find(|node| node.process() == Some(process)) {
             Some(node) if fastrand::bool() => Ok(node),
             _ => any(nodes),
@@ -194,7 +206,8 @@ pub fn any<T>(items: impl IntoIterator<Item = T>) -> Result<T> {
     fastrand::choice(Vec::from_iter(items)).context("no candidate")
 }
 
-/// Returns a random selection, which is empty only if `items` is. Half of the selections have one item.
+/// Returns a random selection, which is empty only if `items` is. Half of the selections have one
+/// item.
 pub fn some<T>(items: impl IntoIterator<Item = T>) -> Vec<T> {
     let mut items = Vec::from_iter(items);
     fastrand::shuffle(&mut items);

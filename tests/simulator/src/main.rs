@@ -1,8 +1,9 @@
 //! Deterministic simulation of whole clusters. `docs/developing/simulation.md` explains its use.
 //!
-//! Unchanged nodes and clients run in one process on a simulated [`kernel`], to which [`c_library`] passes their system calls.
-//! The seed determines the [`plan`] of a [`cluster`]. The [`scenario`] runs the [`load`], the [`actions`] and the [`checks`] on
-//! it. A [`campaign`] starts one process for each seed, and adds up their [`report`]s.
+//! Unchanged nodes and clients run in one process on a simulated [`kernel`], to which [`c_library`]
+//! passes their system calls. The seed determines the [`plan`] of a [`cluster`]. The [`scenario`]
+//! runs the [`load`], the [`actions`] and the [`checks`] on it. A [`campaign`] starts one process
+//! for each seed, and adds up their [`report`]s.
 
 mod actions;
 mod c_library;
@@ -32,7 +33,8 @@ struct Options {
     /// The seed to repeat.
     #[arg(conflicts_with = "Campaign")]
     seed: Option<u64>,
-    /// Log levels, such as `info,ottla_replica=debug`. `ottla_simulator=trace` shows the file calls.
+    /// Log levels, such as `info,ottla_replica=debug`. `ottla_simulator=trace` shows the file
+    /// calls.
     #[arg(long, default_value = "info", value_parser = parse_levels, requires = "seed", conflicts_with = "Campaign")]
     log: Targets,
     /// Copy the files of all volumes into this new directory at the end.
@@ -44,7 +46,12 @@ struct Options {
     )]
     dump: Option<PathBuf>,
     /// End the run at this simulated time, for example to dump the files.
-    #[arg(long, value_name = "SECONDS", requires = "seed", conflicts_with = "Campaign")]
+    #[arg(
+        long,
+        value_name = "SECONDS",
+        requires = "seed",
+        conflicts_with = "Campaign"
+    )]
     until: Option<f64>,
     /// Run as this job of a campaign, and print only the report as JSON.
     #[arg(long, hide = true, requires = "seed")]

@@ -49,7 +49,8 @@ pub struct Node {
     holds: Cell<usize>,
 }
 
-/// The state that a process shares with the scenario. It has no locks, because the process can end at any time.
+/// The state that a process shares with the scenario. It has no locks, because the process can end
+/// at any time.
 #[derive(Default)]
 struct Signals {
     stop: Notify,
@@ -86,7 +87,9 @@ impl Node {
         let name = format!("node-{id}");
         let metadata = (is_broker && plan.has_metadata_dir).then(|| mount(&format!("{name}m")));
         let letters = ('a'..).take(if is_broker { plan.log_dirs } else { 1 });
-        let log_dirs: Vec<_> = letters.map(|letter| mount(&format!("{name}{letter}"))).collect();
+        let log_dirs: Vec<_> = letters
+            .map(|letter| mount(&format!("{name}{letter}")))
+            .collect();
         Self {
             id,
             name,
@@ -109,7 +112,11 @@ impl Node {
         format(&FormatOptions {
             cluster_id: CLUSTER_ID.to_owned(),
             node_id: self.id,
-            log_dirs: self.log_dirs.iter().map(|volume| path(*volume).into()).collect(),
+            log_dirs: self
+                .log_dirs
+                .iter()
+                .map(|volume| path(*volume).into())
+                .collect(),
             metadata_log_dir: path(self.volumes[0]).into(),
             controller_listener: CONTROLLER_LISTENER.to_owned(),
             is_dynamic_quorum: plan.has_dynamic_quorum,
@@ -144,7 +151,10 @@ impl Node {
         }
         if self.is_controller {
             roles.push("controller");
-            listeners.push(format!("{CONTROLLER_LISTENER}://{}:{CONTROLLER_PORT}", self.name));
+            listeners.push(format!(
+                "{CONTROLLER_LISTENER}://{}:{CONTROLLER_PORT}",
+                self.name
+            ));
         }
         let controllers = cluster
             .nodes_where(|node| node.is_controller)
@@ -192,7 +202,8 @@ impl Node {
         })?)
     }
 
-    /// Keeps the node running, unless it is held. A node that was ready must not exit without a reason.
+    /// Keeps the node running, unless it is held. A node that was ready must not exit without a
+    /// reason.
     pub async fn supervise(&self, cluster: &Cluster) {
         let mut interval = tokio::time::interval(POLL_INTERVAL);
         loop {
@@ -204,7 +215,9 @@ impl Node {
                 drop(self.crash(Crash::Kill));
             }
             if let Some(error) = self.error() {
-                if self.signals.borrow().is_ready.swap(false, Relaxed) && self.failing_disks.get() == 0 {
+                if self.signals.borrow().is_ready.swap(false, Relaxed)
+                    && self.failing_disks.get() == 0
+                {
                     fail(format!("{} has exited: {error}", self.name));
                 }
                 if self.holds.get() == 0
@@ -221,12 +234,14 @@ impl Node {
         }
     }
 
-    /// Does what an error at startup tells the operator to do, in the case that the documentation names.
+    /// Does what an error at startup tells the operator to do, in the case that the documentation
+    /// names.
     fn follow_advice(error: &str) -> Result<()> {
         if let Some((_, rest)) = error.split_once("exists in two log directories: ") {
             let copies = rest.split([' ', '.']).filter(|word| word.starts_with(ROOT));
             let older =
-                any(copies.min_by_key(|path| fs::metadata(path).and_then(|copy| copy.created()).ok()))?;
+                any(copies
+                    .min_by_key(|path| fs::metadata(path).and_then(|copy| copy.created()).ok()))?;
             info!("removing {older}");
             fs::remove_dir_all(older)?;
         }
@@ -237,7 +252,12 @@ impl Node {
         let signals = Arc::new(Signals::default());
         self.signals.replace(signals.clone());
 
-        kernel::with(|kernel| kernel.network.names.insert(self.name.clone(), self.address.get()));
+        kernel::with(|kernel| {
+            kernel
+                .network
+                .names
+                .insert(self.name.clone(), self.address.get())
+        });
         let mut process = Process::new(&self.name, self.address.get(), self.volumes.clone());
         process.pending_crash = self.pending_crash.get();
         self.process.set(Some(kernel::spawn(process, move || {
@@ -285,7 +305,8 @@ impl Node {
         self.hold()
     }
 
-    /// Kills the node and gives it another address, like a pod that is scheduled again. The old address stops responding.
+    /// Kills the node and gives it another address, like a pod that is scheduled again. The old
+    /// address stops responding.
     pub fn relocate(&self) -> Hold<'_> {
         let old = self
             .address
@@ -297,8 +318,9 @@ impl Node {
     /// Lets this process and the next ones crash at a file call.
     pub fn set_pending_crash(&self, crash: Option<Crash>) {
         self.pending_crash.set(crash);
-        self.process()
-            .inspect(|process| kernel::with(|kernel| kernel.processes[*process].pending_crash = crash));
+        self.process().inspect(|process| {
+            kernel::with(|kernel| kernel.processes[*process].pending_crash = crash)
+        });
     }
 
     /// Stops the node cleanly, or kills it after the grace period.
@@ -324,7 +346,8 @@ impl Node {
     }
 }
 
-/// Runs a node with the steps of `ottla serve`, whose signals and exits would affect the whole simulation.
+/// Runs a node with the steps of `ottla serve`, whose signals and exits would affect the whole
+/// simulation.
 async fn serve(config: Arc<BrokerConfig>, signals: &Signals) -> Result<()> {
     let listening = Listening::bind(&config).await?;
     let mut opening = Box::pin(Broker::open_on(listening, config, Environment::default()));

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use crate::kernel::Hardware;
 
-/// Settings of all nodes, with the values from which a seed chooses. An empty value leaves the setting out.
+/// Settings of all nodes, with the values from which a seed chooses. An empty value leaves the
+/// setting out.
 const SETTINGS: &[(&str, &[&str])] = &[
     ("auto.leader.rebalance.enable", &["", "", "false"]),
     ("broker.heartbeat.interval.ms", &["", "", "500"]),
@@ -18,19 +19,31 @@ const SETTINGS: &[(&str, &[&str])] = &[
     ("group.initial.rebalance.delay.ms", &["0", "3000"]),
     ("leader.imbalance.check.interval.seconds", &["", "5"]),
     ("log.cleaner.backoff.ms", &["", "1000", "3000"]),
-    ("log.cleaner.dedupe.buffer.size", &["", "4194304", "4194304"]),
+    (
+        "log.cleaner.dedupe.buffer.size",
+        &["", "4194304", "4194304"],
+    ),
     ("log.cleaner.delete.retention.ms", &["", "20000"]),
     ("log.cleaner.min.cleanable.ratio", &["", "0.01"]),
     ("log.flush.offset.checkpoint.interval.ms", &["", "3000"]),
-    ("log.flush.start.offset.checkpoint.interval.ms", &["", "3000"]),
+    (
+        "log.flush.start.offset.checkpoint.interval.ms",
+        &["", "3000"],
+    ),
     ("log.index.interval.bytes", &["", "0", "300"]),
     ("log.index.size.max.bytes", &["", "", "1200"]),
     ("log.initial.task.delay.ms", &["", "0", "0"]),
     ("log.message.timestamp.type", &["", "", "LogAppendTime"]),
-    ("log.retention.check.interval.ms", &["", "2000", "2000", "10000"]),
+    (
+        "log.retention.check.interval.ms",
+        &["", "2000", "2000", "10000"],
+    ),
     ("log.roll.ms", &["", "5000", "30000"]),
     ("log.segment.delete.delay.ms", &["", "0", "2000"]),
-    ("max.incremental.fetch.session.cache.slots", &["", "", "0", "2"]),
+    (
+        "max.incremental.fetch.session.cache.slots",
+        &["", "", "0", "2"],
+    ),
     (
         "metadata.log.max.record.bytes.between.snapshots",
         &["", "1000", "10000"],
@@ -60,7 +73,10 @@ const SETTINGS: &[(&str, &[&str])] = &[
         &["", "3"],
     ),
     ("share.coordinator.state.topic.num.partitions", &["1", "2"]),
-    ("share.coordinator.state.topic.prune.interval.ms", &["", "10000"]),
+    (
+        "share.coordinator.state.topic.prune.interval.ms",
+        &["", "10000"],
+    ),
     ("transaction.state.log.load.buffer.size", &["", "1"]),
     ("transaction.state.log.num.partitions", &["1", "3"]),
 ];
@@ -129,7 +145,8 @@ impl Plan {
         let replication_factor = seed
             .choose("replication factor", &[1, 2, 3, 3, 3, 3, 3, 4])
             .min(brokers);
-        let (has_dynamic_quorum, releases) = (seed.enables("dynamic quorum"), ["3.7", "3.9", "4.0", "4.1"]);
+        let (has_dynamic_quorum, releases) =
+            (seed.enables("dynamic quorum"), ["3.7", "3.9", "4.0", "4.1"]);
         let is_old = seed.choose("old release", &[false, false, false, true]);
         let (pause_ms, duration_s) = seed.choose(
             "pace",
@@ -148,9 +165,12 @@ impl Plan {
             racks: seed.choose("racks", &[0, 0, 2, 3]),
             log_dirs: seed.choose("log directories", &[1, 1, 2, 3]),
             has_metadata_dir: seed.enables("metadata directory"),
-            release: is_old.then(|| seed.choose("release", &releases[usize::from(has_dynamic_quorum)..])),
+            release: is_old
+                .then(|| seed.choose("release", &releases[usize::from(has_dynamic_quorum)..])),
             replication_factor,
-            min_isr: seed.choose("min ISR", &[1, 2, 2, 2]).min(replication_factor),
+            min_isr: seed
+                .choose("min ISR", &[1, 2, 2, 2])
+                .min(replication_factor),
             is_durable: seed.choose("durable", &[false, false, true]),
             is_tiered: seed.choose("tiered", &[false, false, true]),
             pause: Duration::from_millis(pause_ms),

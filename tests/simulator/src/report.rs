@@ -144,7 +144,10 @@ fn print(line: &str) {
 fn dump(directory: &Path) -> io::Result<()> {
     for volume in kernel::with(|kernel| std::mem::take(&mut kernel.volumes)) {
         for (path, id) in volume.walk() {
-            let (path, inode) = (directory.join(format!("{}{path}", volume.name)), volume.inode(id));
+            let (path, inode) = (
+                directory.join(format!("{}{path}", volume.name)),
+                volume.inode(id),
+            );
             if inode.is_directory {
                 std::fs::create_dir_all(path)?;
             } else {
@@ -157,7 +160,8 @@ fn dump(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Prints each event with the simulated time and its process, and counts the log statements of the nodes.
+/// Prints each event with the simulated time and its process, and counts the log statements of the
+/// nodes.
 struct Log {
     printed: Targets,
 }
@@ -186,8 +190,12 @@ impl<S: Subscriber> Layer<S> for Log {
                 RARE_EVENT.notify_waiters();
             }
         }
-        if self.printed.would_enable(statement.target(), statement.level()) {
-            let (now, name) = kernel::with(|kernel| (kernel.now.as_secs_f64(), kernel.caller().name.clone()));
+        if self
+            .printed
+            .would_enable(statement.target(), statement.level())
+        {
+            let (now, name) =
+                kernel::with(|kernel| (kernel.now.as_secs_f64(), kernel.caller().name.clone()));
             let mut line = format!("{now:9.4} {name:8} {:5}", statement.level());
             event.record(&mut |field: &Field, value: &dyn fmt::Debug| {
                 let _ = match field.name() {

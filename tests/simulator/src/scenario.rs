@@ -1,4 +1,5 @@
-//! One run: starts the cluster and its load, runs rounds of concurrent actions, and checks the result.
+//! One run: starts the cluster and its load, runs rounds of concurrent actions, and checks the
+//! result.
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ use crate::load::Load;
 use crate::plan::{Plan, Seed};
 use crate::report::{self, now};
 
-/// No round starts after this number of scheduling decisions, so that each seed can be repeated quickly.
+/// No round starts after this number of scheduling decisions, so that each seed can be repeated
+/// quickly.
 const STEPS_MAX: u64 = 300_000;
 /// Limit for a whole run, which only a client or a tool that hangs can reach.
 const DURATION_MAX: Duration = Duration::from_secs(3 * 3600);
@@ -32,19 +34,24 @@ pub fn run(seed: u64, until: Option<Duration>) -> Result<()> {
     kernel::with(|kernel| {
         kernel.alarm = Some(match until {
             Some(time) => (time, || report::finish(None)),
-            None => (DURATION_MAX, || report::fail("the time limit has ended the run")),
+            None => (DURATION_MAX, || {
+                report::fail("the time limit has ended the run")
+            }),
         })
     });
-    // This thread has already initialized its hash keys from real randomness, so the scenario needs a new one.
-    let scenario = std::thread::Builder::new().stack_size(16 << 20).spawn(move || {
-        fastrand::seed(seed);
-        let runtime = Box::leak(Box::new(
-            tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()?,
-        ));
-        Box::leak(Box::new(LocalSet::new())).block_on(runtime, simulate(plan))
-    });
+    // This thread has already initialized its hash keys from real randomness, so the scenario needs
+    // a new one.
+    let scenario = std::thread::Builder::new()
+        .stack_size(16 << 20)
+        .spawn(move || {
+            fastrand::seed(seed);
+            let runtime = Box::leak(Box::new(
+                tokio::runtime::Builder::new_current_thread()
+                    .enable_all()
+                    .build()?,
+            ));
+            Box::leak(Box::new(LocalSet::new())).block_on(runtime, simulate(plan))
+        });
     scenario?
         .join()
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
@@ -102,7 +109,10 @@ enum Round {
 
 async fn round(cluster: &'static Cluster) -> Result<()> {
     use Round::{Faults, Loss, Procedure};
-    let preferred = cluster.plan.seed.choose("round", &[Faults, Loss, Procedure]);
+    let preferred = cluster
+        .plan
+        .seed
+        .choose("round", &[Faults, Loss, Procedure]);
     let mut actions = choose(cluster, FAULTS, 0..=4);
     actions.extend(choose(cluster, OPERATIONS, 0..=6));
     match if fastrand::bool() {
@@ -150,7 +160,8 @@ pub async fn run_all(cluster: &'static Cluster, actions: Vec<&Action>) {
 
 async fn wait_for_start(spread_s: u64) {
     wait_up_to(spread_s).await;
-    // Nodes are idle at most random times, so some actions wait until one is in the middle of a change.
+    // Nodes are idle at most random times, so some actions wait until one is in the middle of a
+    // change.
     if fastrand::bool() {
         let _ = timeout(Duration::from_secs(10), report::RARE_EVENT.notified()).await;
     }

@@ -1,7 +1,7 @@
 //! The seeds that have found a fault, each named after it. `cargo test` runs the quick ones.
 //!
-//! A change of the node or of the simulator changes the course of a seed. The seed then keeps its cluster and its choice of
-//! actions, but may no longer reach its fault.
+//! A change of the node or of the simulator changes the course of a seed. The seed then keeps its
+//! cluster and its choice of actions, but may no longer reach its fault.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -37,12 +37,19 @@ fn run(test: &str, seed: u64) -> Report {
         "--nocapture",
         "--test-threads=1",
     ]);
-    let output = command.env(CORE_VARIABLE, core.to_string()).output().unwrap();
+    let output = command
+        .env(CORE_VARIABLE, core.to_string())
+        .output()
+        .unwrap();
     BUSY_CORES.lock().unwrap().remove(&core);
     let start = output.stdout.iter().position(|byte| *byte == b'{');
     let report: Report =
-        serde_json::from_slice(&output.stdout[start.unwrap_or_else(|| panic!("{output:?}"))..]).unwrap();
-    assert_eq!(report.finding, None, "`just simulate {seed}` shows the logs");
+        serde_json::from_slice(&output.stdout[start.unwrap_or_else(|| panic!("{output:?}"))..])
+            .unwrap();
+    assert_eq!(
+        report.finding, None,
+        "`just simulate {seed}` shows the logs"
+    );
     assert!(report.counters["verified records"] > 0);
     report
 }

@@ -1,4 +1,5 @@
-//! The least work of TLS: one pass of AES-GCM over the bytes, in place. Decryption costs the same. The clients ignore the contents.
+//! The least work of TLS: one pass of AES-GCM over the bytes, in place. Decryption costs the same.
+//! The clients ignore the contents.
 
 use std::hint::black_box;
 
@@ -19,7 +20,10 @@ impl Cipher {
     pub fn apply(&self, bytes: &mut [u8]) {
         for record in bytes.chunks_mut(RECORD_BYTES) {
             let nonce = Nonce::assume_unique_for_key([0; 12]);
-            let _ = black_box(self.0.seal_in_place_separate_tag(nonce, Aad::empty(), record));
+            let _ = black_box(
+                self.0
+                    .seal_in_place_separate_tag(nonce, Aad::empty(), record),
+            );
         }
     }
 }

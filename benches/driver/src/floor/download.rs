@@ -1,4 +1,5 @@
-//! Baseline for remote reads: downloads ranges of objects into one buffer, computes their checksums, and sends them to a consumer.
+//! Baseline for remote reads: downloads ranges of objects into one buffer, computes their
+//! checksums, and sends them to a consumer.
 
 use std::hint::black_box;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -33,7 +34,8 @@ pub fn run(options: &Options) -> Result<()> {
     let (listener, address) = options.place.listen(0)?;
     let (ranges, started_at) = (options.object_bytes / RANGE_BYTES, Instant::now());
     thread::scope(|scope| {
-        let server = scope.spawn(|| metered(&listener, |consumer| relay(options, ranges, consumer)));
+        let server =
+            scope.spawn(|| metered(&listener, |consumer| relay(options, ranges, consumer)));
         let work = read_all(&address, &[0], (ranges * RANGE_BYTES) as u64);
         let cpu = joined(server.join())?;
         work?.print("floor-download", started_at.elapsed(), cpu, None)
@@ -45,8 +47,9 @@ fn relay(options: &Options, ranges: usize, mut consumer: TcpStream) -> Result<()
     let (mut responses, mut buffer) = (BufReader::new(connect(store)?), vec![0; RANGE_BYTES]);
     for first in (0..).step_by(RANGE_BYTES).take(ranges) {
         let last = first + RANGE_BYTES - 1;
-        let request =
-            format!("GET /{object} HTTP/1.1\r\nHost: {store}\r\nRange: bytes={first}-{last}\r\n\r\n");
+        let request = format!(
+            "GET /{object} HTTP/1.1\r\nHost: {store}\r\nRange: bytes={first}-{last}\r\n\r\n"
+        );
         responses.get_mut().write_all(request.as_bytes())?;
         let mut head = String::new();
         while responses.read_line(&mut head)? > "\r\n".len() {}

@@ -1,10 +1,11 @@
-//! Baseline servers that only make the necessary system calls, without a protocol, as a lower bound for the brokers.
-//! Received bytes are checksummed and appended to a file, and sent to consumers with `sendfile`; a consumer that runs
-//! beside the producer receives them at once. The clients are the same as for a broker and send the same bytes.
+//! Baseline servers that only make the necessary system calls, without a protocol, as a lower bound
+//! for the brokers. Received bytes are checksummed and appended to a file, and sent to consumers
+//! with `sendfile`; a consumer that runs beside the producer receives them at once. The clients are
+//! the same as for a broker and send the same bytes.
 //!
-//! The CPU time is that of the server threads only. Writing to memory that the machine has not used before is several
-//! times slower. Each run therefore first writes a file as large as the data that follows. The consumer benchmark reads
-//! this file; the others delete it first.
+//! The CPU time is that of the server threads only. Writing to memory that the machine has not used
+//! before is several times slower. Each run therefore first writes a file as large as the data that
+//! follows. The consumer benchmark reads this file; the others delete it first.
 
 mod cipher;
 pub mod download;
@@ -46,8 +47,8 @@ const FRAME_HEAD_BYTES: usize = 12;
 
 #[derive(Args)]
 struct Place {
-    /// Directory for the file, on the same disk as the brokers' data, so that the file system and the page cache are
-    /// the same.
+    /// Directory for the file, on the same disk as the brokers' data, so that the file system and
+    /// the page cache are the same.
     #[arg(long)]
     dir: PathBuf,
     /// Size of the socket buffers; 0 uses the kernel's default.
@@ -81,13 +82,14 @@ pub struct ConsumeOptions {
     consumers: usize,
 }
 
-/// Receives requests and appends them to a file. All requests have the same length, so none is split at the end of the
-/// buffer, and data never has to be moved.
+/// Receives requests and appends them to a file. All requests have the same length, so none is
+/// split at the end of the buffer, and data never has to be moved.
 struct Appender<'a> {
     log: &'a File,
     frame_bytes: usize,
     buffer: Vec<u8>,
-    /// Number of bytes in the buffer that have been appended to the file (`done`) and received (`received`).
+    /// Number of bytes in the buffer that have been appended to the file (`done`) and received
+    /// (`received`).
     done: usize,
     received: usize,
     position: u64,
@@ -117,7 +119,12 @@ pub fn produce(options: ProduceOptions) -> Result<()> {
     work.print("floor-produce", started_at.elapsed(), cpu, None)
 }
 
-fn appended(place: &Place, pipeline: &Pipeline, frame: &mut [u8], log: &File) -> Result<(Cpu, Histogram)> {
+fn appended(
+    place: &Place,
+    pipeline: &Pipeline,
+    frame: &mut [u8],
+    log: &File,
+) -> Result<(Cpu, Histogram)> {
     let (listener, address) = place.listen(0)?;
     let frame_bytes = frame.len();
     thread::scope(|scope| {
@@ -133,19 +140,33 @@ fn appended(place: &Place, pipeline: &Pipeline, frame: &mut [u8], log: &File) ->
     })
 }
 
-/// Runs a producer and a consumer at the same time. Returns the CPU time of the server and the latencies of the
-/// consumer.
-fn relayed(place: &Place, pipeline: &Pipeline, frame: &mut [u8], log: &File) -> Result<(Cpu, Histogram)> {
+/// Runs a producer and a consumer at the same time. Returns the CPU time of the server and the
+/// latencies of the consumer.
+fn relayed(
+    place: &Place,
+    pipeline: &Pipeline,
+    frame: &mut [u8],
+    log: &File,
+) -> Result<(Cpu, Histogram)> {
     let (listener, address) = place.listen(frame.len())?;
     let frame_bytes = frame.len();
     let request = frames::fetch_request(TOPIC, 0, RELAY_MAX_BYTES);
     let request = frames::request(FETCH, 0, &frames::CLIENT_ID, &request)?;
-    let serve = |producer| relay_all(producer, accept(&listener)?, log, frame_bytes, request.len());
+    let serve = |producer| {
+        relay_all(
+            producer,
+            accept(&listener)?,
+            log,
+            frame_bytes,
+            request.len(),
+        )
+    };
     thread::scope(|scope| {
         let server = scope.spawn(|| metered(&listener, serve));
         let (producer, consumer) = (connect(&address)?, connect(&address)?);
         let batches = pipeline.requests;
-        let follow = |schedule: &Schedule| read_relayed(&consumer, &request, schedule, batches, frame_bytes);
+        let follow =
+            |schedule: &Schedule| read_relayed(&consumer, &request, schedule, batches, frame_bytes);
         let latencies = pipeline.run_followed(&producer, frame, |_| Ok(()), follow);
         drop(producer);
         Ok((joined(server.join())?, latencies?))
@@ -153,7 +174,10 @@ fn relayed(place: &Place, pipeline: &Pipeline, frame: &mut [u8], log: &File) -> 
 }
 
 pub fn consume(options: ConsumeOptions) -> Result<()> {
-    let log = Scratch::filled(&options.place.dir, options.bytes.max(options.max_bytes as u64))?;
+    let log = Scratch::filled(
+        &options.place.dir,
+        options.bytes.max(options.max_bytes as u64),
+    )?;
     let (listener, address) = options.place.listen(0)?;
     let request = frames::fetch_request(TOPIC, 0, i32::try_from(options.max_bytes)?);
     let frame = frames::request(FETCH, 0, &frames::CLIENT_ID, &request)?;
@@ -168,7 +192,10 @@ pub fn consume(options: ConsumeOptions) -> Result<()> {
         let pairs: Vec<_> = (0..options.consumers)
             .map(|_| {
                 let server = scope.spawn(|| metered(&listener, serve));
-                (server, scope.spawn(|| read_all(&address, &frame, options.bytes)))
+                (
+                    server,
+                    scope.spawn(|| read_all(&address, &frame, options.bytes)),
+                )
             })
             .collect();
         let (mut cpu, mut work) = (Cpu::default(), Work::default());
@@ -181,7 +208,8 @@ pub fn consume(options: ConsumeOptions) -> Result<()> {
     work.print("floor-consume", started_at.elapsed(), cpu, None)
 }
 
-/// Sends the largest segment of a directory over one connection, repeatedly, until the test is over.
+/// Sends the largest segment of a directory over one connection, repeatedly, until the test is
+/// over.
 pub fn catch_up(
     dir: &Path,
     max_bytes: i32,
@@ -200,8 +228,11 @@ pub fn catch_up(
     let max_bytes = usize::try_from(max_bytes)?;
     let round = (log.metadata()?.len() / max_bytes as u64).max(1) * max_bytes as u64;
     thread::scope(|scope| {
-        let server =
-            scope.spawn(|| metered(&listener, |stream| send_all(stream, &log, frame.len(), max_bytes)));
+        let server = scope.spawn(|| {
+            metered(&listener, |stream| {
+                send_all(stream, &log, frame.len(), max_bytes)
+            })
+        });
         let mut stream = connect(&address)?;
         let mut responses = Responses::of(&stream)?;
         let mut work = Work::default();
@@ -218,7 +249,8 @@ pub fn catch_up(
     })
 }
 
-/// While `client` runs, answers every request with the same response. All requests have the size `request_bytes`.
+/// While `client` runs, answers every request with the same response. All requests have the size
+/// `request_bytes`.
 pub fn with_responder<T: Send>(
     request_bytes: usize,
     response: &[u8],
@@ -276,9 +308,9 @@ fn append_all(mut stream: TcpStream, mut appender: Appender<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Sends the appended data to the consumer from the buffer, in one response; for up to 100 KiB this is cheaper than
-/// `sendfile`. Reads the consumer's next request only when there is data to send, because the consumer sends it as soon
-/// as it has read the last response.
+/// Sends the appended data to the consumer from the buffer, in one response; for up to 100 KiB this
+/// is cheaper than `sendfile`. Reads the consumer's next request only when there is data to send,
+/// because the consumer sends it as soon as it has read the last response.
 fn relay_all(
     mut producer: TcpStream,
     mut consumer: TcpStream,
@@ -300,7 +332,12 @@ fn relay_all(
     Ok(())
 }
 
-fn send_all(mut stream: TcpStream, log: &File, request_bytes: usize, max_bytes: usize) -> Result<()> {
+fn send_all(
+    mut stream: TcpStream,
+    log: &File,
+    request_bytes: usize,
+    max_bytes: usize,
+) -> Result<()> {
     let log_bytes = log.metadata()?.len();
     let mut request = vec![0; request_bytes];
     let mut position = 0;
@@ -324,10 +361,17 @@ fn send_all(mut stream: TcpStream, log: &File, request_bytes: usize, max_bytes: 
     }
 }
 
-/// Like [`send_all`], but reads and encrypts the file in pieces that fit into the cache of the core.
-fn send_encrypted(mut stream: TcpStream, log: &File, request_bytes: usize, max_bytes: usize) -> Result<()> {
+/// Like [`send_all`], but reads and encrypts the file in pieces that fit into the cache of the
+/// core.
+fn send_encrypted(
+    mut stream: TcpStream,
+    log: &File,
+    request_bytes: usize,
+    max_bytes: usize,
+) -> Result<()> {
     const PIECE_BYTES: usize = 128 << 10;
-    let (cipher, mut request, mut buffer) = (Cipher::new()?, vec![0; request_bytes], vec![0; PIECE_BYTES]);
+    let (cipher, mut request, mut buffer) =
+        (Cipher::new()?, vec![0; request_bytes], vec![0; PIECE_BYTES]);
     for position in (0..=log.metadata()?.len() - max_bytes as u64)
         .step_by(max_bytes)
         .cycle()
@@ -349,7 +393,11 @@ fn send_encrypted(mut stream: TcpStream, log: &File, request_bytes: usize, max_b
 /// Sends the length of a response with `MSG_MORE`, so that it does not become a separate packet.
 fn announce(stream: &TcpStream, bytes: usize) -> Result<()> {
     let more = MsgFlags::from_bits_retain(nix::libc::MSG_MORE);
-    send(stream.as_raw_fd(), &u32::try_from(bytes)?.to_be_bytes(), more)?;
+    send(
+        stream.as_raw_fd(),
+        &u32::try_from(bytes)?.to_be_bytes(),
+        more,
+    )?;
     Ok(())
 }
 
@@ -370,7 +418,8 @@ fn read_all(address: &str, frame: &[u8], bytes: u64) -> Result<Work> {
     })
 }
 
-/// Consumes relayed batches: sends the next request as soon as a response, with one or more batches, has arrived.
+/// Consumes relayed batches: sends the next request as soon as a response, with one or more
+/// batches, has arrived.
 fn read_relayed(
     mut stream: &TcpStream,
     request: &[u8],
@@ -384,7 +433,11 @@ fn read_relayed(
     while latencies.count() < batches {
         stream.write_all(request)?;
         received += responses.next()?.len();
-        schedule.arrived((received / batch_bytes) as u64, Instant::now(), &mut latencies)?;
+        schedule.arrived(
+            (received / batch_bytes) as u64,
+            Instant::now(),
+            &mut latencies,
+        )?;
     }
     Ok(latencies)
 }
@@ -407,8 +460,8 @@ impl<'a> Appender<'a> {
         }
     }
 
-    /// Receives once, appends the requests that are now complete, and returns them. Returns `None` if the connection is
-    /// closed.
+    /// Receives once, appends the requests that are now complete, and returns them. Returns `None`
+    /// if the connection is closed.
     fn receive(&mut self, stream: &mut TcpStream) -> Result<Option<&[u8]>> {
         if self.done == self.buffer.len() {
             (self.done, self.received) = (0, 0);
@@ -447,7 +500,12 @@ impl<'a> Appender<'a> {
 }
 
 impl Place {
-    fn appender<'a>(&self, log: &'a File, frame_bytes: usize, connections: usize) -> Result<Appender<'a>> {
+    fn appender<'a>(
+        &self,
+        log: &'a File,
+        frame_bytes: usize,
+        connections: usize,
+    ) -> Result<Appender<'a>> {
         let ciphers = (0..connections).filter(|_| self.tls).map(|_| Cipher::new());
         Ok(Appender {
             ciphers: ciphers.collect::<Result<_>>()?,
@@ -455,8 +513,8 @@ impl Place {
         })
     }
 
-    /// The socket buffer must hold a complete request. The kernel uses half of the buffer itself, and a sender whose
-    /// receiver has no space left waits for a window update.
+    /// The socket buffer must hold a complete request. The kernel uses half of the buffer itself,
+    /// and a sender whose receiver has no space left waits for a window update.
     fn listen(&self, request_bytes: usize) -> Result<(TcpListener, String)> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         if self.socket_buffer_bytes > 0 {
@@ -475,7 +533,11 @@ impl Scratch {
     pub fn new(dir: &Path, number: usize) -> Result<Self> {
         let path = dir.join(format!("floor-{}-{number}", std::process::id()));
         let mut options = File::options();
-        let file = options.read(true).write(true).create_new(true).open(&path)?;
+        let file = options
+            .read(true)
+            .write(true)
+            .create_new(true)
+            .open(&path)?;
         Ok(Self { path, file })
     }
 
@@ -510,7 +572,8 @@ mod tests {
             socket_buffer_bytes: SOCKET_BUFFER_BYTES,
         };
         let log = Scratch::new(&place.dir, 0).unwrap();
-        let mut frame = frames::request(4, 0, &frames::CLIENT_ID, &frames::fetch_request("t", 0, 1)).unwrap();
+        let mut frame =
+            frames::request(4, 0, &frames::CLIENT_ID, &frames::fetch_request("t", 0, 1)).unwrap();
         let pipeline = Pipeline {
             requests: 300,
             in_flight: 300,
@@ -532,8 +595,12 @@ mod tests {
         producer.write_all(&[7; 2 * 40]).unwrap();
         producer.shutdown(Shutdown::Write).unwrap();
         consumer.write_all(&[1; 9]).unwrap();
-        let (from_producer, from_consumer) = (accept(&listener).unwrap(), accept(&listener).unwrap());
+        let (from_producer, from_consumer) =
+            (accept(&listener).unwrap(), accept(&listener).unwrap());
         relay_all(from_producer, from_consumer, &log.file, 40, 9).unwrap();
-        assert_eq!(Responses::of(&consumer).unwrap().next().unwrap(), [7; 2 * 40]);
+        assert_eq!(
+            Responses::of(&consumer).unwrap().next().unwrap(),
+            [7; 2 * 40]
+        );
     }
 }

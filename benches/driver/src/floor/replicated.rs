@@ -1,6 +1,6 @@
-//! Baseline for replicated records: three processes that only make the necessary system calls. The leader receives
-//! requests, computes checksums and appends them to a file. It sends the same bytes to two followers, which do the same,
-//! and answers the client when both have responded.
+//! Baseline for replicated records: three processes that only make the necessary system calls. The
+//! leader receives requests, computes checksums and appends them to a file. It sends the same bytes
+//! to two followers, which do the same, and answers the client when both have responded.
 //!
 //! As with a cluster, the CPU time is that of all three processes.
 
@@ -74,7 +74,8 @@ pub fn produce(options: ProduceOptions) -> Result<()> {
     meter.end("floor-replicated", options.shape.work(latencies))
 }
 
-/// Copies a file over a connection, as a follower does that was away, while the replicas serve unrelated traffic.
+/// Copies a file over a connection, as a follower does that was away, while the replicas serve
+/// unrelated traffic.
 pub fn catch_up(options: CatchUpOptions) -> Result<()> {
     let dir = &options.place.dir;
     let request = frames::fetch_request(TOPIC, 0, i32::try_from(FETCH_MAX_BYTES)?);
@@ -104,7 +105,12 @@ pub fn catch_up(options: CatchUpOptions) -> Result<()> {
         bytes: options.missing_bytes,
         ..Work::timed(latencies)
     };
-    work.print("floor-follower-catch-up", elapsed, cpu.and(meter.cpu()?), None)
+    work.print(
+        "floor-follower-catch-up",
+        elapsed,
+        cpu.and(meter.cpu()?),
+        None,
+    )
 }
 
 /// Fetches `bytes` bytes and appends them to a file. Returns the CPU time of this thread.
@@ -173,13 +179,25 @@ impl Replicas {
     }
 
     /// Starts a process and returns its address.
-    fn launch(&mut self, place: &Place, frame_bytes: usize, followers: &[String]) -> Result<String> {
+    fn launch(
+        &mut self,
+        place: &Place,
+        frame_bytes: usize,
+        followers: &[String],
+    ) -> Result<String> {
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("floor-replica").arg("--dir").arg(&place.dir);
-        command.arg(format!("--socket-buffer-bytes={}", place.socket_buffer_bytes));
+        command.arg(format!(
+            "--socket-buffer-bytes={}",
+            place.socket_buffer_bytes
+        ));
         command.arg(format!("--frame-bytes={frame_bytes}"));
         command.args(place.tls.then_some("--tls"));
-        command.args(followers.iter().map(|address| format!("--follower={address}")));
+        command.args(
+            followers
+                .iter()
+                .map(|address| format!("--follower={address}")),
+        );
         let mut process = command.stdout(Stdio::piped()).spawn()?;
         let output = process.stdout.take();
         self.processes.push(process);
@@ -215,7 +233,8 @@ mod tests {
         let dir = std::env::temp_dir();
         let logs = [10, 11, 12].map(|number| Scratch::new(&dir, number).unwrap());
         let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let dial = |number: usize| connect(&listeners[number].local_addr().unwrap().to_string()).unwrap();
+        let dial =
+            |number: usize| connect(&listeners[number].local_addr().unwrap().to_string()).unwrap();
         thread::scope(|scope| {
             // A failed assertion drops the producer, which ends the threads.
             let mut producer = dial(0);

@@ -1,8 +1,8 @@
-//! The built-in driver of the balancer (decision 30). Every broker has this task, and the unfenced Ottla broker with the lowest id
-//! executes the rounds.
+//! The built-in driver of the balancer (decision 30). Every broker has this task, and the unfenced
+//! Ottla broker with the lowest id executes the rounds.
 //!
-//! It is an ordinary client with the inter-broker credentials of the node, so the ACLs of that principal apply. While the broker
-//! configs contain no work, it has no timer and no connection.
+//! It is an ordinary client with the inter-broker credentials of the node, so the ACLs of that
+//! principal apply. While the broker configs contain no work, it has no timer and no connection.
 
 mod triggers;
 
@@ -36,11 +36,16 @@ const INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// The id and the epoch of a broker. Its software can only change with its epoch.
 type Registration = (i32, i64);
 
-/// Runs until the metadata log is closed. `peers` are the settings for connections to brokers, or the reason why there are none.
+/// Runs until the metadata log is closed. `peers` are the settings for connections to brokers, or
+/// the reason why there are none.
 pub async fn run(node: Arc<Node>, peers: Result<PeerSettings, SettingError>) {
     let mut images = node.controller.published();
     let node_id = node.config.node_id;
-    while images.wait_for(|image| is_needed(image, node_id)).await.is_ok() {
+    while images
+        .wait_for(|image| is_needed(image, node_id))
+        .await
+        .is_ok()
+    {
         let mut task = Task {
             node: &node,
             peers: &peers,
@@ -91,8 +96,12 @@ struct Failure {
 }
 
 impl Task<'_> {
-    /// Returns when no work is left or this broker is not active. Fails if the metadata log is closed.
-    async fn run(&mut self, images: &mut watch::Receiver<Arc<Image>>) -> Result<(), watch::error::RecvError> {
+    /// Returns when no work is left or this broker is not active. Fails if the metadata log is
+    /// closed.
+    async fn run(
+        &mut self,
+        images: &mut watch::Receiver<Arc<Image>>,
+    ) -> Result<(), watch::error::RecvError> {
         let node_id = self.node.config.node_id;
         loop {
             let image = images.borrow_and_update().clone();
@@ -104,7 +113,8 @@ impl Task<'_> {
                 Triggers::of(&image),
                 lower_brokers(&image, node_id),
             );
-            // A broker that is unfenced meanwhile may start its own round, and one that is fenced may never respond.
+            // A broker that is unfenced meanwhile may start its own round, and one that is fenced
+            // may never respond.
             let is_deposed = |image: &Arc<Image>| {
                 image.active_broker(node_id).is_none() || lower_brokers(image, node_id) != lower
             };
@@ -127,7 +137,9 @@ impl Task<'_> {
                     .await
                     .unwrap_or(Ok(()))?;
             }
-            let is_done = images.wait_for(|image| !is_needed(image, node_id)).map(drop);
+            let is_done = images
+                .wait_for(|image| !is_needed(image, node_id))
+                .map(drop);
             tokio::select! {
                 () = sleep_until(earliest) => {}
                 () = is_done => {}
@@ -151,17 +163,24 @@ impl Task<'_> {
         }
         let driver = self.driver.get_or_insert_with(|| {
             info!("balancer runs on this broker");
-            self.node.activity.set_balancer(Some(BalancerState::default()));
+            self.node
+                .activity
+                .set_balancer(Some(BalancerState::default()));
             Driver::new(Role::Broker(self.node.config.node_id))
         });
         Ok(Some(driver.step(&client).await?))
     }
 
-    async fn is_ottla(&mut self, client: &Client, broker: Registration) -> Result<bool, ClientError> {
+    async fn is_ottla(
+        &mut self,
+        client: &Client,
+        broker: Registration,
+    ) -> Result<bool, ClientError> {
         if let Some(is_ottla) = self.is_ottla.get(&broker) {
             return Ok(*is_ottla);
         }
-        // The request fails on a connection to a previous process, whose API versions the client would otherwise use.
+        // The request fails on a connection to a previous process, whose API versions the client
+        // would otherwise use.
         client.api_versions(Some(broker.0)).await?;
         let is_ottla = match client
             .activity(broker.0, &Query::default(), REQUEST_TIMEOUT)
@@ -178,7 +197,10 @@ impl Task<'_> {
         if let Some(client) = &self.client {
             return Ok(client.clone());
         }
-        let (node_id, listener) = (self.node.config.node_id, &self.node.config.listeners.inter_broker);
+        let (node_id, listener) = (
+            self.node.config.node_id,
+            &self.node.config.listeners.inter_broker,
+        );
         let failure = |why: &dyn ToString| Failure {
             message: format!(
                 "the broker cannot connect to listener {listener}: {}",
@@ -200,20 +222,28 @@ impl Task<'_> {
             port: endpoint.port,
         };
         let connector = Connector::Network(peers);
-        let settings =
-            ClientSettings::inside_broker(node_id, address, connector, REQUEST_TIMEOUT, Duration::ZERO);
+        let settings = ClientSettings::inside_broker(
+            node_id,
+            address,
+            connector,
+            REQUEST_TIMEOUT,
+            Duration::ZERO,
+        );
         Ok(self
             .client
             .insert(Arc::new(Client::connect(settings).await?))
             .clone())
     }
 
-    /// Stores the result of a step for the commands and the metrics. Returns whether the next step should follow soon.
+    /// Stores the result of a step for the commands and the metrics. Returns whether the next step
+    /// should follow soon.
     fn publish(&mut self, result: Result<Option<Progress>, Failure>) -> bool {
         let previous_error = self.last_error.take();
         match result {
             Ok(progress) => {
-                self.node.activity.set_balancer(progress.as_ref().map(state));
+                self.node
+                    .activity
+                    .set_balancer(progress.as_ref().map(state));
                 progress.is_some_and(|progress| !progress.is_settled || !progress.is_driving)
             }
             Err(failure) => {
@@ -235,7 +265,8 @@ impl From<ClientError> for Failure {
         let mut message = error.to_string();
         if error.is_denied() {
             let why = message.trim_end_matches('.');
-            message = format!("{why}. Grant the principal of the inter-broker listener: {PERMISSIONS}");
+            message =
+                format!("{why}. Grant the principal of the inter-broker listener: {PERMISSIONS}");
         }
         Self {
             message,
@@ -247,11 +278,17 @@ impl From<ClientError> for Failure {
 fn state(progress: &Progress) -> BalancerState {
     let (status, mut blocked_partitions) = (&progress.status, BTreeMap::new());
     for blocked in &status.plan.blocked {
-        *blocked_partitions.entry(blocked.reason.to_string()).or_default() += blocked.partitions;
+        *blocked_partitions
+            .entry(blocked.reason.to_string())
+            .or_default() += blocked.partitions;
     }
     BalancerState {
         activity: progress.activity(),
-        running_moves: status.running.iter().filter(|running| running.is_own).count(),
+        running_moves: status
+            .running
+            .iter()
+            .filter(|running| running.is_own)
+            .count(),
         planned_moves: status.plan.moves.len(),
         remaining_bytes: progress.remaining_bytes(),
         blocked_partitions,

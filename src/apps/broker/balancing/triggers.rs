@@ -17,34 +17,45 @@ const TOPIC_KEYS: [&str; 2] = [
     "follower.replication.throttled.replicas",
 ];
 
-/// Returns whether a config of the balancer needs rounds: a request, automation, or a change that it has to revert.
+/// Returns whether a config of the balancer needs rounds: a request, automation, or a change that
+/// it has to revert.
 pub fn has_work(image: &Image) -> bool {
     let mut resources = image.configs.of_kind(ConfigKind::Broker);
     resources.any(|(resource, configs)| {
         let own = configs.range(PREFIX.to_owned()..);
         let mut own = own.take_while(|(name, _)| name.starts_with(PREFIX));
-        own.any(|(name, value)| match (Directive::parse(name), resource.parse()) {
-            // Only a running broker accepts changes of its configs.
-            (Some(Directive::OwnsRate(..) | Directive::OwnsCordon(_)), id) => {
-                id.is_ok_and(|id| image.active_broker(id).is_some())
-            }
-            (_, Ok(_))
-            | (Some(Directive::Paused | Directive::Maintenance(_) | Directive::Decommissioned(_)), _) => {
-                false
-            }
-            // The driver deletes this directive once no key needs a confirmation.
-            (Some(Directive::Unconfirmed), _) => !configs.keys().any(|name| needs_confirmation(name)),
-            // The directive stays until the broker returns or loses the replica.
-            (Some(Directive::DirMove(moved, id)), _) => {
-                let topic = image.topics.by_id(moved.topic_id);
-                let partition = topic.and_then(|topic| topic.partitions.get(&moved.partition));
-                image.active_broker(id).is_some() || partition.is_none_or(|one| !one.replicas.contains(&id))
-            }
-            (Some(_), _) => true,
-            (None, _) => !BalancerSettings::from_configs([(name.as_str(), value.as_str())])
-                .auto
-                .is_empty(),
-        })
+        own.any(
+            |(name, value)| match (Directive::parse(name), resource.parse()) {
+                // Only a running broker accepts changes of its configs.
+                (Some(Directive::OwnsRate(..) | Directive::OwnsCordon(_)), id) => {
+                    id.is_ok_and(|id| image.active_broker(id).is_some())
+                }
+                (_, Ok(_))
+                | (
+                    Some(
+                        Directive::Paused
+                        | Directive::Maintenance(_)
+                        | Directive::Decommissioned(_),
+                    ),
+                    _,
+                ) => false,
+                // The driver deletes this directive once no key needs a confirmation.
+                (Some(Directive::Unconfirmed), _) => {
+                    !configs.keys().any(|name| needs_confirmation(name))
+                }
+                // The directive stays until the broker returns or loses the replica.
+                (Some(Directive::DirMove(moved, id)), _) => {
+                    let topic = image.topics.by_id(moved.topic_id);
+                    let partition = topic.and_then(|topic| topic.partitions.get(&moved.partition));
+                    image.active_broker(id).is_some()
+                        || partition.is_none_or(|one| !one.replicas.contains(&id))
+                }
+                (Some(_), _) => true,
+                (None, _) => !BalancerSettings::from_configs([(name.as_str(), value.as_str())])
+                    .auto
+                    .is_empty(),
+            },
+        )
     })
 }
 
@@ -55,7 +66,8 @@ pub struct Triggers {
     brokers: Vec<Arc<Broker>>,
     /// The partitions that the balancer moves.
     moving: Vec<Arc<Partition>>,
-    /// The values of the throttles and cordons that the balancer may have set. It restores those that another tool deletes.
+    /// The values of the throttles and cordons that the balancer may have set. It restores those
+    /// that another tool deletes.
     throttles: Vec<Option<String>>,
 }
 
@@ -111,7 +123,11 @@ mod tests {
     fn the_deletion_of_a_throttle_starts_a_round() {
         let mut image = Image::empty();
         image
-            .apply(&RegisterBrokerRecord::default().into(), 0, &mut Delta::default())
+            .apply(
+                &RegisterBrokerRecord::default().into(),
+                0,
+                &mut Delta::default(),
+            )
             .unwrap();
         let mut set_rate = |value: Option<&str>| {
             let record = ConfigRecord {
@@ -138,7 +154,9 @@ mod tests {
                 value: Some(value.to_owned()),
             };
             let mut image = Image::empty();
-            image.apply(&record.into(), 0, &mut Delta::default()).unwrap();
+            image
+                .apply(&record.into(), 0, &mut Delta::default())
+                .unwrap();
             has_work(&image)
         };
         assert!(!has_work(&Image::empty()));

@@ -1,11 +1,14 @@
-//! Submits a request to the balancer and waits for it. Without a built-in driver, the command itself executes the rounds.
+//! Submits a request to the balancer and waits for it. Without a built-in driver, the command
+//! itself executes the rounds.
 
 use std::time::Duration;
 
 use clap::Args;
 use ottla_client::signals::Signals;
 use ottla_client::{Client, ClientError};
-use ottla_client_operations::balancer::{Completion, Driver, Observation, Progress, Request, Role, Stage};
+use ottla_client_operations::balancer::{
+    Completion, Driver, Observation, Progress, Request, Role, Stage,
+};
 use tokio::time::{Instant, sleep};
 
 use super::progress_bar::ProgressBar;
@@ -20,7 +23,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 const OBSTACLE_WAIT_MAX: Duration = Duration::from_secs(30);
 /// The balancer deletes a directive shortly before the last step of its request.
 const CANCELLATION_WAIT_MAX: Duration = Duration::from_secs(3);
-/// `balance stop` fails after this time even without a known obstacle. A built-in driver may need several rounds.
+/// `balance stop` fails after this time even without a known obstacle. A built-in driver may need
+/// several rounds.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(120);
 /// The command fails if it cannot observe the cluster for this time.
 const OUTAGE_MAX: Duration = Duration::from_secs(300);
@@ -28,8 +32,8 @@ const OUTAGE_MAX: Duration = Duration::from_secs(300);
 /// Options of commands that start moves.
 #[derive(Args, Clone, Copy)]
 pub struct MoveOptions {
-    /// Maximum rate of the copies for each broker, such as 100MiB. The rate is an average: a copy starts with one fetch of up
-    /// to 1 MiB. Default: ottla.balancer.rate, or 50MiB.
+    /// Maximum rate of the copies for each broker, such as 100MiB. The rate is an average: a copy
+    /// starts with one fetch of up to 1 MiB. Default: ottla.balancer.rate, or 50MiB.
     #[arg(long, alias = "throttle", value_name = "BYTES_PER_SECOND", value_parser = rate)]
     rate: Option<u64>,
     /// Return when the cluster has stored the request. Requires an Ottla broker.
@@ -48,8 +52,8 @@ pub fn rate(text: &str) -> Result<u64, String> {
 }
 
 impl MoveOptions {
-    /// Previews, confirms and submits a request, and waits for it. Returns the final state, or `None` if the command is done
-    /// without waiting. The preview includes `warnings`.
+    /// Previews, confirms and submits a request, and waits for it. Returns the final state, or
+    /// `None` if the command is done without waiting. The preview includes `warnings`.
     pub async fn run(
         self,
         client: &Client,
@@ -99,7 +103,8 @@ impl MoveOptions {
     }
 }
 
-/// Repeats the steps of a driver and shows their progress, until `stage` is complete. Returns the last state.
+/// Repeats the steps of a driver and shows their progress, until `stage` is complete. Returns the
+/// last state.
 pub async fn follow(
     client: &Client,
     driver: Driver,
@@ -122,7 +127,8 @@ pub async fn follow(
     if result.is_err() && role == Role::Command {
         match follower.is_driving {
             Some(true) => eprintln!(
-                "Running moves continue. Run the command again to complete the others and remove the throttles."
+                "Running moves continue. Run the command again to complete the others and remove \
+                 the throttles."
             ),
             _ => eprintln!("The cluster keeps its requests. Show them with: ottla balance status"),
         }
@@ -150,7 +156,8 @@ impl Follower {
             let start = Instant::now();
             match self.driver.step(client).await {
                 Ok(progress) => {
-                    // Another of Apache Kafka's brokers may show the new directives later than the one that has received them.
+                    // Another of Apache Kafka's brokers may show the new directives later than the
+                    // one that has received them.
                     let is_current = self.is_driving.is_some() || progress.driver.is_some();
                     let stage = stage(&progress);
                     if stage == Stage::Complete && is_current {
@@ -176,9 +183,9 @@ impl Follower {
                     "Note: {why}, so this command executes the moves. Keep it running."
                 ));
             }
-            (Role::Command, Some(id)) if was_driving => {
-                self.bar.print(&format!("Broker {id} has taken over the moves."))
-            }
+            (Role::Command, Some(id)) if was_driving => self
+                .bar
+                .print(&format!("Broker {id} has taken over the moves.")),
             (Role::Observer, None) => notes.push(view::no_driver(&progress.observation)),
             _ => {}
         }
@@ -189,23 +196,34 @@ impl Follower {
     fn check(&mut self, progress: &Progress, stage: Stage) -> Result<(), CommandError> {
         let is_waiting_for_driver = self.role == Role::Command && !progress.is_driving;
         let (why, limit) = match (stage, progress.driver, &progress.driver_error) {
-            _ if self.role == Role::Stop => match (progress.obstacles().join("\n"), progress.is_driver_active()) {
-                (obstacles, _) if !obstacles.is_empty() && progress.is_settled => {
-                    (format!("the balancer cannot stop yet:\n{obstacles}"), OBSTACLE_WAIT_MAX)
+            _ if self.role == Role::Stop => {
+                match (progress.obstacles().join("\n"), progress.is_driver_active()) {
+                    (obstacles, _) if !obstacles.is_empty() && progress.is_settled => (
+                        format!("the balancer cannot stop yet:\n{obstacles}"),
+                        OBSTACLE_WAIT_MAX,
+                    ),
+                    (_, true) if progress.is_settled => (
+                        "the balancer is still active, for example because a move waits for an \
+                         offline log directory"
+                            .to_owned(),
+                        STOP_WAIT_MAX,
+                    ),
+                    _ => (
+                        "the balancer still has moves or throttles. Show them with: ottla balance \
+                         status"
+                            .to_owned(),
+                        STOP_WAIT_MAX,
+                    ),
                 }
-                (_, true) if progress.is_settled => (
-                    "the balancer is still active, for example because a move waits for an offline log directory".to_owned(),
-                    STOP_WAIT_MAX,
-                ),
-                _ => (
-                    "the balancer still has moves or throttles. Show them with: ottla balance status".to_owned(),
-                    STOP_WAIT_MAX,
-                ),
-            },
-            (Stage::Cancelled, ..) => ("the request was cancelled".to_owned(), CANCELLATION_WAIT_MAX),
-            (Stage::Blocked(obstacles), ..) => {
-                (format!("the request is blocked:\n{obstacles}"), OBSTACLE_WAIT_MAX)
             }
+            (Stage::Cancelled, ..) => (
+                "the request was cancelled".to_owned(),
+                CANCELLATION_WAIT_MAX,
+            ),
+            (Stage::Blocked(obstacles), ..) => (
+                format!("the request is blocked:\n{obstacles}"),
+                OBSTACLE_WAIT_MAX,
+            ),
             (_, Some(id), Some(error)) if is_waiting_for_driver => (
                 format!("the balancer on broker {id} fails: {error}"),
                 OBSTACLE_WAIT_MAX,
@@ -219,7 +237,12 @@ impl Follower {
                 return Ok(());
             }
         };
-        if self.failing_since.get_or_insert_with(Instant::now).elapsed() < limit {
+        if self
+            .failing_since
+            .get_or_insert_with(Instant::now)
+            .elapsed()
+            < limit
+        {
             return Ok(());
         }
         Err(CommandError::Failed(why))

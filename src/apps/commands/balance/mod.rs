@@ -41,15 +41,18 @@ pub enum Verb {
 Examples:
   ottla balance plan --add-brokers 1:a,1:b,1:c   with three more brokers in the racks a, b and c
   ottla balance plan --without 4                 would the other brokers have room?
-  ottla balance plan -o json                     all moves; kafka-reassign-partitions accepts this file
+  ottla balance plan -o json                     all moves; kafka-reassign-partitions accepts this \
+                            file
 
-'ottla balance status --help' explains the columns. The planned leaders are the preferred ones. After a drain, they may
+'ottla balance status --help' explains the columns. The planned leaders are the preferred ones. \
+                            After a drain, they may
 wait for auto.leader.rebalance.enable or 'ottla balance run --leaders-only'.")]
     Plan(PlanOptions),
     /// Even out disk usage, traffic, replicas and leaders, with as few copies as possible.
     ///
-    /// The moves are throttled, and the command waits for them. An Ottla broker executes them, so they continue after
-    /// Ctrl-C. In a cluster without one, this command executes them; run it again after an interruption.
+    /// The moves are throttled, and the command waits for them. An Ottla broker executes them, so
+    /// they continue after Ctrl-C. In a cluster without one, this command executes them; run it
+    /// again after an interruption.
     Run {
         #[command(flatten)]
         scope: Scope,
@@ -87,8 +90,9 @@ The limits are settings, for example:
     Resume,
     /// Show and approve the requests and settings that Apache Kafka's controller has stored.
     ///
-    /// That controller does not check that their author has Alter on the cluster. In a cluster with an authorizer, no
-    /// broker executes them without this command. 'stop --purge' deletes them instead.
+    /// That controller does not check that their author has Alter on the cluster. In a cluster with
+    /// an authorizer, no broker executes them without this command. 'stop --purge' deletes them
+    /// instead.
     #[command(name = "confirm")]
     Approve {
         #[command(flatten)]
@@ -99,7 +103,8 @@ The limits are settings, for example:
     /// This includes decommissions. Moves and throttles of other tools stay as they are.
     #[command(alias = "cancel")]
     Stop {
-        /// Also delete the settings of the balancer and any maintenance, for example before a switch to Apache Kafka.
+        /// Also delete the settings of the balancer and any maintenance, for example before a
+        /// switch to Apache Kafka.
         #[arg(long)]
         purge: bool,
         #[command(flatten)]
@@ -181,10 +186,22 @@ impl Verbs for Verb {
                 moves,
                 confirm,
             } => {
-                match moves.run(client, output, confirm, Request::new(scope.goals()), Vec::new()).await? {
+                match moves
+                    .run(
+                        client,
+                        output,
+                        confirm,
+                        Request::new(scope.goals()),
+                        Vec::new(),
+                    )
+                    .await?
+                {
                     Some(progress) => output.print(&progress, || {
                         let deviation = progress.deviation_percent();
-                        println!("No moves are left. The largest deviation of a broker from its share is {deviation:.0} %.");
+                        println!(
+                            "No moves are left. The largest deviation of a broker from its share \
+                             is {deviation:.0} %."
+                        );
                     }),
                     None => Ok(()),
                 }
@@ -270,7 +287,8 @@ async fn automate(
     if is_enabled && observation.driver().is_none() {
         let why = observation.why_no_driver();
         return Err(CommandError::Failed(format!(
-            "automatic balancing needs an Ottla broker that executes the moves, but {why}. To balance once, use: ottla balance run"
+            "automatic balancing needs an Ottla broker that executes the moves, but {why}. To \
+             balance once, use: ottla balance run"
         )));
     }
     let mut enabled: BTreeSet<Automation> = observation.cluster.settings.auto.clone();
@@ -322,10 +340,19 @@ async fn approve(client: &Client, output: Output, confirm: Confirm) -> Result<()
     })
 }
 
-async fn stop(client: &Client, output: Output, purge: bool, confirm: Confirm) -> Result<(), CommandError> {
+async fn stop(
+    client: &Client,
+    output: Output,
+    purge: bool,
+    confirm: Confirm,
+) -> Result<(), CommandError> {
     let mut changes = observe(client).await?.effects_of_stop();
-    changes.extend(purge.then(|| "delete all settings of the balancer, and end any maintenance".to_owned()));
-    if (confirm.is_dry_run() || !changes.is_empty()) && !confirm.ask(client, output, &changes, &changes)? {
+    changes.extend(
+        purge.then(|| "delete all settings of the balancer, and end any maintenance".to_owned()),
+    );
+    if (confirm.is_dry_run() || !changes.is_empty())
+        && !confirm.ask(client, output, &changes, &changes)?
+    {
         return Ok(());
     }
     let stage = |progress: &balancer::Progress| {
@@ -344,5 +371,7 @@ async fn stop(client: &Client, output: Output, purge: bool, confirm: Confirm) ->
 
 /// Formats a duration such as `12 min`.
 fn duration(duration: Duration) -> String {
-    ottla_client_operations::groups::duration_text(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX))
+    ottla_client_operations::groups::duration_text(
+        i64::try_from(duration.as_millis()).unwrap_or(i64::MAX),
+    )
 }

@@ -1,4 +1,5 @@
-//! Progress of the moves on standard error: a bar on a terminal, and otherwise a line from time to time.
+//! Progress of the moves on standard error: a bar on a terminal, and otherwise a line from time to
+//! time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{IsTerminal as _, stderr};
@@ -61,12 +62,16 @@ impl ProgressBar {
             total => 1.0 - remaining_bytes as f64 / total as f64,
         };
         let (percent, moves) = ((share * 100.0).floor(), count(moves, "move"));
-        let mut line = format!("{percent:.0} %, {moves} and {} left", bytes(remaining_bytes));
+        let mut line = format!(
+            "{percent:.0} %, {moves} and {} left",
+            bytes(remaining_bytes)
+        );
         if let Some(&(time, earlier_bytes)) = self.samples.front()
             && earlier_bytes > remaining_bytes
         {
             let rate = (earlier_bytes - remaining_bytes) as f64 / (now - time).as_secs_f64();
-            let left = Duration::try_from_secs_f64(remaining_bytes as f64 / rate).unwrap_or(Duration::MAX);
+            let left =
+                Duration::try_from_secs_f64(remaining_bytes as f64 / rate).unwrap_or(Duration::MAX);
             line += &format!(", {}/s, about {}", bytes(rate as u64), duration(left));
         }
         (share, line)
@@ -78,10 +83,14 @@ impl ProgressBar {
         for note in notes {
             let key = note.replace(|c: char| c.is_ascii_digit(), "");
             let printed = previous.remove(&key);
-            let printed = printed.filter(|(time, text)| *text == note || time.elapsed() < NOTE_INTERVAL);
+            let printed =
+                printed.filter(|(time, text)| *text == note || time.elapsed() < NOTE_INTERVAL);
             if printed.is_none() && !self.notes.contains_key(&key) {
                 // An obstacle starts with its reason, which can be the same word.
-                self.print(&format!("waiting: {}", note.trim_start_matches("waiting: ")));
+                self.print(&format!(
+                    "waiting: {}",
+                    note.trim_start_matches("waiting: ")
+                ));
             }
             self.notes
                 .entry(key)

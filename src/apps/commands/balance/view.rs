@@ -101,9 +101,10 @@ pub fn plan(plan: &Plan, observation: &Observation) -> Vec<String> {
             .map(|blocked| format!("Blocked: {}", describe_blocked(blocked))),
     );
     let unresponsive = observation.unresponsive.iter();
-    lines.extend(
-        unresponsive.map(|(id, error)| format!("Warning: The figures of broker {id} are missing: {error}")),
-    );
+    lines
+        .extend(unresponsive.map(|(id, error)| {
+            format!("Warning: The figures of broker {id} are missing: {error}")
+        }));
     lines.extend(warnings(plan, observation));
     lines
 }
@@ -122,15 +123,20 @@ fn warnings(plan: &Plan, observation: &Observation) -> Vec<String> {
 
 fn brokers(brokers: &[BrokerBalance], with_plan: bool) -> Table<'_, BrokerBalance> {
     let change = |figure: fn(&BrokerBalance, &Load) -> String| {
-        move |broker: &BrokerBalance| match [&broker.before, &broker.after].map(|load| figure(broker, load)) {
+        move |broker: &BrokerBalance| match [&broker.before, &broker.after]
+            .map(|load| figure(broker, load))
+        {
             [before, after] if with_plan && before != after => format!("{before} -> {after}"),
             [before, _] => before,
         }
     };
-    let disk = |broker: &BrokerBalance, load: &Load| {
-        let capacity = broker.capacity_bytes.filter(|capacity| *capacity > 0);
-        or_dash(capacity.map(|capacity| format!("{:.0} %", load.size_bytes as f64 * 100.0 / capacity as f64)))
-    };
+    let disk =
+        |broker: &BrokerBalance, load: &Load| {
+            let capacity = broker.capacity_bytes.filter(|capacity| *capacity > 0);
+            or_dash(capacity.map(|capacity| {
+                format!("{:.0} %", load.size_bytes as f64 * 100.0 / capacity as f64)
+            }))
+        };
     Table::new(brokers)
         .column("BROKER", |broker| broker.broker)
         .column("RACK", |broker| or_dash(broker.rack.as_ref()))
@@ -139,7 +145,10 @@ fn brokers(brokers: &[BrokerBalance], with_plan: bool) -> Table<'_, BrokerBalanc
         .column("LEADERS", change(|_, load| load.leaders.to_string()))
         .column("SIZE", change(|_, load| bytes(load.size_bytes)))
         .column("OF CAPACITY", change(disk))
-        .column("WRITES/S", change(|_, load| bytes(load.written_bytes_per_s)))
+        .column(
+            "WRITES/S",
+            change(|_, load| bytes(load.written_bytes_per_s)),
+        )
         .column("DEVIATION", change(|_, load| deviation(load)))
 }
 
@@ -169,8 +178,10 @@ pub fn status(progress: &Progress) -> Vec<String> {
             bytes(progress.remaining_bytes())
         ),
     };
-    let driver =
-        (progress.driver).map_or_else(|| no_driver(&progress.observation), |id| format!("broker {id}"));
+    let driver = (progress.driver).map_or_else(
+        || no_driver(&progress.observation),
+        |id| format!("broker {id}"),
+    );
     let mut lines = vec![
         format!("State      {state}"),
         format!("Requests   {}", list(join(&progress.requests, "; "))),
@@ -178,8 +189,9 @@ pub fn status(progress: &Progress) -> Vec<String> {
         format!("Runs on    {driver}"),
         String::new(),
     ];
-    let throttle =
-        |broker: &BrokerBalance| or_dash(progress.throttles.get(&broker.broker).copied().map(bytes));
+    let throttle = |broker: &BrokerBalance| {
+        or_dash(progress.throttles.get(&broker.broker).copied().map(bytes))
+    };
     lines.extend(
         brokers(&plan.brokers, false)
             .column("THROTTLE/S", throttle)
@@ -203,7 +215,11 @@ pub fn status(progress: &Progress) -> Vec<String> {
     let dirs = status.drained_dirs.iter();
     notes.extend(dirs.map(|(id, path)| format!("Log directory {path} of broker {id} is drained.")));
     notes.extend(warnings(plan, &progress.observation));
-    notes.extend(progress.remote_warnings().map(|wait| format!("Warning: {wait}")));
+    notes.extend(
+        progress
+            .remote_warnings()
+            .map(|wait| format!("Warning: {wait}")),
+    );
     lines.extend((!notes.is_empty()).then(String::new));
     lines.extend(notes);
     lines
@@ -214,15 +230,20 @@ fn largest_moves(running: &[RunningMove]) -> Vec<String> {
     largest.sort_by_key(|one| Reverse(one.total_bytes));
     largest.truncate(MOVES_MAX);
     let moves = Table::new(&largest)
-        .column("PARTITION", |one| format!("{}-{}", one.topic, one.partition))
+        .column("PARTITION", |one| {
+            format!("{}-{}", one.topic, one.partition)
+        })
         .column("FROM", |one| ids(&one.from))
         .column("TO", |one| ids(&one.to))
         .column("COPIED", |one| bytes(one.copied_bytes))
         .column("SIZE", |one| bytes(one.total_bytes))
-        .column(
-            "STARTED BY",
-            |one| if one.is_own { "balancer" } else { "another tool" },
-        );
+        .column("STARTED BY", |one| {
+            if one.is_own {
+                "balancer"
+            } else {
+                "another tool"
+            }
+        });
 
     let mut lines = moves.lines();
     let omitted = running.len().saturating_sub(MOVES_MAX);

@@ -2,7 +2,9 @@
 
 use clap::Args;
 use ottla_client::Client;
-use ottla_client_operations::balancer::{self, Drain, Driver, Goal, Observation, Progress, Request, Stage};
+use ottla_client_operations::balancer::{
+    self, Drain, Driver, Goal, Observation, Progress, Request, Stage,
+};
 use serde::Serialize;
 
 use crate::balance::{MoveOptions, follow};
@@ -17,11 +19,14 @@ Examples:
   ottla broker decommission 4 --log-dir /data/2
   ottla broker decommission 4 --cancel
 
-The command returns when the brokers are empty. A broker is unregistered as soon as it is empty and stopped. A broker
-that has failed is removed in the same way; its replicas are copied from the other brokers. If a broker is also a
+The command returns when the brokers are empty. A broker is unregistered as soon as it is empty \
+                        and stopped. A broker
+that has failed is removed in the same way; its replicas are copied from the other brokers. If a \
+                        broker is also a
 controller, remove it from the quorum before you stop it; the command prints how.
 
-An Ottla broker executes the moves, so they continue after Ctrl-C. In a cluster without one, this command executes
+An Ottla broker executes the moves, so they continue after Ctrl-C. In a cluster without one, this \
+                        command executes
 them; run it again after an interruption, and after you have stopped the brokers.")]
 pub struct Decommission {
     /// Ids of the brokers.
@@ -41,7 +46,8 @@ pub struct Decommission {
     /// Put replicas of a partition into the same rack if no other rack has room.
     #[arg(long)]
     relax_racks: bool,
-    /// End the decommission, cancel its moves to other brokers, and allow new replicas again. Replicas that have moved do not return.
+    /// End the decommission, cancel its moves to other brokers, and allow new replicas again.
+    /// Replicas that have moved do not return.
     #[arg(long, conflicts_with_all = ["relax_racks", "rate", "no_wait"])]
     cancel: bool,
     #[command(flatten)]
@@ -69,7 +75,9 @@ impl Decommission {
                 .filter(|id| *id >= first)
                 .collect();
             if self.brokers.is_empty() {
-                return output.print(&self.brokers, || println!("No broker has an id from {first} on."));
+                return output.print(&self.brokers, || {
+                    println!("No broker has an id from {first} on.")
+                });
             }
         }
         self.brokers.sort_unstable();
@@ -96,7 +104,11 @@ impl Decommission {
             Outcome {
                 broker: drain.broker,
                 log_dir: drain.log_dir,
-                state: if is_registered { "drained" } else { "unregistered" },
+                state: if is_registered {
+                    "drained"
+                } else {
+                    "unregistered"
+                },
                 steps: drain.remaining_steps(observation, &quorum),
             }
         });
@@ -110,7 +122,11 @@ impl Decommission {
                 };
                 let name = drain.to_string();
                 let (first, rest) = name.split_at(1);
-                println!("{}{rest} is {}.{heading}", first.to_uppercase(), outcome.state);
+                println!(
+                    "{}{rest} is {}.{heading}",
+                    first.to_uppercase(),
+                    outcome.state
+                );
                 (1..)
                     .zip(&outcome.steps)
                     .for_each(|(number, step)| println!("  {number}. {step}"));
@@ -123,13 +139,19 @@ impl Decommission {
         brokers.map(|id| Drain::new(*id, self.log_dir.as_deref()))
     }
 
-    async fn cancel(&self, client: &Client, output: Output, goals: &[Goal]) -> Result<(), CommandError> {
+    async fn cancel(
+        &self,
+        client: &Client,
+        output: Output,
+        goals: &[Goal],
+    ) -> Result<(), CommandError> {
         let observation = Observation::read(client).await?;
         let mut changes = Vec::new();
         for drain in self.drains() {
             if !drain.goal().is_requested(&observation.cluster) {
                 let why = format!(
-                    "{drain} is not being decommissioned. Show the requests with: ottla balance status"
+                    "{drain} is not being decommissioned. Show the requests with: ottla balance \
+                     status"
                 );
                 return Err(CommandError::Failed(why));
             }

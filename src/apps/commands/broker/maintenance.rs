@@ -21,8 +21,10 @@ Examples:
   ottla broker maintenance end 4 --wait
   ottla broker maintenance begin 4,7 --for 8h                             for work on the hardware
 
-'begin' succeeds only if each partition keeps min.insync.replicas, and the controllers keep their majority,
-without these nodes and all others in maintenance. The leaders then move to other brokers. No data is copied,
+'begin' succeeds only if each partition keeps min.insync.replicas, and the controllers keep their \
+                        majority,
+without these nodes and all others in maintenance. The leaders then move to other brokers. No data \
+                        is copied,
 and the balancer does not replace the replicas of a node before its maintenance ends.
 
 After 'end' or the expiry, the leaders return gradually, as soon as the broker is in all its ISRs.";
@@ -40,8 +42,8 @@ pub enum Verb {
         /// Wait until the nodes can be stopped, for at most this time. Default: 10m.
         #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "10m", value_parser = wait_time)]
         wait: Option<Duration>,
-        /// Accept an interruption of partitions with no more replicas than min.insync.replicas, and of a quorum of 1 or 2
-        /// controllers.
+        /// Accept an interruption of partitions with no more replicas than min.insync.replicas, and
+        /// of a quorum of 1 or 2 controllers.
         #[arg(long)]
         allow_unavailable: bool,
     },
@@ -50,8 +52,8 @@ pub enum Verb {
     End {
         #[command(flatten)]
         nodes: Nodes,
-        /// Wait until the brokers are in all their ISRs, and until their leaders have returned, for at most this time each.
-        /// Default: 10m.
+        /// Wait until the brokers are in all their ISRs, and until their leaders have returned, for
+        /// at most this time each. Default: 10m.
         #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "10m", value_parser = wait_time)]
         wait: Option<Duration>,
     },
@@ -104,13 +106,15 @@ pub fn waiting(limit: Duration) -> Waiting<'static> {
     }
 }
 
-/// Returns whether the controller enforces maintenance, and warns if it does not. Fails if the user lacks the permissions.
+/// Returns whether the controller enforces maintenance, and warns if it does not. Fails if the user
+/// lacks the permissions.
 pub async fn check_controller(client: &Client) -> Result<bool, CommandError> {
     let is_enforced = maintenance::is_enforced(client).await?;
     if !is_enforced {
         eprintln!(
-            "warning: the active controller is Apache Kafka. Only this command checks that a node can be stopped, so do not \
-             stop other nodes at the same time. Leaders move when a broker shuts down."
+            "warning: the active controller is Apache Kafka. Only this command checks that a node \
+             can be stopped, so do not stop other nodes at the same time. Leaders move when a \
+             broker shuts down."
         );
     }
     Ok(is_enforced)
@@ -131,14 +135,15 @@ async fn begin(
     wait: Option<Duration>,
 ) -> Result<(), CommandError> {
     let is_enforced = check_controller(client).await?;
-    let expiry_ms = match maintenance::begin(client, nodes, terms, waiting(wait.unwrap_or_default())).await {
-        Err(MaintenanceError::Pending(reason)) if wait.is_none() => {
-            return Err(CommandError::Failed(format!(
-                "{reason}\nTo wait until it is safe, use --wait."
-            )));
-        }
-        begun => begun?,
-    };
+    let expiry_ms =
+        match maintenance::begin(client, nodes, terms, waiting(wait.unwrap_or_default())).await {
+            Err(MaintenanceError::Pending(reason)) if wait.is_none() => {
+                return Err(CommandError::Failed(format!(
+                    "{reason}\nTo wait until it is safe, use --wait."
+                )));
+            }
+            begun => begun?,
+        };
     let result = json!({ "nodes": nodes, "expiry_ms": expiry_ms, "is_enforced": is_enforced });
     output.print(&result, || {
         let duration = duration_text(i64::try_from(terms.duration.as_millis()).unwrap_or(i64::MAX));
@@ -182,6 +187,8 @@ async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
         None => "(hidden)".to_owned(),
     };
     output.list(&nodes, |table| {
-        table.column("ID", |node| node.id).column("EXPIRES IN", remaining)
+        table
+            .column("ID", |node| node.id)
+            .column("EXPIRES IN", remaining)
     })
 }

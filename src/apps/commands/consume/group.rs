@@ -27,15 +27,17 @@ impl Consume {
         config: &ClientConfig,
         printer: &mut RecordPrinter,
     ) -> Result<(), CommandError> {
-        let Bound::At(position @ (Position::Earliest | Position::Latest | Position::Time(_))) = self.from
+        let Bound::At(position @ (Position::Earliest | Position::Latest | Position::Time(_))) =
+            self.from
         else {
-            let message =
-                "with --group, --from is start, end or a time; 'ottla group seek' sets other positions";
+            let message = "with --group, --from is start, end or a time; 'ottla group seek' sets \
+                           other positions";
             return Err(usage(message));
         };
         settings.reset = Some(position);
         if self.exit {
-            // With --exit, fail if a topic does not exist. Otherwise, the member waits until it is created.
+            // With --exit, fail if a topic does not exist. Otherwise, the member waits until it is
+            // created.
             self.partitions(&client).await?;
         }
         let stop = StopSignal::listen(None)?;
@@ -44,7 +46,8 @@ impl Consume {
         if config.get(METADATA_AGE).is_none() {
             config.set(METADATA_AGE, &METADATA_INTERVAL.as_millis().to_string());
         }
-        let mut consumer = GroupConsumer::new(client.clone(), settings, &config, Some(group), subscription)?;
+        let mut consumer =
+            GroupConsumer::new(client.clone(), settings, &config, Some(group), subscription)?;
         let (outage, watched) = (consumer.outage(), client.clone());
         tokio::spawn(async move {
             if let Ok(topic) = warn_of_outages(&watched, outage).await {
@@ -52,18 +55,22 @@ impl Consume {
                 run_blocking(|| eprintln!("warning: topic {topic} was deleted"));
             }
         });
-        let result = self.follow_group(&client, &mut consumer, printer, &stop).await;
+        let result = self
+            .follow_group(&client, &mut consumer, printer, &stop)
+            .await;
         let result = printer.flush().map_err(CommandError::from).and(result);
         if let Err(CommandError::Io(_)) = result {
-            // The output has failed. Leave without committing, so that the group reads the unprinted records again.
+            // The output has failed. Leave without committing, so that the group reads the
+            // unprinted records again.
             consumer.leave().await;
             return result;
         }
         let Err(error) = consumer.close().await else {
             return result;
         };
-        let failure =
-            format!("failed to commit the offsets, so group {group} reads the last records again: {error}");
+        let failure = format!(
+            "failed to commit the offsets, so group {group} reads the last records again: {error}"
+        );
         if let Ok(()) | Err(CommandError::Interrupted(_)) = result {
             return Err(CommandError::Failed(failure));
         }
@@ -71,8 +78,9 @@ impl Consume {
         result
     }
 
-    /// Prints records until the end offsets or `--count` are reached, or a signal arrives. [`GroupConsumer::next`] may
-    /// commit the offsets of all records that it has returned, so the output is flushed before each call.
+    /// Prints records until the end offsets or `--count` are reached, or a signal arrives.
+    /// [`GroupConsumer::next`] may commit the offsets of all records that it has returned, so the
+    /// output is flushed before each call.
     async fn follow_group(
         &self,
         client: &Client,
@@ -126,7 +134,8 @@ impl Consume {
     }
 }
 
-/// Prints a record. If the schema registry is unavailable, seeks back to the record, so that it is not committed as consumed.
+/// Prints a record. If the schema registry is unavailable, seeks back to the record, so that it is
+/// not committed as consumed.
 async fn print(
     record: ConsumedRecord,
     consumer: &mut GroupConsumer,

@@ -60,8 +60,9 @@ pub struct Consume {
         value_delimiter = ','
     )]
     partitions: Vec<i32>,
-    /// Where to start: start, end, an offset, a time (now, 2026-12-01T10:00 in UTC, or @MILLIS since 1970), or how long ago
-    /// (2h). With --group, this is only used if the group has no committed offset.
+    /// Where to start: start, end, an offset, a time (now, 2026-12-01T10:00 in UTC, or @MILLIS
+    /// since 1970), or how long ago (2h). With --group, this is only used if the group has no
+    /// committed offset.
     #[arg(long, visible_alias = "offset", value_name = "WHERE", default_value = "start", value_parser = position,
         allow_hyphen_values = true)]
     from: Bound,
@@ -94,7 +95,8 @@ pub struct Consume {
     connection: Connection,
 }
 
-/// Parses a position. As in rpk, a time may have the prefix `@`, which is required for milliseconds since the epoch.
+/// Parses a position. As in rpk, a time may have the prefix `@`, which is required for milliseconds
+/// since the epoch.
 fn position(text: &str) -> Result<Bound, String> {
     let at = match text {
         "start" | "beginning" | "earliest" | "oldest" => Position::Earliest,
@@ -123,7 +125,8 @@ impl Consume {
         if self.group.is_some() && self.count.is_some_and(|count| count < 0) {
             return Err(usage("with --group, --count cannot be negative"));
         }
-        // Catch `-r URL`: in kcat, `-r` selects the schema registry, but here the URL would be parsed as a topic.
+        // Catch `-r URL`: in kcat, `-r` selects the schema registry, but here the URL would be
+        // parsed as a topic.
         if self
             .topics
             .iter()
@@ -140,7 +143,8 @@ impl Consume {
                 Err(CommandError::Interrupted(_)) if !self.has_end() => Ok(()),
                 result => result,
             };
-            // Flush inside `block_on`: the flush can block, and signals are only handled while the runtime exists.
+            // Flush inside `block_on`: the flush can block, and signals are only handled while the
+            // runtime exists.
             result.and(printer.flush().map_err(CommandError::from))
         });
         match result.and_then(|()| printer.check_decoded()) {
@@ -172,7 +176,8 @@ impl Consume {
         printer.decoder = self.schemas.decoder(&config)?;
         let client = Arc::new(self.connection.connect().await?);
         let mut settings = ConsumerSettings::new(&config)?;
-        // Default to `read_committed`, unlike the Java consumer, because users do not expect records of aborted transactions.
+        // Default to `read_committed`, unlike the Java consumer, because users do not expect
+        // records of aborted transactions.
         if config.get("isolation.level").is_none() {
             settings.isolation = Isolation::ReadCommitted;
         }
@@ -198,10 +203,10 @@ impl Consume {
         stop: &StopSignal,
     ) -> Result<(), CommandError> {
         let partitions = self.partitions(&client).await?;
-        let last = self
-            .last
-            .map(i64::from)
-            .or(self.count.filter(|count| *count < 0).map(i64::saturating_neg));
+        let last = self.last.map(i64::from).or(self
+            .count
+            .filter(|count| *count < 0)
+            .map(i64::saturating_neg));
         let Some(last) = last else {
             return self
                 .consume_partitions(partitions, client, settings, printer, stop)
@@ -237,12 +242,13 @@ impl Consume {
         } else {
             self.until
         };
-        // Look up the high watermarks before the range. In the opposite order, records written between the two lookups
-        // would be mistaken for an open transaction.
+        // Look up the high watermarks before the range. In the opposite order, records written
+        // between the two lookups would be mistaken for an open transaction.
         let latest = Bound::At(Position::Latest);
         let watched = if self.exit { &partitions[..] } else { &[] };
         let ends = records::offsets(&client, watched, latest, Isolation::ReadUncommitted).await?;
-        let range = RecordRange::new(&client, &partitions, self.from, until, settings.isolation).await?;
+        let range =
+            RecordRange::new(&client, &partitions, self.from, until, settings.isolation).await?;
         if let Some(Bound::At(Position::Offset(offset))) = until {
             check_offset(offset, range.stops.values().copied())?;
         }
@@ -261,7 +267,8 @@ impl Consume {
         Ok(())
     }
 
-    /// Prints warnings about outages. Returns only if the command reads a single topic and that topic is deleted.
+    /// Prints warnings about outages. Returns only if the command reads a single topic and that
+    /// topic is deleted.
     async fn deleted_topic(
         &self,
         client: &Client,
@@ -323,7 +330,10 @@ impl Consume {
         if self.regex {
             topics = self.subscription()?.topics(client).await?;
             if topics.is_empty() {
-                return Err(usage(&format!("no topic matches {}", self.topics.join(" or "))));
+                return Err(usage(&format!(
+                    "no topic matches {}",
+                    self.topics.join(" or ")
+                )));
             }
         } else {
             for name in &self.topics {
@@ -334,20 +344,24 @@ impl Consume {
     }
 }
 
-/// Fails if a signal has arrived. Loops must call this for each record, because they do not yield while records are buffered.
+/// Fails if a signal has arrived. Loops must call this for each record, because they do not yield
+/// while records are buffered.
 fn check_stop(stop: &StopSignal) -> Result<(), CommandError> {
     stop.received()
         .map_or(Ok(()), |code| Err(CommandError::Interrupted(code)))
 }
 
-/// Warns of partitions in which an open transaction made `--exit` stop early. `stops` are the last stable offsets, and
-/// `ends` are the high watermarks.
-fn warn_of_open_transactions(stops: &BTreeMap<TopicPartition, i64>, ends: &BTreeMap<TopicPartition, i64>) {
+/// Warns of partitions in which an open transaction made `--exit` stop early. `stops` are the last
+/// stable offsets, and `ends` are the high watermarks.
+fn warn_of_open_transactions(
+    stops: &BTreeMap<TopicPartition, i64>,
+    ends: &BTreeMap<TopicPartition, i64>,
+) {
     for (partition, end) in ends {
         if let Some(stop) = stops.get(partition).filter(|stop| *stop < end) {
             eprintln!(
-                "warning: {partition} has an open transaction, so records from offset {stop} on are not printed. \
-                 To print them: -X isolation.level=read_uncommitted"
+                "warning: {partition} has an open transaction, so records from offset {stop} on \
+                 are not printed. To print them: -X isolation.level=read_uncommitted"
             );
         }
     }
@@ -358,7 +372,8 @@ async fn warn_of_outages(
     client: &Client,
     outage: watch::Receiver<Option<TopicPartition>>,
 ) -> Result<String, watch::error::RecvError> {
-    // Use `run_blocking`: standard error may be a full pipe, and this worker thread also sends the group heartbeats.
+    // Use `run_blocking`: standard error may be a full pipe, and this worker thread also sends the
+    // group heartbeats.
     let warn = |partition: &TopicPartition| {
         run_blocking(|| eprintln!("warning: the leader of {partition} does not respond; retrying"));
     };

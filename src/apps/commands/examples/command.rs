@@ -1,4 +1,5 @@
-//! Runs a client command. This example omits the broker, so it builds much faster than the `ottla` binary:
+//! Runs a client command. This example omits the broker, so it builds much faster than the `ottla`
+//! binary:
 //!
 //! ```text
 //! cargo run -p ottla-commands --example command -- topic list

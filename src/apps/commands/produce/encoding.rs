@@ -13,8 +13,8 @@ use crate::schema_registry::{kcat_parts, parts, selected_parts};
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Schema registry")]
 pub struct EncodingOptions {
-    /// Encode keys or values from JSON with the schema registry: Avro, Protobuf and JSON Schema. Without a value, each
-    /// is encoded if the registry has its subject, TOPIC-key or TOPIC-value.
+    /// Encode keys or values from JSON with the schema registry: Avro, Protobuf and JSON Schema.
+    /// Without a value, each is encoded if the registry has its subject, TOPIC-key or TOPIC-value.
     #[arg(long, value_name = "key,value", num_args = 0..=1, require_equals = true, default_missing_value = "auto",
         value_parser = parts)]
     use_schema_registry: Option<Parts>,
@@ -63,9 +63,14 @@ pub struct Encoders {
 
 impl EncodingOptions {
     /// Reads the selected schemas from the registry.
-    pub async fn encoders(&self, topic: &str, config: &ClientConfig) -> Result<Encoders, CommandError> {
+    pub async fn encoders(
+        &self,
+        topic: &str,
+        config: &ClientConfig,
+    ) -> Result<Encoders, CommandError> {
         let url = self.schema_registry.as_deref();
-        let mut parts = selected_parts(self.use_schema_registry, &self.kcat_parts, url).unwrap_or_default();
+        let mut parts =
+            selected_parts(self.use_schema_registry, &self.kcat_parts, url).unwrap_or_default();
         if self.key_schema.is_some() || self.key_message.is_some() {
             parts.key = Mode::Always;
         }
@@ -87,10 +92,17 @@ impl EncodingOptions {
             selected(&self.value_schema, "value"),
         );
         let key = load(&registry, parts.key, &key, self.key_message.as_deref()).await?;
-        let value = load(&registry, parts.value, &value, self.value_message.as_deref()).await?;
+        let value = load(
+            &registry,
+            parts.value,
+            &value,
+            self.value_message.as_deref(),
+        )
+        .await?;
         if key.is_none() && value.is_none() {
             return Err(CommandError::Failed(format!(
-                "the schema registry has neither {topic}-key nor {topic}-value. Select a schema with --value-schema."
+                "the schema registry has neither {topic}-key nor {topic}-value. Select a schema \
+                 with --value-schema."
             )));
         }
         Ok(Encoders { key, value })
@@ -116,7 +128,12 @@ async fn load(
 impl Encoders {
     /// Replaces the key and the value by their encodings. Null and binary data are unchanged.
     pub fn encode(&self, record: &mut InputRecord<'_>) -> Result<(), String> {
-        encode_part("key", self.key.as_ref(), &mut record.key, record.key_notation)?;
+        encode_part(
+            "key",
+            self.key.as_ref(),
+            &mut record.key,
+            record.key_notation,
+        )?;
         encode_part(
             "value",
             self.value.as_ref(),
@@ -138,11 +155,14 @@ fn encode_part(
     let json = match notation {
         Notation::Base64 => return Ok(()),
         Notation::Json(json) => Cow::Borrowed(json),
-        Notation::Text => as_json(str::from_utf8(bytes).map_err(|_| format!("the {name} is not UTF-8"))?),
+        Notation::Text => {
+            as_json(str::from_utf8(bytes).map_err(|_| format!("the {name} is not UTF-8"))?)
+        }
     };
     let id = encoder.schema_id();
     let encoded = encoder.encode(&json);
-    let encoded = encoded.map_err(|error| format!("the {name} does not match schema {id}: {error}"))?;
+    let encoded =
+        encoded.map_err(|error| format!("the {name} does not match schema {id}: {error}"))?;
     *part = Some(encoded.into());
     Ok(())
 }

@@ -39,16 +39,24 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 const EXAMPLES: &str = "\
 Examples:
   ottla produce orders 'hello'                      one record
-  ottla produce orders -k customer-7 'hello'        with a key
-  ottla produce orders < orders.txt                 a record for each line
-  ottla produce orders -K : < orders.txt            lines with 'key:value'
-  ottla produce orders -k customer-7 --tombstone    delete a key from a compacted topic
-  ottla produce orders --json --transactional -f orders.json
-  ottla produce orders --schema-registry http://localhost:8081 '{\"id\": 7}'
+  ottla \
+                        produce orders -k customer-7 'hello'        with a key
+  ottla produce orders \
+                        < orders.txt                 a record for each line
+  ottla produce orders -K \
+                        : < orders.txt            lines with 'key:value'
+  ottla produce orders -k customer-7 \
+                        --tombstone    delete a key from a compacted topic
+  ottla produce orders --json \
+                        --transactional -f orders.json
+  ottla produce orders --schema-registry http://localhost:8081 \
+                        '{\"id\": 7}'
   ottla consume orders -e -o json | ottla produce copy --json
 
-A JSON line is {\"key\": .., \"value\": .., \"headers\": {..}, \"timestamp\": ..}; only the value is required.
-Strings are written without quotes, other JSON values unchanged. 'key_base64' and 'value_base64' are for binary data.";
+A JSON line is {\"key\": .., \"value\": .., \"headers\": {..}, \"timestamp\": ..}; only the value \
+                        is required.
+Strings are written without quotes, other JSON values unchanged. 'key_base64' and 'value_base64' \
+                        are for binary data.";
 
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
@@ -79,21 +87,23 @@ pub struct Produce {
     /// Partition for the records. Default: the one that the partitioner selects for the key.
     #[arg(short = 'p', long)]
     partition: Option<i32>,
-    /// Hash function that selects the partition of a key. Use that of the topic's other producers. Default: murmur2.
+    /// Hash function that selects the partition of a key. Use that of the topic's other producers.
+    /// Default: murmur2.
     #[arg(long, value_name = "NAME", conflicts_with = "partition")]
     partitioner: Option<PartitionerName>,
-    /// Write each record to the partition that its JSON line names, instead of the one that the key selects.
+    /// Write each record to the partition that its JSON line names, instead of the one that the key
+    /// selects.
     #[arg(long, requires = "json", conflicts_with = "partition")]
     keep_partitions: bool,
     /// Give the records the current time, instead of the timestamps in their JSON lines.
     #[arg(long, requires = "json")]
     new_timestamps: bool,
-    /// Write a record without a value, which deletes the key from a compacted topic. It needs the partition and the
-    /// encoding that the key has there.
+    /// Write a record without a value, which deletes the key from a compacted topic. It needs the
+    /// partition and the encoding that the key has there.
     #[arg(long, requires = "key", conflicts_with_all = ["values", "file", "json", "key_separator"])]
     tombstone: bool,
-    /// Write all records in one transaction: after an error or Ctrl-C, consumers see none of them. Brokers abort it after
-    /// 60 s; -X transaction.timeout.ms=900000 allows more time.
+    /// Write all records in one transaction: after an error or Ctrl-C, consumers see none of them.
+    /// Brokers abort it after 60 s; -X transaction.timeout.ms=900000 allows more time.
     #[arg(long)]
     transactional: bool,
     /// Create the topic if it does not exist and the brokers allow it.
@@ -115,13 +125,15 @@ fn header(text: &str) -> Result<(String, String), String> {
     Ok((key.to_owned(), value.to_owned()))
 }
 
-/// Fails if the topic does not exist, so that a misspelled name is not auto-created. `option` is appended to the advice
-/// in the error message.
+/// Fails if the topic does not exist, so that a misspelled name is not auto-created. `option` is
+/// appended to the advice in the error message.
 pub async fn check_topic(client: &Client, topic: &str, option: &str) -> Result<(), CommandError> {
     match client.topic(topic).await {
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
-            let problem =
-                format!("topic {topic} does not exist. Create it with 'ottla topic create {topic}'{option}.");
+            let problem = format!(
+                "topic {topic} does not exist. Create it with 'ottla topic create \
+                 {topic}'{option}."
+            );
             Err(CommandError::Failed(problem))
         }
         result => Ok(result.map(|_| ())?),
@@ -134,11 +146,12 @@ struct Writer {
     topic: TopicWriter<()>,
     encoders: Encoders,
     progress: Arc<Progress>,
-    /// Held while a record is sent. After a signal, `finish_after_signal` holds it until the process exits.
+    /// Held while a record is sent. After a signal, `finish_after_signal` holds it until the
+    /// process exits.
     sending: Mutex<()>,
     is_transactional: bool,
-    /// Set directly in the signal handler. Ctrl-C also ends the process that writes to the input pipe, so the end of the
-    /// input can arrive before any task sees the signal.
+    /// Set directly in the signal handler. Ctrl-C also ends the process that writes to the input
+    /// pipe, so the end of the input can arrive before any task sees the signal.
     is_interrupted: Arc<AtomicBool>,
 }
 
@@ -148,7 +161,11 @@ impl Produce {
     }
 
     pub fn permissions(&self) -> String {
-        let operations = if self.create { "create and write" } else { "write" };
+        let operations = if self.create {
+            "create and write"
+        } else {
+            "write"
+        };
         let transaction = if self.transactional {
             "; write on transactional-id:ottla-produce-*, or on the configured transactional.id"
         } else {
@@ -168,7 +185,8 @@ impl Produce {
             let record = self
                 .encode(&writer, InputRecord::default())
                 .map_err(CommandError::Failed)?;
-            placement::check_tombstone(&client, self, record.key.as_deref().unwrap_or_default()).await?;
+            placement::check_tombstone(&client, self, record.key.as_deref().unwrap_or_default())
+                .await?;
         }
 
         let writer = Arc::new(writer);
@@ -194,7 +212,11 @@ impl Produce {
         result
     }
 
-    async fn open(&self, client: Arc<Client>, config: &ClientConfig) -> Result<Writer, CommandError> {
+    async fn open(
+        &self,
+        client: Arc<Client>,
+        config: &ClientConfig,
+    ) -> Result<Writer, CommandError> {
         let mut settings = ProducerSettings::new(config)?;
         self.producer.apply(&mut settings);
         settings.max_block = client.settings().api_timeout;
@@ -235,7 +257,8 @@ impl Produce {
     async fn write_all(&self, writer: &Writer) -> Result<(), CommandError> {
         if self.tombstone {
             let record = self.encode(writer, InputRecord::default());
-            self.send(writer, record.map_err(CommandError::Failed)?).await;
+            self.send(writer, record.map_err(CommandError::Failed)?)
+                .await;
             return Ok(());
         }
         if !self.values.is_empty() {
@@ -263,7 +286,10 @@ impl Produce {
                 let open = |error| CommandError::Usage(format!("{}: {error}", path.display()));
                 let file = File::open(path).map_err(open)?;
                 let size = file.metadata()?.len();
-                (Box::new(BufReader::with_capacity(1 << 18, file)), Some(size))
+                (
+                    Box::new(BufReader::with_capacity(1 << 18, file)),
+                    Some(size),
+                )
             }
             None => (Box::new(stdin().lock()), None),
         };
@@ -291,8 +317,11 @@ impl Produce {
                 break;
             }
             let line = line.strip_suffix(b"\n").unwrap_or(&line);
-            let invalid = |problem: String| CommandError::Failed(format!("line {number}: {problem}"));
-            let record = format.parse(line).map_err(|error| invalid(error.to_string()))?;
+            let invalid =
+                |problem: String| CommandError::Failed(format!("line {number}: {problem}"));
+            let record = format
+                .parse(line)
+                .map_err(|error| invalid(error.to_string()))?;
             let record = self.encode(writer, record).map_err(invalid)?;
             writer.progress.add_read(read);
             self.send(writer, record).await;
@@ -300,15 +329,27 @@ impl Produce {
         Ok(())
     }
 
-    /// Adds the key of the options if the record has none, and encodes the key and the value with their schemas.
-    fn encode<'a>(&'a self, writer: &Writer, mut record: InputRecord<'a>) -> Result<InputRecord<'a>, String> {
+    /// Adds the key of the options if the record has none, and encodes the key and the value with
+    /// their schemas.
+    fn encode<'a>(
+        &'a self,
+        writer: &Writer,
+        mut record: InputRecord<'a>,
+    ) -> Result<InputRecord<'a>, String> {
         if record.key.is_none() {
             record.key = self.key.as_ref().map(|key| key.as_bytes().into());
             record.key_notation = Notation::Text;
-            if let (Some(key), Some(form)) = (&self.key, self.key_encoding.and_then(KeyEncoding::binary_form))
-            {
+            if let (Some(key), Some(form)) = (
+                &self.key,
+                self.key_encoding.and_then(KeyEncoding::binary_form),
+            ) {
                 let invalid = || format!("the key '{key}' cannot be written as a {form}");
-                record.key = Some(form.encode(key.as_bytes()).ok_or_else(invalid)?.to_vec().into());
+                record.key = Some(
+                    form.encode(key.as_bytes())
+                        .ok_or_else(invalid)?
+                        .to_vec()
+                        .into(),
+                );
                 record.key_notation = Notation::Base64;
             }
         }
@@ -334,7 +375,8 @@ impl Produce {
             .key
             .as_deref()
             .filter(|_| matches!(self.partitioner, Some(PartitionerName::Crc32)));
-        let hashed = hashed_key.map(|key| Partitioner::Crc32.partition(key, writer.topic.partition_count()));
+        let hashed =
+            hashed_key.map(|key| Partitioner::Crc32.partition(key, writer.topic.partition_count()));
         let record = Record {
             partition: named.or(hashed),
             timestamp: record.timestamp.filter(|_| !self.new_timestamps),
@@ -371,18 +413,26 @@ impl Writer {
             let fenced = [ErrorCode::ProducerFenced, ErrorCode::InvalidProducerEpoch];
             error.code().is_some_and(|code| fenced.contains(&code))
         };
-        // A fencing error counts as success: a new producer with the same id, or `ottla txn abort`, has already aborted
-        // the transaction.
+        // A fencing error counts as success: a new producer with the same id, or `ottla txn abort`,
+        // has already aborted the transaction.
         let result = self.producer.abort().await;
-        if let Err(error) = result.or_else(|error| if is_fenced(&error) { Ok(()) } else { Err(error) }) {
-            eprintln!("failed to abort the transaction; the broker aborts it after its timeout: {error}");
+        if let Err(error) = result.or_else(|error| {
+            if is_fenced(&error) {
+                Ok(())
+            } else {
+                Err(error)
+            }
+        }) {
+            eprintln!(
+                "failed to abort the transaction; the broker aborts it after its timeout: {error}"
+            );
         }
         self.progress.discard();
     }
 }
 
-/// Waits for a signal, then flushes the records read so far or aborts the transaction, and exits the process. Gives up on
-/// the broker after [`FINISH_TIMEOUT`] or a second signal.
+/// Waits for a signal, then flushes the records read so far or aborts the transaction, and exits
+/// the process. Gives up on the broker after [`FINISH_TIMEOUT`] or a second signal.
 async fn finish_after_signal(writer: Arc<Writer>, output: Output, mut signals: Signals) {
     let code = signals.next().await;
     let finish = async {

@@ -1,4 +1,5 @@
-//! The options that determine the bytes and the partition of a key, and the warnings for a tombstone that may miss it.
+//! The options that determine the bytes and the partition of a key, and the warnings for a
+//! tombstone that may miss it.
 
 use clap::ValueEnum;
 use ottla_client::Client;
@@ -39,17 +40,23 @@ impl KeyEncoding {
 }
 
 /// Warns if `--tombstone` may not delete the key.
-pub async fn check_tombstone(client: &Client, options: &Produce, key: &[u8]) -> Result<(), CommandError> {
+pub async fn check_tombstone(
+    client: &Client,
+    options: &Produce,
+    key: &[u8],
+) -> Result<(), CommandError> {
     let name = options.topic.as_str();
-    let mut topics = client.topics_with_elr(&[name], PARTITIONS_PER_RESPONSE).await?;
+    let mut topics = client
+        .topics_with_elr(&[name], PARTITIONS_PER_RESPONSE)
+        .await?;
     // The topic may have just been created.
     let Some((_, Ok(topic))) = topics.pop() else {
         return Ok(());
     };
 
     // A denied request would appear in the broker's log. Old brokers do not report the operations.
-    let may_describe =
-        topic.authorized_operations == i32::MIN || topic.authorized_operations & DESCRIBE_CONFIGS != 0;
+    let may_describe = topic.authorized_operations == i32::MIN
+        || topic.authorized_operations & DESCRIBE_CONFIGS != 0;
     if may_describe && is_compacted(client, name).await == Some(false) {
         eprintln!("warning: {name} is not compacted, so the tombstone deletes nothing");
     } else if options.partition.is_none()
@@ -57,7 +64,8 @@ pub async fn check_tombstone(client: &Client, options: &Produce, key: &[u8]) -> 
         && let Some(partitions) = Partitioner::disagreement(key, topic.partitions.len())
     {
         eprintln!(
-            "warning: the tombstone follows the Java client. {partitions} Choose with --partitioner or --partition."
+            "warning: the tombstone follows the Java client. {partitions} Choose with \
+             --partitioner or --partition."
         );
     }
     Ok(())

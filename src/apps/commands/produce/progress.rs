@@ -115,7 +115,8 @@ impl Progress {
         }
     }
 
-    /// Prints the number of written records. For a single record, also prints its partition and offset.
+    /// Prints the number of written records. For a single record, also prints its partition and
+    /// offset.
     pub fn print_summary(&self, output: Output) -> Result<(), CommandError> {
         let written = self.written.load(Ordering::Relaxed);
         let last = self.last.lock().filter(|_| written == 1);
@@ -143,7 +144,8 @@ fn records(number: u64) -> String {
     count(number as usize, "record")
 }
 
-/// Shows a progress line on the terminal. It includes a percentage if the size of the input is known.
+/// Shows a progress line on the terminal. It includes a percentage if the size of the input is
+/// known.
 pub async fn show(progress: Arc<Progress>, input_bytes: Option<u64>) {
     sleep(SHOW_AFTER).await;
     loop {
@@ -163,8 +165,13 @@ pub async fn show(progress: Arc<Progress>, input_bytes: Option<u64>) {
 }
 
 /// Prints a warning if records are pending and none completes for [`STALLED_AFTER`] plus `linger`.
-pub async fn warn_if_stalled(progress: Arc<Progress>, producer: Arc<Producer<()>>, linger: Duration) {
-    let completed = || progress.written.load(Ordering::Relaxed) + progress.failed.load(Ordering::Relaxed);
+pub async fn warn_if_stalled(
+    progress: Arc<Progress>,
+    producer: Arc<Producer<()>>,
+    linger: Duration,
+) {
+    let completed =
+        || progress.written.load(Ordering::Relaxed) + progress.failed.load(Ordering::Relaxed);
     let (mut last, mut since) = (completed(), Instant::now());
     while since.elapsed() < STALLED_AFTER + linger {
         sleep(SHOW_EVERY).await;

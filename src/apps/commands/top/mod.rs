@@ -19,8 +19,8 @@ use super::{CommandError, Connection};
 use screen::{Event, Screen};
 use view::{Order, View};
 
-/// Period over which the trend of the lag is measured. Most consumers commit offsets every 5 s, so the lag fluctuates
-/// over shorter periods.
+/// Period over which the trend of the lag is measured. Most consumers commit offsets every 5 s, so
+/// the lag fluctuates over shorter periods.
 const TREND_PERIOD: Duration = Duration::from_secs(15);
 
 #[derive(Args)]
@@ -126,7 +126,8 @@ struct History {
 impl History {
     fn add(&mut self, measurement: Measurement) {
         let is_old = |first: &Measurement| measurement.time - first.time > TREND_PERIOD;
-        // Always keep the previous measurement, however old it is, because the rates are computed from it.
+        // Always keep the previous measurement, however old it is, because the rates are computed
+        // from it.
         while self.measurements.len() > 1 && self.measurements.front().is_some_and(is_old) {
             self.measurements.pop_front();
         }
@@ -136,7 +137,9 @@ impl History {
     fn view(&self, order: Order) -> View {
         let mut latest = self.measurements.iter().rev();
         match (latest.next(), self.measurements.front()) {
-            (Some(last), Some(first)) => View::new(last, latest.next().unwrap_or(last), first, order),
+            (Some(last), Some(first)) => {
+                View::new(last, latest.next().unwrap_or(last), first, order)
+            }
             _ => View::default(),
         }
     }

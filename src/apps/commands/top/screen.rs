@@ -11,7 +11,8 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 /// Escape sequences that switch to the alternate screen and hide the cursor, and that undo both.
 const OPEN: &str = "\x1b[?1049h\x1b[?25l";
 const CLOSE: &str = "\x1b[?25h\x1b[?1049l";
-/// Escape sequences for a synchronized update: the terminal renders the output between them at once.
+/// Escape sequences for a synchronized update: the terminal renders the output between them at
+/// once.
 const BEGIN_UPDATE: &str = "\x1b[?2026h\x1b[H";
 const END_UPDATE: &str = "\x1b[J\x1b[?2026l";
 const CLEAR_REST_OF_LINE: &str = "\x1b[K";
@@ -46,7 +47,8 @@ impl Screen {
         };
         enable_raw_mode()?;
         write(OPEN)?;
-        // The thread is detached and runs until the process exits, because a read from the terminal cannot be cancelled.
+        // The thread is detached and runs until the process exits, because a read from the terminal
+        // cannot be cancelled.
         thread::spawn(move || read_keys(&sender));
         Ok(screen)
     }

@@ -63,7 +63,10 @@ struct Group {
 impl Default for Order {
     /// Sorts topics by write rate and groups by lag.
     fn default() -> Self {
-        Self { topics: 2, groups: 2 }
+        Self {
+            topics: 2,
+            groups: 2,
+        }
     }
 }
 
@@ -83,13 +86,21 @@ fn moved(column: usize, step: isize, columns: usize) -> usize {
 
 impl View {
     /// Computes the write rates since `previous`, and the trend of the lag since `first`.
-    pub fn new(last: &Measurement, previous: &Measurement, first: &Measurement, order: Order) -> Self {
+    pub fn new(
+        last: &Measurement,
+        previous: &Measurement,
+        first: &Measurement,
+        order: Order,
+    ) -> Self {
         let rate = |change: i64, since: &Measurement| {
             let seconds = (last.time - since.time).as_secs_f64();
             (seconds > 0.0).then(|| (change as f64 / seconds).round() as i64)
         };
         let brokers = last.brokers.iter().map(|(id, broker)| {
-            let before = previous.brokers.get(id).map_or(broker.size, |before| before.size);
+            let before = previous
+                .brokers
+                .get(id)
+                .map_or(broker.size, |before| before.size);
             Broker {
                 id: *id,
                 address: broker.address.clone(),
@@ -117,7 +128,9 @@ impl View {
             records_per_second: topic
                 .records_per_second
                 .and_then(|records| rate(records, previous)),
-            bytes_per_second: topic.bytes_per_second.and_then(|bytes| rate(bytes, previous)),
+            bytes_per_second: topic
+                .bytes_per_second
+                .and_then(|bytes| rate(bytes, previous)),
             ..topic
         });
         let groups = last.groups.iter().map(|(id, group)| {
@@ -175,12 +188,14 @@ impl View {
             .column("GROUP", |group| &group.group)
             .column("STATE", |group| group.state)
             .column("LAG", |group| or_dash(group.lag))
-            .column("TREND/S", |group| or_dash(group.lag_change_per_second.map(trend)));
+            .column("TREND/S", |group| {
+                or_dash(group.lag_change_per_second.map(trend))
+            });
         [brokers.lines(), topics.lines(), groups.lines()]
     }
 
-    /// Returns the lines of the screen. The names of the columns are bold, and those that the tables are sorted by are
-    /// underlined.
+    /// Returns the lines of the screen. The names of the columns are bold, and those that the
+    /// tables are sorted by are underlined.
     pub fn lines(&self, order: Order, width: usize, height: usize) -> Vec<String> {
         let counts = [
             count(self.brokers.len(), "broker"),
@@ -191,7 +206,10 @@ impl View {
         lines.extend(self.warning().map(|warning| fit(&warning, width)));
         // Reserve a blank line and a heading for each table.
         let rows = height.saturating_sub(lines.len() + 2 * TABLES);
-        let shown = share([self.brokers.len(), self.topics.len(), self.groups.len()], rows);
+        let shown = share(
+            [self.brokers.len(), self.topics.len(), self.groups.len()],
+            rows,
+        );
         let sorted = [
             None,
             TOPIC_COLUMNS.get(order.topics),

@@ -87,7 +87,9 @@ pub async fn offsets(client: &Client, topic: &Topic) -> BTreeMap<i32, (i64, i64)
             .iter()
             .map(|partition| (partition.clone(), spec))
             .collect();
-        client.lookup_offsets(&specs, Isolation::ReadUncommitted).await
+        client
+            .lookup_offsets(&specs, Isolation::ReadUncommitted)
+            .await
     };
     let (starts, ends) = tokio::join!(lookup(OffsetSpec::Earliest), lookup(OffsetSpec::Latest));
     let offsets = starts.into_iter().filter_map(|(partition, start)| {
@@ -97,7 +99,10 @@ pub async fn offsets(client: &Client, topic: &Topic) -> BTreeMap<i32, (i64, i64)
     offsets.collect()
 }
 
-fn described_partition(partition: Partition, offsets: &BTreeMap<i32, (i64, i64)>) -> DescribedPartition {
+fn described_partition(
+    partition: Partition,
+    offsets: &BTreeMap<i32, (i64, i64)>,
+) -> DescribedPartition {
     let offsets = offsets.get(&partition.index);
     DescribedPartition {
         partition: partition.index,
@@ -124,7 +129,9 @@ fn print(topic: &DescribedTopic) {
     Table::new(&topic.partitions)
         .column("PARTITION", |partition| partition.partition)
         .column("LEADER", |partition| {
-            partition.leader.map_or("none".to_owned(), |id| id.to_string())
+            partition
+                .leader
+                .map_or("none".to_owned(), |id| id.to_string())
         })
         .column("REPLICAS", |partition| ids(&partition.replicas))
         .column("ISR", |partition| ids(&partition.isr))

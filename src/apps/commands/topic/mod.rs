@@ -1,4 +1,5 @@
-//! `ottla topic`: lists, creates, describes, alters, trims and deletes topics, and elects partition leaders.
+//! `ottla topic`: lists, creates, describes, alters, trims and deletes topics, and elects partition
+//! leaders.
 
 mod describe;
 mod elect_leaders;
@@ -70,7 +71,8 @@ pub enum Verb {
     /// Delete the oldest records of a topic.
     #[command(alias = "delete-records")]
     Trim(Trim),
-    /// Make the preferred leaders lead their partitions again, for example after the restart of a broker.
+    /// Make the preferred leaders lead their partitions again, for example after the restart of a
+    /// broker.
     ///
     /// The preferred leader of a partition is its first replica.
     ElectLeaders {
@@ -119,7 +121,8 @@ pub struct Alter {
     /// Reset a config to the default. Can be repeated.
     #[arg(long, value_name = "KEY")]
     reset: Vec<String>,
-    /// Add or remove replicas until each partition has this many. The copies are throttled, and the command waits for them.
+    /// Add or remove replicas until each partition has this many. The copies are throttled, and the
+    /// command waits for them.
     #[arg(short, long, visible_alias = "replicas", value_name = "COUNT", conflicts_with_all = ["partitions", "configs", "reset"])]
     replication_factor: Option<u16>,
     #[command(flatten)]
@@ -155,7 +158,8 @@ struct Altered {
 struct Deleted {
     topic: String,
     partitions: usize,
-    /// Upper bound for the number of records. It includes offsets whose records compaction has removed.
+    /// Upper bound for the number of records. It includes offsets whose records compaction has
+    /// removed.
     records_max: i64,
 }
 
@@ -166,9 +170,11 @@ impl Verb {
             Self::Create(create) => permission("create", "topic", &create.names),
             Self::Describe(selection) => selection.permission("describe"),
             Self::Alter(alter) if alter.replication_factor.is_some() => PERMISSIONS.to_owned(),
-            Self::Alter(alter) => {
-                permission("alter (for partitions) or alter-configs", "topic", [&alter.name])
-            }
+            Self::Alter(alter) => permission(
+                "alter (for partitions) or alter-configs",
+                "topic",
+                [&alter.name],
+            ),
             Self::Delete { selection, .. } => selection.permission("delete"),
             Self::Trim(trim) => permission("delete", "topic", [&trim.name]),
             Self::ElectLeaders { .. } => "alter on cluster; describe on the topics".to_owned(),
@@ -181,7 +187,9 @@ impl Verbs for Verb {
         match self {
             Self::List { all, regex } => list(client, output, all, regex.as_deref()).await,
             Self::Create(create) => create.run(client, output).await,
-            Self::Describe(selection) => describe::run(client, output, selection.topics(client).await?).await,
+            Self::Describe(selection) => {
+                describe::run(client, output, selection.topics(client).await?).await
+            }
             Self::Alter(alter) => alter.run(client, output).await,
             Self::Delete {
                 selection,
@@ -244,7 +252,10 @@ impl Create {
             let (line, is_created) = match client.create_topic(&topic, self.dry_run).await {
                 Ok(()) if self.dry_run => (format!("{name} can be created"), false),
                 Ok(()) => (format!("created {name}"), true),
-                Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) && self.if_not_exists => {
+                Err(error)
+                    if error.code() == Some(ErrorCode::TopicAlreadyExists)
+                        && self.if_not_exists =>
+                {
                     (format!("{name} exists"), false)
                 }
                 Err(ClientError::Api(error)) => {
@@ -276,17 +287,22 @@ impl Alter {
                 .await;
         }
         let dry_run = self.confirm.is_dry_run();
-        let sets = self.configs.into_iter().map(|(key, value)| (key, Some(value)));
+        let sets = self
+            .configs
+            .into_iter()
+            .map(|(key, value)| (key, Some(value)));
         let resets = self.reset.into_iter().map(|key| (key, None));
         let configs: Vec<(String, Option<String>)> = sets.chain(resets).collect();
         if configs.is_empty() && self.partitions.is_none() {
-            let why = "nothing to change: use --partitions, --replication-factor, --topic-config or --reset";
+            let why = "nothing to change: use --partitions, --replication-factor, --topic-config \
+                       or --reset";
             return Err(CommandError::Usage(why.to_owned()));
         }
         selection::find(client, std::slice::from_ref(&self.name)).await?;
         let resource = ConfigResource::new(ResourceKind::Topic, &self.name);
         if !configs.is_empty() {
-            // Validate the configs before adding partitions, which could not be undone if a config were rejected.
+            // Validate the configs before adding partitions, which could not be undone if a config
+            // were rejected.
             config_changes::check(client, output, &resource, &configs, self.confirm).await?;
         }
         if let Some(total) = self.partitions {
@@ -315,7 +331,11 @@ impl Alter {
         output: Output,
         factor: usize,
     ) -> Result<(), CommandError> {
-        let done = format!("each partition of {} has {}", self.name, count(factor, "replica"));
+        let done = format!(
+            "each partition of {} has {}",
+            self.name,
+            count(factor, "replica")
+        );
         let request = Request::new([Goal::ReplicationFactor {
             topic: self.name,
             factor,

@@ -56,7 +56,8 @@ impl Selection {
 
 /// Returns the topics whose whole name matches a Java regular expression.
 pub async fn matching(client: &Client, pattern: &str) -> Result<Vec<Topic>, CommandError> {
-    let invalid = |error| CommandError::Usage(format!("invalid regular expression {pattern}: {error}"));
+    let invalid =
+        |error| CommandError::Usage(format!("invalid regular expression {pattern}: {error}"));
     let pattern = JavaPattern::whole(pattern, Limits::NAMES).map_err(invalid)?;
     let mut topics = Vec::new();
     for topic in client.all_topics().await? {

@@ -18,8 +18,8 @@ pub struct Trim {
     /// Name of the topic.
     #[arg(value_name = "TOPIC")]
     pub name: String,
-    /// Delete the records before this: an offset, a time (2026-12-01T10:00, UTC, or @MILLIS since 1970), how long ago
-    /// (7d), or end for all.
+    /// Delete the records before this: an offset, a time (2026-12-01T10:00, UTC, or @MILLIS since
+    /// 1970), how long ago (7d), or end for all.
     #[arg(long, value_name = "WHERE", value_parser = position)]
     before: Position,
     /// Only delete records of these partitions, such as 0,3.
@@ -116,8 +116,9 @@ impl Trim {
                 .topic_partitions()
                 .map(|partition| (partition, self.before))
                 .collect();
-            positions
-                .retain(|name, _| self.partitions.is_empty() || self.partitions.contains(&name.partition));
+            positions.retain(|name, _| {
+                self.partitions.is_empty() || self.partitions.contains(&name.partition)
+            });
             let requested = client
                 .find_positions(&positions, Isolation::ReadUncommitted)
                 .await?;

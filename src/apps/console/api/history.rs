@@ -72,18 +72,29 @@ async fn history(call: Call, query: HistoryQuery) -> Result<History, Error> {
         .flat_map(|name| combined_or_by_broker(&activity, name))
         .collect();
     let step_ms = query.range.step_ms();
-    let first = found.iter().map(|(_, series)| series.start_ms / step_ms).min();
-    // The latest step that all brokers have sampled completely. A later one would look like a drop in traffic.
+    let first = found
+        .iter()
+        .map(|(_, series)| series.start_ms / step_ms)
+        .min();
+    // The latest step that all brokers have sampled completely. A later one would look like a drop
+    // in traffic.
     let end = (call.ctx.node.clock.now_ms() - SAMPLE_INTERVAL_MS / 5) / step_ms;
     let steps = first.unwrap_or(end).max(end - STEPS_MAX)..end;
     let times_ms: Vec<i64> = steps.map(|step| step * step_ms).collect();
     let lines = found.into_iter().map(|(broker, mut series)| {
         let metric = series.name.metric;
-        if matches!(metric, Metric::GroupCommittedOffsets | Metric::GroupEndOffsets) {
+        if matches!(
+            metric,
+            Metric::GroupCommittedOffsets | Metric::GroupEndOffsets
+        ) {
             series.values = rates(&series);
         }
         let is_rate = metric.is_counter() && metric != Metric::GroupRebalances;
-        let divisor = if is_rate { step_ms as f64 / 1000.0 } else { 1.0 };
+        let divisor = if is_rate {
+            step_ms as f64 / 1000.0
+        } else {
+            1.0
+        };
         let values = times_ms
             .iter()
             .map(|time_ms| Some(series.value_at(*time_ms)? / divisor));
@@ -91,7 +102,10 @@ async fn history(call: Call, query: HistoryQuery) -> Result<History, Error> {
             metric,
             broker,
             values: values.collect(),
-            directory: series.name.subject.filter(|_| metric.subject() == Subject::Disk),
+            directory: series
+                .name
+                .subject
+                .filter(|_| metric.subject() == Subject::Disk),
         }
     });
     Ok(History {
@@ -107,7 +121,9 @@ fn series_names(call: &Call, query: &HistoryQuery) -> Result<Vec<SeriesName>, Er
     let mut names = Vec::new();
     for text in query.metrics.split(',') {
         if names.len() == METRICS_MAX {
-            return Err(Error::invalid(format!("Request at most {METRICS_MAX} metrics.")));
+            return Err(Error::invalid(format!(
+                "Request at most {METRICS_MAX} metrics."
+            )));
         }
         let metric = Metric::deserialize(StrDeserializer::<ValueError>::new(text))
             .map_err(|_| Error::invalid(format!("There is no metric {text}.")))?;
@@ -118,7 +134,11 @@ fn series_names(call: &Call, query: &HistoryQuery) -> Result<Vec<SeriesName>, Er
         };
         let subject = match (resource, &query.subject) {
             (None, _) => None,
-            (Some(_), None) => return Err(Error::invalid(format!("The metric {text} needs a subject."))),
+            (Some(_), None) => {
+                return Err(Error::invalid(format!(
+                    "The metric {text} needs a subject."
+                )));
+            }
             (Some(resource), Some(subject)) => {
                 call.require(Describe, resource, subject)?;
                 Some(subject.clone())
@@ -130,7 +150,10 @@ fn series_names(call: &Call, query: &HistoryQuery) -> Result<Vec<SeriesName>, Er
 }
 
 /// Returns one series for the cluster, or the series of each broker if they cannot be added.
-fn combined_or_by_broker(activity: &ClusterActivity, name: &SeriesName) -> Vec<(Option<i32>, Series)> {
+fn combined_or_by_broker(
+    activity: &ClusterActivity,
+    name: &SeriesName,
+) -> Vec<(Option<i32>, Series)> {
     if let Some(combined) = activity.series(name) {
         return vec![(None, combined)];
     }
@@ -145,7 +168,8 @@ fn combined_or_by_broker(activity: &ClusterActivity, name: &SeriesName) -> Vec<(
     found
 }
 
-/// Returns the growth per second of a sum of offsets since its previous sample. A reset to earlier offsets has no rate.
+/// Returns the growth per second of a sum of offsets since its previous sample. A reset to earlier
+/// offsets has no rate.
 fn rates(sums: &Series) -> Vec<Option<f64>> {
     let mut previous: Option<(u32, f64)> = None;
     let rates = (0_u32..).zip(&sums.values).map(|(step, sum)| {
@@ -170,8 +194,18 @@ mod tests {
             },
             start_ms: 0,
             step_ms: 10_000,
-            values: vec![Some(100.0), Some(150.0), None, Some(190.0), Some(0.0), Some(0.0)],
+            values: vec![
+                Some(100.0),
+                Some(150.0),
+                None,
+                Some(190.0),
+                Some(0.0),
+                Some(0.0),
+            ],
         };
-        assert_eq!(rates(&sums), [None, Some(5.0), None, Some(2.0), None, Some(0.0)]);
+        assert_eq!(
+            rates(&sums),
+            [None, Some(5.0), None, Some(2.0), None, Some(0.0)]
+        );
     }
 }

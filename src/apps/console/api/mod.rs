@@ -1,7 +1,8 @@
 //! The routes below `api/v1/`. `docs/developing/console-api.md` describes their fields.
 //!
-//! To add a route, write its handler, add it with its `Access` to the `routes` of its module, and add its comparison with the
-//! Kafka API to `tests/it/console/permissions/`. [`topics`] and [`topic_changes`] are the examples.
+//! To add a route, write its handler, add it with its `Access` to the `routes` of its module, and
+//! add its comparison with the Kafka API to `tests/it/console/permissions/`. [`topics`] and
+//! [`topic_changes`] are the examples.
 
 mod access;
 mod balance;

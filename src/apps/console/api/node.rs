@@ -1,4 +1,5 @@
-//! The brokers, the listeners and the quorum according to the metadata of this node. A dedicated controller serves them too.
+//! The brokers, the listeners and the quorum according to the metadata of this node. A dedicated
+//! controller serves them too.
 
 use ottla_api::authorizer::{Operation, Resource};
 use ottla_api::endpoints::answers_with_own_address;
@@ -14,7 +15,12 @@ const BOOTSTRAP_SERVERS_MAX: usize = 3;
 
 pub fn routes() -> Vec<Route> {
     let access = Access::filtered_by(Operation::Describe, Resource::Cluster).also_on_controllers();
-    vec![Route::get("node", "List the brokers and the voters", access, get)]
+    vec![Route::get(
+        "node",
+        "List the brokers and the voters",
+        access,
+        get,
+    )]
 }
 
 #[derive(Serialize)]
@@ -31,7 +37,8 @@ struct Nodes {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 struct ClientListener {
     name: String,
-    /// The host is empty if a single node serves clients at all of its addresses, as in a container.
+    /// The host is empty if a single node serves clients at all of its addresses, as in a
+    /// container.
     bootstrap_servers: Vec<String>,
     security_protocol: &'static str,
     sasl_mechanisms: Vec<&'static str>,
@@ -43,7 +50,8 @@ struct Broker {
     id: i32,
     rack: Option<String>,
     is_fenced: bool,
-    /// Empty without Describe on the cluster, because Kafka clients learn only the endpoints of their own listener.
+    /// Empty without Describe on the cluster, because Kafka clients learn only the endpoints of
+    /// their own listener.
     endpoints: Vec<String>,
 }
 
@@ -58,10 +66,14 @@ async fn get(call: Call, _: NoInput) -> Result<Nodes, Error> {
     let (node, image) = (&call.ctx.node, call.ctx.image());
     let may_describe = call.allows_on_cluster(Operation::Describe);
     let brokers = image.brokers.values().map(|broker| {
-        let endpoints = broker.endpoints.iter().filter(|_| may_describe).map(|endpoint| {
-            let (host, port) = (endpoint.host.clone(), endpoint.port);
-            Address { host, port }.to_string()
-        });
+        let endpoints = broker
+            .endpoints
+            .iter()
+            .filter(|_| may_describe)
+            .map(|endpoint| {
+                let (host, port) = (endpoint.host.clone(), endpoint.port);
+                Address { host, port }.to_string()
+            });
         Broker {
             id: broker.id,
             rack: broker.rack.clone(),
@@ -105,10 +117,14 @@ fn client_listeners(call: &Call, image: &Image) -> Vec<ClientListener> {
             name: listener.name.clone(),
             bootstrap_servers: addresses.take(BOOTSTRAP_SERVERS_MAX).collect(),
             security_protocol: listener.protocol.name(),
-            sasl_mechanisms: mechanisms.iter().map(|offer| offer.mechanism.name()).collect(),
+            sasl_mechanisms: mechanisms
+                .iter()
+                .map(|offer| offer.mechanism.name())
+                .collect(),
         }
     });
-    let mut listeners = Vec::from_iter(listeners.filter(|listener| !listener.bootstrap_servers.is_empty()));
+    let mut listeners =
+        Vec::from_iter(listeners.filter(|listener| !listener.bootstrap_servers.is_empty()));
     listeners.sort_by_key(|listener| listener.name == config.listeners.inter_broker);
     listeners
 }

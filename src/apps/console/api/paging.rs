@@ -8,8 +8,8 @@ use crate::router::Omission;
 const LIMIT_DEFAULT: usize = 50;
 const LIMIT_MAX: usize = 1000;
 
-/// Query parameters of a list whose columns are the enum `C`. A route with more parameters includes them with
-/// `#[serde(flatten)]`.
+/// Query parameters of a list whose columns are the enum `C`. A route with more parameters includes
+/// them with `#[serde(flatten)]`.
 #[derive(Clone, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Paging<C> {
@@ -66,7 +66,8 @@ impl<C: Copy + Default> Paging<C> {
         self.filter.is_empty() || name.to_lowercase().contains(&self.filter.to_lowercase())
     }
 
-    /// Sorts the rows and returns the requested page. Rows without a key come last, and equal rows keep their order.
+    /// Sorts the rows and returns the requested page. Rows without a key come last, and equal rows
+    /// keep their order.
     pub fn page<R>(&self, rows: Vec<R>, key: impl Fn(&R) -> Option<SortKey>) -> Page<R> {
         let mut keys = Vec::with_capacity(rows.len());
         let mut remaining = Vec::with_capacity(rows.len());
@@ -123,7 +124,8 @@ mod tests {
     fn unknown_values_come_last_in_both_orders() {
         let page = |query: &str| {
             let Query(paging) =
-                Query::<Paging<Column>>::try_from_uri(&format!("/?{query}").parse().unwrap()).unwrap();
+                Query::<Paging<Column>>::try_from_uri(&format!("/?{query}").parse().unwrap())
+                    .unwrap();
             let rows = vec![None, Some(2), Some(3), Some(1)];
             paging
                 .page(rows, |row: &Option<i64>| row.map(SortKey::Long))

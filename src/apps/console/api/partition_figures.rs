@@ -1,4 +1,5 @@
-//! Offsets and sizes of partitions, from their leaders. A leader that fails causes an omission, and its figures are unknown.
+//! Offsets and sizes of partitions, from their leaders. A leader that fails causes an omission, and
+//! its figures are unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -86,7 +87,8 @@ fn leaders(topics: &[Arc<Topic>]) -> BTreeMap<TopicPartition, Option<i32>> {
     leaders
 }
 
-/// Returns an omission if partitions of an internal topic have no leader, and therefore no coordinator.
+/// Returns an omission if partitions of an internal topic have no leader, and therefore no
+/// coordinator.
 pub fn offline_coordinators(
     call: &Call,
     topic: &str,
@@ -95,8 +97,17 @@ pub fn offline_coordinators(
 ) -> Option<Omission> {
     let image = call.ctx.image();
     let partitions = image.topics.by_name(topic)?.partitions.values();
-    let count = partitions.filter(|partition| !partition.has_leader()).count();
-    (count > 0).then(|| call.omission(subject, None, Some(count), Error::new(Code::Unavailable, message)))
+    let count = partitions
+        .filter(|partition| !partition.has_leader())
+        .count();
+    (count > 0).then(|| {
+        call.omission(
+            subject,
+            None,
+            Some(count),
+            Error::new(Code::Unavailable, message),
+        )
+    })
 }
 
 fn offline_omission(
@@ -113,14 +124,21 @@ fn offline_omission(
 }
 
 /// Looks up one offset of each partition. The user must have Describe on the topics.
-pub async fn offsets(call: &Call, client: &Client, topics: &[Arc<Topic>], spec: OffsetSpec) -> Figures {
+pub async fn offsets(
+    call: &Call,
+    client: &Client,
+    topics: &[Arc<Topic>],
+    spec: OffsetSpec,
+) -> Figures {
     let leaders = leaders(topics);
     let specs: BTreeMap<TopicPartition, OffsetSpec> = leaders
         .iter()
         .filter(|(_, leader)| leader.is_some())
         .map(|(partition, _)| (partition.clone(), spec))
         .collect();
-    let results = client.lookup_offsets(&specs, Isolation::ReadUncommitted).await;
+    let results = client
+        .lookup_offsets(&specs, Isolation::ReadUncommitted)
+        .await;
     let mut figures = Figures::default();
     let mut failures: BTreeMap<Option<i32>, (usize, ApiError)> = BTreeMap::new();
     for (partition, result) in results {
@@ -145,7 +163,8 @@ pub async fn offsets(call: &Call, client: &Client, topics: &[Arc<Topic>], spec: 
     figures
 }
 
-/// Returns the size of the leader's replica of each partition, in bytes. Like DescribeLogDirs, it needs Describe on the cluster.
+/// Returns the size of the leader's replica of each partition, in bytes. Like DescribeLogDirs, it
+/// needs Describe on the cluster.
 pub async fn sizes(call: &Call, client: &Client, topics: &[Arc<Topic>]) -> Figures {
     let mut figures = Figures::default();
     if !call.allows_on_cluster(Operation::Describe) {
@@ -153,27 +172,42 @@ pub async fn sizes(call: &Call, client: &Client, topics: &[Arc<Topic>]) -> Figur
             Code::Forbidden,
             "Sizes need the permission Describe on the cluster.",
         );
-        figures.omissions.push(call.omission("sizes", None, None, error));
+        figures
+            .omissions
+            .push(call.omission("sizes", None, None, error));
         return figures;
     }
     let leaders = leaders(topics);
     let brokers: BTreeSet<i32> = leaders.values().flatten().copied().collect();
-    let requests: Vec<_> = brokers.iter().map(|broker| client.log_dirs(*broker)).collect();
+    let requests: Vec<_> = brokers
+        .iter()
+        .map(|broker| client.log_dirs(*broker))
+        .collect();
     let responses = join_all(requests).await;
     for (broker, response) in brokers.into_iter().zip(responses) {
         let dirs = match response {
             Ok(dirs) => dirs,
             Err(error) => {
-                let count = leaders.values().filter(|leader| **leader == Some(broker)).count();
-                figures
-                    .omissions
-                    .push(call.omission("sizes", Some(broker), Some(count), error.into()));
+                let count = leaders
+                    .values()
+                    .filter(|leader| **leader == Some(broker))
+                    .count();
+                figures.omissions.push(call.omission(
+                    "sizes",
+                    Some(broker),
+                    Some(count),
+                    error.into(),
+                ));
                 continue;
             }
         };
         for topic in dirs.into_iter().flat_map(|dir| dir.topics) {
             let name: Arc<str> = topic.name.into();
-            for replica in topic.partitions.iter().filter(|replica| !replica.is_future_key) {
+            for replica in topic
+                .partitions
+                .iter()
+                .filter(|replica| !replica.is_future_key)
+            {
                 let partition = TopicPartition::new(name.clone(), replica.partition_index);
                 if leaders.get(&partition) == Some(&Some(broker)) {
                     figures.known.insert(partition, replica.partition_size);

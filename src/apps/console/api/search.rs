@@ -110,7 +110,9 @@ fn find(call: &Call, text: &str, groups: Vec<ListedGroup>, mut matches: Vec<Matc
     let image = call.ctx.image();
     let position = |name: &str| name.to_lowercase().find(text);
     for topic in image.topics.iter() {
-        if position(&topic.name).is_some() && call.allows(Operation::Describe, Resource::Topic, &topic.name) {
+        if position(&topic.name).is_some()
+            && call.allows(Operation::Describe, Resource::Topic, &topic.name)
+        {
             matches.push(Match {
                 kind: Kind::Topic,
                 name: topic.name.to_string(),
@@ -119,7 +121,8 @@ fn find(call: &Call, text: &str, groups: Vec<ListedGroup>, mut matches: Vec<Matc
         }
     }
     for group in groups {
-        if position(&group.group).is_some() && call.allows(Operation::Describe, Resource::Group, &group.group)
+        if position(&group.group).is_some()
+            && call.allows(Operation::Describe, Resource::Group, &group.group)
         {
             matches.push(Match {
                 kind: Kind::Group,
@@ -131,13 +134,17 @@ fn find(call: &Call, text: &str, groups: Vec<ListedGroup>, mut matches: Vec<Matc
     matches.extend(users(call, text));
     let effective = effective(&call.ctx, &image);
     for (kind, settings) in [
-        (Kind::TopicSetting, describe::topic(&effective, &BTreeMap::new())),
+        (
+            Kind::TopicSetting,
+            describe::topic(&effective, &BTreeMap::new()),
+        ),
         (Kind::BrokerSetting, describe::broker(&effective)),
     ] {
         let found = settings
             .into_iter()
             .filter(|setting| position(&setting.name).is_some());
-        // A key without documentation comes from the configuration of this broker, which the user may not be allowed to see.
+        // A key without documentation comes from the configuration of this broker, which the user
+        // may not be allowed to see.
         matches.extend(found.filter_map(|setting| {
             Some(Match {
                 kind,
@@ -147,7 +154,13 @@ fn find(call: &Call, text: &str, groups: Vec<ListedGroup>, mut matches: Vec<Matc
         }));
     }
     // Names that start with the text come first, and an exact match is the shortest of them.
-    matches.sort_by_cached_key(|found| (position(&found.name) != Some(0), found.kind, found.name.len()));
+    matches.sort_by_cached_key(|found| {
+        (
+            position(&found.name) != Some(0),
+            found.kind,
+            found.name.len(),
+        )
+    });
     matches.truncate(MATCHES_MAX);
     matches
 }
@@ -156,11 +169,13 @@ fn users(call: &Call, text: &str) -> Vec<Match> {
     if !call.allows_on_cluster(Operation::Describe) {
         return Vec::new();
     }
-    let users = access::users(&call.ctx.image()).into_iter().map(|user| Match {
-        kind: Kind::User,
-        name: user_name(&user.principal).to_owned(),
-        detail: format!("User with {}", count(user.acls, "ACL")),
-    });
+    let users = access::users(&call.ctx.image())
+        .into_iter()
+        .map(|user| Match {
+            kind: Kind::User,
+            name: user_name(&user.principal).to_owned(),
+            detail: format!("User with {}", count(user.acls, "ACL")),
+        });
     users
         .filter(|user| user.name.to_lowercase().contains(text))
         .collect()

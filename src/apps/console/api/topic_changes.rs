@@ -276,7 +276,10 @@ impl Trim {
             .map(|index| (TopicPartition::new(topic.name.clone(), *index), position))
             .collect();
         if positions.is_empty() {
-            return Err(Error::new(Code::NotFound, "The topic has no such partition."));
+            return Err(Error::new(
+                Code::NotFound,
+                "The topic has no such partition.",
+            ));
         }
         let client = call.client().await?;
         Ok(client
@@ -292,8 +295,9 @@ impl Change for Trim {
     type Plan = Offsets;
 
     fn access() -> Access<Self> {
-        let requires =
-            |operation| Access::<Self>::requires(operation, Resource::Topic, |change| &change.topic);
+        let requires = |operation| {
+            Access::<Self>::requires(operation, Resource::Topic, |change| &change.topic)
+        };
         requires(Operation::Delete).and(requires(Operation::Describe))
     }
 
@@ -305,9 +309,13 @@ impl Change for Trim {
         self.check_policy(call)?;
         let (position, before) = match self.before {
             // ListOffsets would take a negative time for a special offset, such as the end.
-            Before::TimeMs(Long(..0)) => return Err(Error::invalid("The time must not be before 1970.")),
+            Before::TimeMs(Long(..0)) => {
+                return Err(Error::invalid("The time must not be before 1970."));
+            }
             // DeleteRecords would take -1 for the end.
-            Before::Offset(Long(..0)) => return Err(Error::invalid("The offset must not be negative.")),
+            Before::Offset(Long(..0)) => {
+                return Err(Error::invalid("The offset must not be negative."));
+            }
             Before::Offset(Long(offset)) => (Position::Offset(offset), offset.to_string()),
             Before::TimeMs(Long(time_ms)) => (Position::Time(time_ms), format!("@{time_ms}")),
             Before::End => (Position::Latest, "end".to_owned()),
@@ -392,7 +400,9 @@ impl Change for EditSettings {
     type Plan = Vec<(String, Option<String>)>;
 
     fn access() -> Access<Self> {
-        Access::<Self>::requires(Operation::AlterConfigs, Resource::Topic, |change| &change.topic)
+        Access::<Self>::requires(Operation::AlterConfigs, Resource::Topic, |change| {
+            &change.topic
+        })
     }
 
     fn resource(&self) -> String {
@@ -404,7 +414,8 @@ impl Change for EditSettings {
         if changes.is_empty() {
             return Err(Error::invalid("The change contains no setting."));
         }
-        let checked = configs::check(&call.client().await?, &self.config_resource(), &changes).await?;
+        let checked =
+            configs::check(&call.client().await?, &self.config_resource(), &changes).await?;
         let (mut differences, mut options) = (Vec::new(), Vec::new());
         for (name, value) in &changes {
             let entry = checked.current.iter().find(|entry| entry.name == *name);
@@ -439,7 +450,8 @@ fn check_all(results: TopicResults<()>) -> Result<(), Error> {
     Ok(results.into_iter().try_for_each(|(_, result)| result)?)
 }
 
-/// Describes the loss of records. Their number is an estimate, because compaction and transaction markers are not known.
+/// Describes the loss of records. Their number is an estimate, because compaction and transaction
+/// markers are not known.
 fn deletes(records: i64) -> String {
     match records {
         ..=0 => "Deletes no records.".to_owned(),

@@ -28,7 +28,8 @@ pub struct Writes {
 pub struct Reads {
     /// Number of groups that the user may describe.
     pub groups: Option<usize>,
-    /// Largest lag of one of these groups in the topic. `None` also if no group has committed an offset.
+    /// Largest lag of one of these groups in the topic. `None` also if no group has committed an
+    /// offset.
     pub lag_max: Option<i64>,
     pub lag_max_group: Option<String>,
 }
@@ -44,7 +45,8 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// The route must declare Describe on groups, topics and the cluster. The user must have it on these topics.
+    /// The route must declare Describe on groups, topics and the cluster. The user must have it on
+    /// these topics.
     pub async fn of(call: &Call, client: &Client, topics: &[Arc<Topic>]) -> Self {
         let ((writes, mut omissions), (reads, group_omissions)) =
             tokio::join!(writes(call, client, topics), reads(call, client, topics));
@@ -65,14 +67,22 @@ impl Usage {
     }
 }
 
-/// Omits the topics that have a leader without a complete report, and those whose producers may not have fit into a table.
-async fn writes(call: &Call, client: &Client, topics: &[Arc<Topic>]) -> (ByTopic<Writes>, Vec<Omission>) {
+/// Omits the topics that have a leader without a complete report, and those whose producers may not
+/// have fit into a table.
+async fn writes(
+    call: &Call,
+    client: &Client,
+    topics: &[Arc<Topic>],
+) -> (ByTopic<Writes>, Vec<Omission>) {
     let query = Query {
         applications: true,
         ..Query::default()
     };
     let (activity, omissions) = call.activity_or_omission(client, &query, "rates").await;
-    let complete = activity.brokers.iter().filter(|broker| !broker.is_truncated);
+    let complete = activity
+        .brokers
+        .iter()
+        .filter(|broker| !broker.is_truncated);
     let complete: HashSet<i32> = complete.map(|broker| broker.broker).collect();
     let is_known = |topic: &&Arc<Topic>| {
         topic
@@ -94,11 +104,17 @@ async fn writes(call: &Call, client: &Client, topics: &[Arc<Topic>]) -> (ByTopic
         .flat_map(|one| &one.application.writes)
     {
         let is_recent = now_ms.saturating_sub(writes.last_seen_ms) <= PRODUCER_IDLE_MS;
-        if let Some(usage) = writes.topic.as_deref().and_then(|name| by_topic.get_mut(name)) {
+        if let Some(usage) = writes
+            .topic
+            .as_deref()
+            .and_then(|name| by_topic.get_mut(name))
+        {
             usage.records_per_second = usage
                 .records_per_second
                 .map(|sum| sum + writes.records_per_second);
-            usage.bytes_per_second = usage.bytes_per_second.map(|sum| sum + writes.bytes_per_second);
+            usage.bytes_per_second = usage
+                .bytes_per_second
+                .map(|sum| sum + writes.bytes_per_second);
             usage.producers = usage
                 .producers
                 .map(|count| count + usize::from(is_recent && writes.batches > 0));
@@ -111,7 +127,11 @@ async fn writes(call: &Call, client: &Client, topics: &[Arc<Topic>]) -> (ByTopic
 }
 
 /// Omits all topics if groups may be missing.
-async fn reads(call: &Call, client: &Client, topics: &[Arc<Topic>]) -> (ByTopic<Reads>, Vec<Omission>) {
+async fn reads(
+    call: &Call,
+    client: &Client,
+    topics: &[Arc<Topic>],
+) -> (ByTopic<Reads>, Vec<Omission>) {
     let without_groups = Reads {
         groups: Some(0),
         ..Reads::default()
@@ -124,7 +144,12 @@ async fn reads(call: &Call, client: &Client, topics: &[Arc<Topic>]) -> (ByTopic<
     let views = match visible_groups(call, client, &|_| true, Some(&is_listed)).await {
         Ok((overview, omissions)) if omissions.is_empty() => overview.groups,
         Ok((_, omissions)) => return (ByTopic::new(), omissions),
-        Err(error) => return (ByTopic::new(), vec![call.omission("groups", None, None, error)]),
+        Err(error) => {
+            return (
+                ByTopic::new(),
+                vec![call.omission("groups", None, None, error)],
+            );
+        }
     };
     let mut with_unknown_lag = HashSet::new();
     for view in &views {

@@ -1,4 +1,5 @@
-//! Topics of the whole cluster. Replicas and settings come from the metadata of this node, offsets and sizes from the leaders.
+//! Topics of the whole cluster. Replicas and settings come from the metadata of this node, offsets
+//! and sizes from the leaders.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,7 +39,8 @@ const OPERATIONS: [(Operation, &str); 7] = [
 ];
 
 pub fn routes() -> Vec<Route> {
-    let requires = |operation| Access::<Named>::requires(operation, Resource::Topic, |named| &named.topic);
+    let requires =
+        |operation| Access::<Named>::requires(operation, Resource::Topic, |named| &named.topic);
     let listing = Access::filtered_by(Describe, Resource::Topic)
         .and(Access::filtered_by(Describe, Resource::Group))
         .and(columns());
@@ -83,7 +85,8 @@ pub(super) fn find(image: &Image, name: &str) -> Result<Arc<Topic>, Error> {
     topic.ok_or_else(|| Error::new(Code::NotFound, format!("There is no topic {name}.")))
 }
 
-/// Needs no DescribeConfigs, because Produce and DeleteRecords also reveal the policy with their errors.
+/// Needs no DescribeConfigs, because Produce and DeleteRecords also reveal the policy with their
+/// errors.
 pub(super) fn cleanup_policies(call: &Call, topic: &str) -> Vec<String> {
     let image = call.ctx.image();
     let own = dynamic_configs(&image, &ConfigResource::topic(topic));
@@ -131,7 +134,9 @@ impl<'a> Summarizer<'a> {
 
     fn summary(&self, topic: &Topic) -> Summary {
         let own = dynamic_configs(&self.image, &ConfigResource::topic(&*topic.name));
-        let may_see_settings = self.call.allows(DescribeConfigs, Resource::Topic, &topic.name);
+        let may_see_settings = self
+            .call
+            .allows(DescribeConfigs, Resource::Topic, &topic.name);
         let settings = self.defaults.topic(own);
         let settings = may_see_settings.then_some(&settings);
         Summary {
@@ -148,7 +153,8 @@ impl<'a> Summarizer<'a> {
                 .count(),
             size_bytes: self.sizes.of_topic(topic),
             records: self.offsets.records(topic),
-            cleanup_policy: settings.map(|settings| settings.get(keys::topic::CLEANUP_POLICY).join(",")),
+            cleanup_policy: settings
+                .map(|settings| settings.get(keys::topic::CLEANUP_POLICY).join(",")),
             retention_ms: settings.map(|settings| settings.get(keys::topic::RETENTION_MS)),
             retention_bytes: settings.map(|settings| settings.get(keys::topic::RETENTION_BYTES)),
         }
@@ -165,10 +171,12 @@ impl<'a> Summarizer<'a> {
 
 /// Replicas that a reassignment is adding do not count.
 fn replication_factor(topic: &Topic) -> usize {
-    let factors = topic
-        .partitions
-        .values()
-        .map(|partition| partition.replicas.len().saturating_sub(partition.adding.len()));
+    let factors = topic.partitions.values().map(|partition| {
+        partition
+            .replicas
+            .len()
+            .saturating_sub(partition.adding.len())
+    });
     factors.max().unwrap_or(0)
 }
 
@@ -240,7 +248,11 @@ async fn list(call: Call, query: ListQuery) -> Result<Page<Listed>, Error> {
             .writes(topic)
             .records_per_second
             .map(SortKey::rate),
-        Column::Producers => all_usage.as_ref()?.writes(topic).producers.map(SortKey::Count),
+        Column::Producers => all_usage
+            .as_ref()?
+            .writes(topic)
+            .producers
+            .map(SortKey::Count),
         Column::Groups => all_usage.as_ref()?.reads(topic).groups.map(SortKey::Count),
         Column::LagMax => all_usage.as_ref()?.reads(topic).lag_max.map(SortKey::Long),
     });
@@ -256,8 +268,11 @@ async fn list(call: Call, query: ListQuery) -> Result<Page<Listed>, Error> {
             None => Usage::of(&call, &client, &page.items).await,
         }
     };
-    let (page_sizes, usage, ranges) =
-        tokio::join!(page_sizes, usage, OffsetRanges::of(&call, &client, &page.items));
+    let (page_sizes, usage, ranges) = tokio::join!(
+        page_sizes,
+        usage,
+        OffsetRanges::of(&call, &client, &page.items)
+    );
     let summarizer = Summarizer::new(&call, page_sizes, ranges);
     let items = page.items.iter().map(|topic| Listed {
         summary: summarizer.summary(topic),
@@ -350,17 +365,20 @@ async fn get(call: Call, named: Named) -> Result<Details, Error> {
         OffsetRanges::of(&call, &client, &topics),
         remote(&call, &client, &topic)
     );
-    let partitions = topic.partitions.iter().map(|(&index, partition)| PartitionRow {
-        partition: index,
-        leader: partition.has_leader().then_some(partition.leader),
-        leader_epoch: partition.leader_epoch,
-        replicas: partition.replicas.clone(),
-        isr: partition.isr.clone(),
-        adding: partition.adding.clone(),
-        start_offset: ranges.start.of_partition(&topic, index),
-        end_offset: ranges.end.of_partition(&topic, index),
-        size_bytes: sizes.of_partition(&topic, index),
-    });
+    let partitions = topic
+        .partitions
+        .iter()
+        .map(|(&index, partition)| PartitionRow {
+            partition: index,
+            leader: partition.has_leader().then_some(partition.leader),
+            leader_epoch: partition.leader_epoch,
+            replicas: partition.replicas.clone(),
+            isr: partition.isr.clone(),
+            adding: partition.adding.clone(),
+            start_offset: ranges.start.of_partition(&topic, index),
+            end_offset: ranges.end.of_partition(&topic, index),
+            size_bytes: sizes.of_partition(&topic, index),
+        });
     let partitions = partitions.collect();
     let allowed = OPERATIONS
         .into_iter()

@@ -1,4 +1,5 @@
-//! Slows down password guessing, so that wrong passwords from one address do not lock a user out at another.
+//! Slows down password guessing, so that wrong passwords from one address do not lock a user out at
+//! another.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
@@ -8,7 +9,8 @@ use parking_lot::Mutex;
 /// Number of failures before the first delay. Many users can share an address.
 const FREE_PER_USER_AT_NETWORK: u32 = 5;
 const FREE_PER_NETWORK: u32 = 20;
-/// This limit applies to each period of [`MEMORY_MS`]. One address has at most 25 attempts in that time.
+/// This limit applies to each period of [`MEMORY_MS`]. One address has at most 25 attempts in that
+/// time.
 const FREE_PER_USER: u32 = 100;
 /// The delay starts at one second and doubles with each failure, up to this limit.
 const DELAY_MS_MAX: i64 = 60_000;
@@ -51,7 +53,9 @@ impl Source {
             Self::User(_) => FREE_PER_USER,
         };
         let doublings = failures.checked_sub(free);
-        doublings.map_or(0, |doublings| DELAY_MS_MAX.min(1000_i64 << doublings.min(16)))
+        doublings.map_or(0, |doublings| {
+            DELAY_MS_MAX.min(1000_i64 << doublings.min(16))
+        })
     }
 
     fn has_expired(&self, failures: &Failures, now_ms: i64) -> bool {
@@ -69,7 +73,11 @@ impl Attempts {
             Source::Network(network),
             Source::UserAtNetwork(user.to_owned(), network),
         ];
-        if !self.known.get(user).is_some_and(|known| known.contains(&network)) {
+        if !self
+            .known
+            .get(user)
+            .is_some_and(|known| known.contains(&network))
+        {
             sources.push(Source::User(user.to_owned()));
         }
         sources
@@ -77,9 +85,14 @@ impl Attempts {
 }
 
 impl Backoff {
-    /// Counts an attempt as failed before it is checked, so that concurrent attempts are limited too. The error is the
-    /// number of seconds until the next attempt is allowed.
-    pub(super) fn start_attempt(&self, user: &str, network: IpAddr, now_ms: i64) -> Result<(), u32> {
+    /// Counts an attempt as failed before it is checked, so that concurrent attempts are limited
+    /// too. The error is the number of seconds until the next attempt is allowed.
+    pub(super) fn start_attempt(
+        &self,
+        user: &str,
+        network: IpAddr,
+        now_ms: i64,
+    ) -> Result<(), u32> {
         let mut attempts = self.0.lock();
         let sources = attempts.sources(user, network);
         let all = &mut attempts.failures;
@@ -93,7 +106,8 @@ impl Backoff {
         all.retain(|source, failures| !source.has_expired(failures, now_ms));
         for source in sources {
             if all.len() >= ENTRIES_MAX && !all.contains_key(&source) {
-                // Entries with many failures stay, so that attempts with other names do not reset a delay.
+                // Entries with many failures stay, so that attempts with other names do not reset a
+                // delay.
                 let least = all
                     .iter()
                     .min_by_key(|(_, failures)| (failures.count, failures.last_ms));
@@ -113,8 +127,8 @@ impl Backoff {
         Ok(())
     }
 
-    /// Forgets the failures of the user at this network. The other counts only lose this attempt, so that one known password
-    /// does not allow more guesses at others.
+    /// Forgets the failures of the user at this network. The other counts only lose this attempt,
+    /// so that one known password does not allow more guesses at others.
     pub(super) fn record_success(&self, user: &str, network: IpAddr) {
         let mut attempts = self.0.lock();
         for source in attempts.sources(user, network) {
@@ -158,7 +172,10 @@ mod tests {
     fn a_day_of_wrong_passwords_from_one_address_delays_no_other() {
         let backoff = Backoff::default();
         for now_s in 0..24 * 60 * 60 {
-            if backoff.start_attempt(USER, address(0), now_s * 1000).is_ok() {
+            if backoff
+                .start_attempt(USER, address(0), now_s * 1000)
+                .is_ok()
+            {
                 let count = backoff.0.lock().failures[&Source::User("a".to_owned())].count;
                 assert!(count <= 25, "{count} failures after {now_s} s");
             }
@@ -169,7 +186,8 @@ mod tests {
     fn many_addresses_delay_a_user_only_at_new_addresses() {
         let backoff = Backoff::default();
         backoff.record_success(USER, address(0));
-        let allowed = (1..=200).filter(|number| backoff.start_attempt(USER, address(*number), 0).is_ok());
+        let allowed =
+            (1..=200).filter(|number| backoff.start_attempt(USER, address(*number), 0).is_ok());
         assert_eq!(allowed.count(), 100);
         assert_eq!(backoff.start_attempt(USER, address(0), 0), Ok(()));
     }
@@ -190,7 +208,8 @@ mod tests {
     #[test]
     fn a_success_neither_delays_its_address_nor_keeps_its_failures() {
         let backoff = Backoff::default();
-        let guess = |number: i64, now_ms| backoff.start_attempt(&number.to_string(), address(1), now_ms);
+        let guess =
+            |number: i64, now_ms| backoff.start_attempt(&number.to_string(), address(1), now_ms);
         assert!((0..20).all(|number| guess(number, 0).is_ok()));
         for now_ms in [1000, 1000, MEMORY_MS - 1] {
             assert_eq!(backoff.start_attempt(USER, address(1), now_ms), Ok(()));

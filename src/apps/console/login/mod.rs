@@ -20,9 +20,11 @@ use crate::router::{NoInput, Request, Route};
 use crate::state::State;
 
 const USERNAME_BYTES_MAX: usize = 256;
-const NEEDS_TLS: &str = "A login needs TLS. Set ottla.console.tls.listener, or ottla.console.trusted.proxies for a proxy that ends TLS.";
-const NO_METHOD: &str = "No login is configured. Enable PLAIN or SCRAM on a listener that requires no client certificates, or set \
-                         ottla.console.login.listeners, ottla.console.oidc.issuer.url or ottla.console.principal.";
+const NEEDS_TLS: &str = "A login needs TLS. Set ottla.console.tls.listener, or \
+                         ottla.console.trusted.proxies for a proxy that ends TLS.";
+const NO_METHOD: &str = "No login is configured. Enable PLAIN or SCRAM on a listener that \
+                         requires no client certificates, or set ottla.console.login.listeners, \
+                         ottla.console.oidc.issuer.url or ottla.console.principal.";
 
 #[derive(Clone, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -48,7 +50,8 @@ enum LoginMethod {
 }
 
 impl User {
-    /// Returns the user of a request: that of its session, of its certificate, or of requests without a login.
+    /// Returns the user of a request: that of its session, of its certificate, or of requests
+    /// without a login.
     pub fn of(state: &State, caller: &Caller, session: Option<&str>) -> Option<Self> {
         if let Some(user) = session.and_then(|id| resume(state, id)) {
             return Some(user);
@@ -70,7 +73,10 @@ impl User {
 
     /// Returns false if all clients without a login have this principal.
     pub fn is_authenticated(&self) -> bool {
-        !matches!(self.method, LoginMethod::Anonymous | LoginMethod::Configured)
+        !matches!(
+            self.method,
+            LoginMethod::Anonymous | LoginMethod::Configured
+        )
     }
 
     /// Returns false if the user's session has ended.
@@ -88,13 +94,24 @@ fn resume(state: &State, id: &str) -> Option<User> {
 }
 
 /// Returns why this user cannot make changes, whatever the ACLs allow.
-pub fn read_only_reason(state: &State, caller: &Caller, user: Option<&User>) -> Option<&'static str> {
+pub fn read_only_reason(
+    state: &State,
+    caller: &Caller,
+    user: Option<&User>,
+) -> Option<&'static str> {
     match user.map(|user| user.method) {
-        _ if state.settings.is_read_only => Some("Changes are switched off by ottla.console.read.only."),
+        _ if state.settings.is_read_only => {
+            Some("Changes are switched off by ottla.console.read.only.")
+        }
         None | Some(LoginMethod::Configured) => Some("Changes need a login."),
-        Some(LoginMethod::Anonymous) if !caller.is_local && !state.settings.allows_anonymous_changes => Some(
-            "Without a login, changes need a console on a loopback address, or ottla.console.anonymous.changes.enable=true.",
-        ),
+        Some(LoginMethod::Anonymous)
+            if !caller.is_local && !state.settings.allows_anonymous_changes =>
+        {
+            Some(
+                "Without a login, changes need a console on a loopback address, or \
+                 ottla.console.anonymous.changes.enable=true.",
+            )
+        }
         Some(_) => None,
     }
 }
@@ -113,8 +130,18 @@ pub fn routes() -> Vec<Route> {
             "Restart the idle time of the session",
             keep_alive,
         ),
-        Route::public::<Password, SessionView, _>(Method::POST, "login", "Log in with a password", log_in),
-        Route::public::<NoInput, SessionView, _>(Method::POST, "logout", "End the session", log_out),
+        Route::public::<Password, SessionView, _>(
+            Method::POST,
+            "login",
+            "Log in with a password",
+            log_in,
+        ),
+        Route::public::<NoInput, SessionView, _>(
+            Method::POST,
+            "logout",
+            "End the session",
+            log_out,
+        ),
         Route::public::<oidc::Start, oidc::Started, _>(
             Method::POST,
             "login/oidc",
@@ -152,7 +179,11 @@ struct LoginView {
 }
 
 #[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ConsoleFeatures"))]
+#[cfg_attr(
+    test,
+    derive(schemars::JsonSchema),
+    schemars(rename = "ConsoleFeatures")
+)]
 struct Features<'a> {
     records: bool,
     export: bool,
@@ -268,7 +299,10 @@ async fn log_in(request: Request) -> Result<Response, Error> {
     let check = {
         let (state, username) = (state.clone(), username.clone());
         move || {
-            let (listeners, image) = (&state.settings.login_listeners, state.node.image.load_full());
+            let (listeners, image) = (
+                &state.settings.login_listeners,
+                state.node.image.load_full(),
+            );
             state
                 .node
                 .logins
@@ -283,7 +317,10 @@ async fn log_in(request: Request) -> Result<Response, Error> {
         .await;
     let Some(credential) = matched.ok_or_else(Error::internal)? else {
         info!(user = ?username, %address, "console login failed: wrong user name or password");
-        return Err(Error::new(Code::LoginFailed, "Wrong user name or password."));
+        return Err(Error::new(
+            Code::LoginFailed,
+            "Wrong user name or password.",
+        ));
     };
     state.backoff.record_success(&username, network);
     end_session(&request);
@@ -315,8 +352,9 @@ fn end_session(request: &Request) {
     }
 }
 
-/// Sets the session cookie, or deletes it if there is no user. `path` is empty or the attribute `; Path=...`. Without it, the
-/// browser limits the cookie to the directory of the request, which includes the unknown prefix of a proxy.
+/// Sets the session cookie, or deletes it if there is no user. `path` is empty or the attribute
+/// `; Path=...`. Without it, the browser limits the cookie to the directory of the request, which
+/// includes the unknown prefix of a proxy.
 fn set_session_cookie(response: &mut Response, request: &Request, user: Option<&User>, path: &str) {
     let name = request.state.sessions.cookie_name();
     let cookie = match user.and_then(|user| user.session.as_deref()) {

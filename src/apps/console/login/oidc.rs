@@ -1,7 +1,8 @@
 //! OpenID Connect: the authorization code flow with PKCE.
 //!
-//! A login in progress has no state on this node, so unauthenticated clients cannot fill its memory. The browser keeps a random
-//! seed in a cookie, from which this node derives `state`, `nonce` and the PKCE verifier.
+//! A login in progress has no state on this node, so unauthenticated clients cannot fill its
+//! memory. The browser keeps a random seed in a cookie, from which this node derives `state`,
+//! `nonce` and the PKCE verifier.
 
 use std::fmt::Display;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -37,7 +38,8 @@ const LOGIN_TIME_MAX_S: u32 = 600;
 const RETURN_TO_BYTES_MAX: usize = 2000;
 /// Timeout for connecting to the provider, and for each of its responses.
 const TIMEOUT_MS: u64 = 5000;
-/// Maximum number of callbacks that call the provider at the same time. Any client can start a login.
+/// Maximum number of callbacks that call the provider at the same time. Any client can start a
+/// login.
 const CALLBACKS_MAX: usize = 8;
 
 pub struct Oidc {
@@ -112,7 +114,11 @@ impl Oidc {
     }
 
     fn client_id(&self) -> &str {
-        self.settings.provider.username.as_deref().unwrap_or_default()
+        self.settings
+            .provider
+            .username
+            .as_deref()
+            .unwrap_or_default()
     }
 
     fn redirect_uri(&self) -> String {
@@ -126,7 +132,8 @@ impl Oidc {
         format!("; Path={prefix}/api/v1")
     }
 
-    /// Logins that wait for a discovery share its failure, instead of repeating it one after the other.
+    /// Logins that wait for a discovery share its failure, instead of repeating it one after the
+    /// other.
     async fn endpoints(&self) -> Result<&Endpoints, Failure> {
         let failures = &self.failed_discoveries;
         let earlier = failures.load(Ordering::Relaxed);
@@ -149,7 +156,12 @@ impl Oidc {
             "{}/.well-known/openid-configuration",
             issuer.trim_end_matches('/')
         );
-        let document = self.open(url).await?.get().await.map_err(Failure::provider)?;
+        let document = self
+            .open(url)
+            .await?
+            .get()
+            .await
+            .map_err(Failure::provider)?;
         let found: Discovery = serde_json::from_slice(&document).map_err(Failure::provider)?;
         if found.issuer != *issuer {
             return Err(Failure::provider(format!("its issuer is {}", found.issuer)));
@@ -159,8 +171,8 @@ impl Oidc {
             &found.token_endpoint,
             &found.jwks_uri,
         ] {
-            let is_allowed =
-                url.starts_with("https://") || (url.starts_with("http://") && issuer.starts_with("http://"));
+            let is_allowed = url.starts_with("https://")
+                || (url.starts_with("http://") && issuer.starts_with("http://"));
             if !is_allowed {
                 return Err(Failure::provider(format!(
                     "its endpoint {url} does not use https"
@@ -181,15 +193,17 @@ impl Oidc {
             connect_ms_max: Some(TIMEOUT_MS),
             read_ms_max: Some(TIMEOUT_MS),
         };
-        let opened =
-            spawn_blocking(move || HttpClient::open(keys::OTTLA_CONSOLE_OIDC_ISSUER_URL.name(), location));
+        let opened = spawn_blocking(move || {
+            HttpClient::open(keys::OTTLA_CONSOLE_OIDC_ISSUER_URL.name(), location)
+        });
         opened
             .await
             .map_err(Failure::provider)?
             .map_err(Failure::provider)
     }
 
-    /// Exchanges the code for an ID token. Also returns the current keys of the provider, which may have changed.
+    /// Exchanges the code for an ID token. Also returns the current keys of the provider, which may
+    /// have changed.
     async fn redeem(&self, code: &str, verifier: &str) -> Result<(String, KeySet), Failure> {
         let endpoints = self.endpoints().await?;
         let body = form(&[
@@ -204,10 +218,13 @@ impl Oidc {
             format!("Basic {}", STANDARD.encode(credentials))
         });
         let response = endpoints.token.post(authorization.as_deref(), body).await;
-        let tokens: Tokens =
-            serde_json::from_slice(&response.map_err(Failure::provider)?).map_err(Failure::provider)?;
+        let tokens: Tokens = serde_json::from_slice(&response.map_err(Failure::provider)?)
+            .map_err(Failure::provider)?;
         let keys = endpoints.keys.get().await.map_err(Failure::provider)?;
-        Ok((tokens.id_token, KeySet::parse(&keys).map_err(Failure::provider)?))
+        Ok((
+            tokens.id_token,
+            KeySet::parse(&keys).map_err(Failure::provider)?,
+        ))
     }
 }
 
@@ -307,7 +324,11 @@ pub(super) async fn finish(request: Request) -> Result<Response, Error> {
         Ok((principal, return_to)) => {
             info!(?principal, %address, "user logged in to the console with OpenID Connect");
             (
-                Some(state.sessions.start(principal, None, state.monotonic_ms())?),
+                Some(
+                    state
+                        .sessions
+                        .start(principal, None, state.monotonic_ms())?,
+                ),
                 return_to,
             )
         }
@@ -331,13 +352,23 @@ pub(super) async fn finish(request: Request) -> Result<Response, Error> {
 }
 
 /// Returns the principal, and the fragment of the page at which the login has started.
-async fn verify(request: &Request, oidc: &Oidc, callback: Callback) -> Result<(String, String), Failure> {
+async fn verify(
+    request: &Request,
+    oidc: &Oidc,
+    callback: Callback,
+) -> Result<(String, String), Failure> {
     let state = &request.state;
-    let cookie = request.cookie(COOKIE).and_then(|cookie| cookie.split_once('.'));
-    let (seed, return_to) = cookie.ok_or_else(|| Failure::new("expired", "the login cookie is missing"))?;
+    let cookie = request
+        .cookie(COOKIE)
+        .and_then(|cookie| cookie.split_once('.'));
+    let (seed, return_to) =
+        cookie.ok_or_else(|| Failure::new("expired", "the login cookie is missing"))?;
     let expected = state.sessions.derive("state", seed);
     if !bool::from(callback.state.as_bytes().ct_eq(expected.as_bytes())) {
-        return Err(Failure::new("expired", "state does not match the login cookie"));
+        return Err(Failure::new(
+            "expired",
+            "state does not match the login cookie",
+        ));
     }
     let Some(code) = callback.code else {
         return Err(Failure::new("denied", callback.error.unwrap_or_default()));
@@ -361,7 +392,8 @@ async fn verify(request: &Request, oidc: &Oidc, callback: Callback) -> Result<(S
     ))
 }
 
-/// Validates an ID token like the token of an OAUTHBEARER login, and also its nonce. Returns the principal.
+/// Validates an ID token like the token of an OAUTHBEARER login, and also its nonce. Returns the
+/// principal.
 fn check_token(
     token: &str,
     keys: &KeySet,

@@ -1,4 +1,5 @@
-//! Sessions of logged-in users. They exist only in the memory of this node, and the cookie contains only a random id.
+//! Sessions of logged-in users. They exist only in the memory of this node, and the cookie contains
+//! only a random id.
 
 use std::collections::HashMap;
 
@@ -23,7 +24,8 @@ pub struct Sessions {
     cookie_name: String,
     /// Key of [`Self::derive`]. It changes with each start.
     secret: [u8; 32],
-    /// The key is derived from the id, so that the duration of a lookup reveals nothing about valid ids.
+    /// The key is derived from the id, so that the duration of a lookup reveals nothing about valid
+    /// ids.
     by_key: Mutex<HashMap<String, Session>>,
 }
 
@@ -63,7 +65,8 @@ impl Sessions {
     /// Returns `None` if the operating system provides no random numbers.
     pub fn new(node_id: i32) -> Option<Self> {
         Some(Self {
-            // Cookies ignore the port, so the consoles of several nodes on one host need different names.
+            // Cookies ignore the port, so the consoles of several nodes on one host need different
+            // names.
             cookie_name: format!("ottla_session_{node_id}"),
             secret: random()?,
             by_key: Mutex::default(),
@@ -80,7 +83,8 @@ impl Sessions {
         self.derive("csrf", identity.unwrap_or_default())
     }
 
-    /// Returns a value that only this process can compute from `seed`, as 43 characters of base64url.
+    /// Returns a value that only this process can compute from `seed`, as 43 characters of
+    /// base64url.
     pub(super) fn derive(&self, purpose: &str, seed: &str) -> String {
         let message = format!("{purpose} {seed}");
         BASE64.encode(Mechanism::Sha256.hmac(&self.secret, message.as_bytes()))
@@ -95,7 +99,9 @@ impl Sessions {
         let id = random_id()?;
         let mut sessions = self.by_key.lock();
         sessions.retain(|_, session| !session.has_expired(now_ms));
-        let own = sessions.values().filter(|session| session.principal == principal);
+        let own = sessions
+            .values()
+            .filter(|session| session.principal == principal);
         let has_too_many = own.count() >= SESSIONS_PER_PRINCIPAL_MAX;
         if has_too_many || sessions.len() >= SESSIONS_MAX {
             let oldest = sessions
@@ -116,7 +122,8 @@ impl Sessions {
         Ok(user)
     }
 
-    /// Returns the user of a session. Ends the session if it has expired, or if the user has been deleted or has a new password.
+    /// Returns the user of a session. Ends the session if it has expired, or if the user has been
+    /// deleted or has a new password.
     pub(super) fn resume(&self, id: &str, image: &Image, now_ms: i64) -> Option<User> {
         let key = self.derive("session", id);
         let mut sessions = self.by_key.lock();
@@ -132,7 +139,8 @@ impl Sessions {
         Some(session.user(id))
     }
 
-    /// Restarts the idle time. [`Self::resume`] does not, because an unattended page still polls and streams.
+    /// Restarts the idle time. [`Self::resume`] does not, because an unattended page still polls
+    /// and streams.
     pub(super) fn keep_alive(&self, id: &str, now_ms: i64) {
         if let Some(session) = self.by_key.lock().get_mut(&self.derive("session", id)) {
             session.used_ms = now_ms;

@@ -15,13 +15,21 @@ pub(super) struct Permission {
 
 impl Permission {
     pub fn only_describes(self) -> bool {
-        matches!(self.operation, Operation::Describe | Operation::DescribeConfigs)
+        matches!(
+            self.operation,
+            Operation::Describe | Operation::DescribeConfigs
+        )
     }
 }
 
 impl fmt::Display for Permission {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} on {}", self.operation, resource_type(self.resource))
+        write!(
+            f,
+            "{:?} on {}",
+            self.operation,
+            resource_type(self.resource)
+        )
     }
 }
 
@@ -47,8 +55,8 @@ enum Check {
 
 /// The checks of a route whose input has the type `I`.
 ///
-/// A route can send another broker only requests whose permission it declares with [`Self::requires`] or
-/// [`Self::filtered_by`].
+/// A route can send another broker only requests whose permission it declares with
+/// [`Self::requires`] or [`Self::filtered_by`].
 pub struct Access<I> {
     pub(super) checks: Checks,
     input: PhantomData<fn(&I)>,
@@ -61,16 +69,26 @@ pub(super) struct Checks {
 }
 
 impl<I: 'static> Access<I> {
-    /// The router refuses the request unless the user has this permission on the named resource. The name of the cluster is
-    /// `ottla_security::acls::CLUSTER`.
+    /// The router refuses the request unless the user has this permission on the named resource.
+    /// The name of the cluster is `ottla_security::acls::CLUSTER`.
     pub fn requires(operation: Operation, resource: Resource, name: fn(&I) -> &str) -> Self {
         let name: Name = Box::new(move |input| Some(name(input.downcast_ref()?)));
-        Self::of(Check::Requires(Permission { operation, resource }, name))
+        Self::of(Check::Requires(
+            Permission {
+                operation,
+                resource,
+            },
+            name,
+        ))
     }
 
-    /// The handler leaves out everything for which the user lacks this permission, with `Call::allows`.
+    /// The handler leaves out everything for which the user lacks this permission, with
+    /// `Call::allows`.
     pub fn filtered_by(operation: Operation, resource: Resource) -> Self {
-        Self::of(Check::FilteredBy(Permission { operation, resource }))
+        Self::of(Check::FilteredBy(Permission {
+            operation,
+            resource,
+        }))
     }
 
     /// This node or the controller authorizes the handler's requests, as for a Kafka client.
@@ -83,7 +101,8 @@ impl<I: 'static> Access<I> {
         self
     }
 
-    /// Also serves the route on a node without the broker role. Its handler cannot use `Call::client` there.
+    /// Also serves the route on a node without the broker role. Its handler cannot use
+    /// `Call::client` there.
     pub fn also_on_controllers(mut self) -> Self {
         self.checks.needs_broker = false;
         self
@@ -105,11 +124,13 @@ impl Checks {
         }
     }
 
-    /// Returns the permissions that the router must check, each with the name of its resource. Returns `None` if the input has
-    /// the wrong type.
+    /// Returns the permissions that the router must check, each with the name of its resource.
+    /// Returns `None` if the input has the wrong type.
     pub(super) fn required(&self, input: &dyn Any) -> Option<Vec<(Permission, String)>> {
         let required = self.list.iter().filter_map(|check| match check {
-            Check::Requires(permission, name) => Some(name(input).map(|name| (*permission, name.to_owned()))),
+            Check::Requires(permission, name) => {
+                Some(name(input).map(|name| (*permission, name.to_owned())))
+            }
             Check::FilteredBy(_) | Check::InProcess => None,
         });
         required.collect()

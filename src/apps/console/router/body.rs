@@ -1,4 +1,5 @@
-//! Request bodies. A body arrives before its connection is exempt from the limit, so slow senders can be displaced.
+//! Request bodies. A body arrives before its connection is exempt from the limit, so slow senders
+//! can be displaced.
 
 use std::time::Duration;
 
@@ -41,9 +42,13 @@ impl IntoResponse for BodyError {
     }
 }
 
-/// Reads the body of a request that is admitted with or without an account. The body of a refused request is read and
-/// discarded, because closing a socket with unread data resets the connection, and the client could lose the response.
-pub(super) async fn read(body: Body, admitted: Result<Option<&Account>, &Error>) -> Result<Bytes, BodyError> {
+/// Reads the body of a request that is admitted with or without an account. The body of a refused
+/// request is read and discarded, because closing a socket with unread data resets the connection,
+/// and the client could lose the response.
+pub(super) async fn read(
+    body: Body,
+    admitted: Result<Option<&Account>, &Error>,
+) -> Result<Bytes, BodyError> {
     let bytes_max = match admitted {
         Ok(None) => UNRESERVED_BYTES_MAX,
         _ => BYTES_MAX,

@@ -49,7 +49,8 @@ const DENIALS: [(Resource, ErrorCode); 5] = [
 pub(super) struct Timeouts {
     request: Duration,
     retries: Duration,
-    /// Whether each Fetch waits for its throttle time. Otherwise, the next request of the user does.
+    /// Whether each Fetch waits for its throttle time. Otherwise, the next request of the user
+    /// does.
     paces_fetches: bool,
 }
 
@@ -108,7 +109,11 @@ impl Call {
             let why = "This node is only a controller. Use the console of a broker.";
             return Err(Error::new(Code::Unavailable, why));
         }
-        let mut ctx = Ctx::inside(&state.node, &user.principal, (request.caller.address, 0).into());
+        let mut ctx = Ctx::inside(
+            &state.node,
+            &user.principal,
+            (request.caller.address, 0).into(),
+        );
         ctx.client_id = Some(CLIENT_ID.into());
         let transport = UserTransport::new(
             request.guarded.brokers.clone(),
@@ -131,7 +136,8 @@ impl Call {
         Ok(call)
     }
 
-    /// Repeats the checks with the current sessions and ACLs. Also fails if the request has exceeded its share of the budget.
+    /// Repeats the checks with the current sessions and ACLs. Also fails if the request has
+    /// exceeded its share of the budget.
     pub(super) fn check_again(&self) -> Result<(), Error> {
         if !self.user.is_current(&self.state) {
             return Err(Error::login_required());
@@ -140,7 +146,8 @@ impl Call {
         self.account.check()
     }
 
-    /// Returns whether a permission has been granted. Some handlers check theirs only after they have validated the input.
+    /// Returns whether a permission has been granted. Some handlers check theirs only after they
+    /// have validated the input.
     pub(super) fn has_grant(&self) -> bool {
         self.has_grant.load(Ordering::Relaxed)
     }
@@ -157,7 +164,8 @@ impl Call {
         Ok(())
     }
 
-    /// Returns whether the user has a permission. For `Access::filtered_by`; denials are not logged.
+    /// Returns whether the user has a permission. For `Access::filtered_by`; denials are not
+    /// logged.
     pub fn allows(&self, operation: Operation, resource: Resource, name: &str) -> bool {
         self.ctx.allows(operation, resource, name)
     }
@@ -167,7 +175,12 @@ impl Call {
     }
 
     /// Fails with an error that names the permission, unless the user has it. Denials are logged.
-    pub fn require(&self, operation: Operation, resource: Resource, name: &str) -> Result<(), Error> {
+    pub fn require(
+        &self,
+        operation: Operation,
+        resource: Resource,
+        name: &str,
+    ) -> Result<(), Error> {
         if name.len() > NAME_BYTES_MAX {
             return Err(Error::invalid(format!(
                 "A name can have at most {NAME_BYTES_MAX} bytes."
@@ -176,15 +189,25 @@ impl Call {
         if self.record_grant(self.ctx.authorize(operation, resource, name)) {
             return Ok(());
         }
-        let (principal, permission) = (&self.user.principal, Permission { operation, resource });
+        let (principal, permission) = (
+            &self.user.principal,
+            Permission {
+                operation,
+                resource,
+            },
+        );
         let message = format!("{principal} lacks the permission {permission} {name}.");
         Err(Error::new(Code::Forbidden, message))
     }
 
-    /// Returns a client for the cluster. Its requests to this node and to the controller have the user's principal. Other
-    /// brokers see the principal of this node, and only receive requests that the route has declared.
+    /// Returns a client for the cluster. Its requests to this node and to the controller have the
+    /// user's principal. Other brokers see the principal of this node, and only receive requests
+    /// that the route has declared.
     pub async fn client(&self) -> Result<Client, Error> {
-        let (node_id, listeners) = (self.ctx.node.config.node_id, &self.ctx.node.config.listeners);
+        let (node_id, listeners) = (
+            self.ctx.node.config.node_id,
+            &self.ctx.node.config.listeners,
+        );
         // The address only appears in error messages.
         let address = Address {
             host: "localhost".to_owned(),
@@ -192,18 +215,22 @@ impl Call {
                 .by_name(&listeners.inter_broker)
                 .map_or(0, |listener| listener.port),
         };
-        let Timeouts { request, retries, .. } = self.timeouts;
+        let Timeouts {
+            request, retries, ..
+        } = self.timeouts;
         let connector = Connector::Transport(self.transport.clone());
         let settings = ClientSettings::inside_broker(node_id, address, connector, request, retries);
         Ok(Client::connect(settings).await?)
     }
 
-    /// Waits until the user's quota allows reading or writing records. Fails if that takes more than a moment.
+    /// Waits until the user's quota allows reading or writing records. Fails if that takes more
+    /// than a moment.
     pub async fn wait_for_quota(&self, measured: Measured) -> Result<(), Error> {
         self.transport.throttles().wait(&self.ctx, measured).await
     }
 
-    /// Runs work on the threads for scans. If it fails while the user is throttled, the error names the quota.
+    /// Runs work on the threads for scans. If it fails while the user is throttled, the error names
+    /// the quota.
     pub async fn scan<T: Send + 'static>(
         &self,
         scan: impl Future<Output = Result<T, Error>> + Send + 'static,
@@ -215,8 +242,9 @@ impl Call {
         result
     }
 
-    /// Returns the applications, refusals and history of all brokers, without the resources that the user may not describe,
-    /// and an omission for each broker without data. The route must declare Describe on the cluster.
+    /// Returns the applications, refusals and history of all brokers, without the resources that
+    /// the user may not describe, and an omission for each broker without data. The route must
+    /// declare Describe on the cluster.
     ///
     /// # Errors
     /// Fails with [`Code::Forbidden`] if the user lacks that permission.
@@ -250,7 +278,9 @@ impl Call {
         for broker in &activity.brokers {
             let why = match (broker.is_truncated, broker.has_overflowed) {
                 (true, _) => "It has omitted the oldest clients.",
-                (false, true) => "Its table of clients is full, so some of their topics are missing.",
+                (false, true) => {
+                    "Its table of clients is full, so some of their topics are missing."
+                }
                 (false, false) => continue,
             };
             let error = Error::new(Code::Unavailable, why);
@@ -292,7 +322,10 @@ impl Call {
     ) -> Result<AnyValue, Error> {
         let call = self.clone();
         let permit = self.state.work_permits.acquire(self.account.owner()).await;
-        permit.run(move || work(&call)).await.ok_or_else(Error::internal)
+        permit
+            .run(move || work(&call))
+            .await
+            .ok_or_else(Error::internal)
     }
 
     /// Describes figures that are missing because of `error`.
@@ -316,18 +349,23 @@ impl Call {
         }
     }
 
-    /// Replaces an error by its cause: a failed reservation, or a denial for the principal of this node. The user has passed the
-    /// same check here.
+    /// Replaces an error by its cause: a failed reservation, or a denial for the principal of this
+    /// node. The user has passed the same check here.
     pub(super) fn explain(&self, error: Error) -> Error {
         if let Err(exhausted) = self.account.check() {
             return exhausted;
         }
-        let denial = DENIALS.iter().find(|(_, code)| Some(*code) == error.kafka_error);
+        let denial = DENIALS
+            .iter()
+            .find(|(_, code)| Some(*code) == error.kafka_error);
         let relayed = self.transport.relayed();
         let Some(&(resource, _)) = denial.filter(|_| !relayed.is_empty()) else {
             return error;
         };
-        let lacking = match relayed.iter().rfind(|permission| permission.resource == resource) {
+        let lacking = match relayed
+            .iter()
+            .rfind(|permission| permission.resource == resource)
+        {
             Some(permission) => format!("the permission {permission}"),
             None => format!("a permission on the {}", resource_type(resource)),
         };
@@ -335,7 +373,8 @@ impl Call {
         Error {
             code: Code::NodeForbidden,
             message: format!(
-                "The principal with which node {node_id} connects to other brokers lacks {lacking}. Grant it, or add that principal to super.users."
+                "The principal with which node {node_id} connects to other brokers lacks \
+                 {lacking}. Grant it, or add that principal to super.users."
             ),
             ..error
         }

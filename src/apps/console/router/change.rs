@@ -1,4 +1,5 @@
-//! Changes to the cluster. Each has a preview, a confirmation if it is destructive, and a line in the audit log.
+//! Changes to the cluster. Each has a preview, a confirmation if it is destructive, and a line in
+//! the audit log.
 
 use std::any::Any;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -27,7 +28,8 @@ pub trait Change: DeserializeOwned + Send + Sync + 'static {
     const NAME: &'static str;
     /// Description in the imperative, for the OpenAPI file.
     const SUMMARY: &'static str;
-    /// Whether producers and retention alter the differences. If so, the change applies even if its preview is out of date.
+    /// Whether producers and retention alter the differences. If so, the change applies even if its
+    /// preview is out of date.
     const FOLLOWS_TRAFFIC: bool = false;
     /// Values that the preview has looked up and that [`Self::apply`] uses, such as offsets.
     type Plan: Send;
@@ -38,12 +40,20 @@ pub trait Change: DeserializeOwned + Send + Sync + 'static {
     fn resource(&self) -> String;
 
     /// Validates the change without making it. It runs again directly before [`Self::apply`].
-    fn preview(&self, call: &Call) -> impl Future<Output = Result<(Preview, Self::Plan), Error>> + Send;
+    fn preview(
+        &self,
+        call: &Call,
+    ) -> impl Future<Output = Result<(Preview, Self::Plan), Error>> + Send;
 
-    fn apply(&self, call: &Call, plan: Self::Plan) -> impl Future<Output = Result<(), Error>> + Send;
+    fn apply(
+        &self,
+        call: &Call,
+        plan: Self::Plan,
+    ) -> impl Future<Output = Result<(), Error>> + Send;
 }
 
-/// The effect of a change. It goes to the browser and into the audit log, so it must not contain secrets.
+/// The effect of a change. It goes to the browser and into the audit log, so it must not contain
+/// secrets.
 #[derive(Debug, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Preview {
@@ -105,7 +115,8 @@ pub fn command(verb: &str, name: &str, options: &[String]) -> String {
     format!("ottla {verb} {}", quoted.join(" "))
 }
 
-/// Returns the command line of a request to a service for which `ottla` has no command. curl prompts for the password.
+/// Returns the command line of a request to a service for which `ottla` has no command. curl
+/// prompts for the password.
 pub fn curl(service: &WebService, method: &Method, path: &str, json: Option<&str>) -> String {
     let url = format!("{}/{path}", service.location.url.trim_end_matches('/'));
     let mut words = vec!["curl", "-X", method.as_str(), &url];
@@ -199,14 +210,33 @@ impl Route {
     /// Returns the routes `changes/NAME/preview` and `changes/NAME/apply`.
     pub fn change<C: Change + JsonSchema>() -> [Self; 2] {
         let schemas = Schemas::of::<Submitted<C>, PreviewBody<'_>>();
-        routes(C::NAME, C::SUMMARY, &C::access().checks, schemas, parse::<C>)
+        routes(
+            C::NAME,
+            C::SUMMARY,
+            &C::access().checks,
+            schemas,
+            parse::<C>,
+        )
     }
 }
 
-fn routes(name: &'static str, summary: &str, checks: &Checks, schemas: Schemas, parse: Parse) -> [Route; 2] {
+fn routes(
+    name: &'static str,
+    summary: &str,
+    checks: &Checks,
+    schemas: Schemas,
+    parse: Parse,
+) -> [Route; 2] {
     let route = |step: &str, summary: &str, handler: Handler| {
         let path = format!("changes/{name}/{step}");
-        Route::new(Method::POST, &path, summary, checks.describe(), schemas, handler)
+        Route::new(
+            Method::POST,
+            &path,
+            summary,
+            checks.describe(),
+            schemas,
+            handler,
+        )
     };
     let preview = Handler::Admitted(Box::new(move |request, account| {
         Box::pin(preview(parse, request, account))
@@ -222,7 +252,13 @@ fn routes(name: &'static str, summary: &str, checks: &Checks, schemas: Schemas, 
 
 async fn preview(parse: Parse, request: Request, account: Account) -> Result<Response, Error> {
     let submitted = parse(&request)?;
-    let (preview, _) = prepare(&request, &account, &*submitted.change, &mut Progress::default()).await?;
+    let (preview, _) = prepare(
+        &request,
+        &account,
+        &*submitted.change,
+        &mut Progress::default(),
+    )
+    .await?;
     preview.respond(&account)
 }
 
@@ -243,10 +279,15 @@ async fn apply(
             Err(error) => Outcome::Refused(error),
         };
         let attempt = request.attempt(&account, outcome);
-        attempt.log_change(name, &submitted.change.audited_resource(), &progress.differences);
+        attempt.log_change(
+            name,
+            &submitted.change.audited_resource(),
+            &progress.differences,
+        );
         result
     };
-    // A separate task finishes the change and writes the audit line even if the browser disconnects. It keeps the account.
+    // A separate task finishes the change and writes the audit line even if the browser
+    // disconnects. It keeps the account.
     let task = tokio::spawn(async move { threads.run(&owner, change).await });
     task.await.map_err(|_| Error::internal())?
 }
@@ -260,7 +301,13 @@ async fn prepare<'a>(
     if let Some(reason) = read_only_reason(&request.state, &request.caller, request.user.as_ref()) {
         return Err(Error::new(Code::ReadOnly, reason));
     }
-    let call = Call::authorize(request, account.clone(), &change.checks(), change, Timeouts::PAGE)?;
+    let call = Call::authorize(
+        request,
+        account.clone(),
+        &change.checks(),
+        change,
+        Timeouts::PAGE,
+    )?;
     let prepared = change.plan(call.clone()).await;
     progress.is_authorized = match &prepared {
         Ok(_) => true,
@@ -282,7 +329,8 @@ async fn confirm_and_apply(
         .as_ref()
         .filter(|_| !change.follows_traffic());
     if seen.is_some_and(|seen| *seen != preview.fingerprint()) {
-        let why = "The cluster has changed since the preview, so nothing was applied. Check the new preview.";
+        let why = "The cluster has changed since the preview, so nothing was applied. Check the \
+                   new preview.";
         return Err(Error::new(Code::Conflict, why));
     }
     if let Some(name) = &preview.confirm
@@ -296,7 +344,13 @@ async fn confirm_and_apply(
     // The response is reserved first, so that an applied change cannot fail for lack of memory.
     let response = preview.respond(account)?;
     progress.differences.clone_from(&preview.differences);
-    let call = Call::authorize(request, account.clone(), &change.checks(), change, Timeouts::LONG)?;
+    let call = Call::authorize(
+        request,
+        account.clone(),
+        &change.checks(),
+        change,
+        Timeouts::LONG,
+    )?;
     let applied = apply(call.clone()).await;
     applied.map_err(|error| call.explain(error))?;
     Ok(response)
@@ -311,6 +365,9 @@ mod tests {
         let options = ["-c".to_owned(), "a=$(b) 'c'".to_owned()];
         let expected = r"ottla topic alter t -c 'a=$(b) '\''c'\'''";
         assert_eq!(command("topic alter", "t", &options), expected);
-        assert_eq!(command("topic delete", "-r", &[]), "ottla topic delete -- -r");
+        assert_eq!(
+            command("topic delete", "-r", &[]),
+            "ottla topic delete -- -r"
+        );
     }
 }

@@ -4,7 +4,8 @@
 //! host name -> path -> Request (user, CSRF token) -> budget -> body -> typed input -> Access of the route -> Call -> handler
 //! ```
 //!
-//! A handler reaches brokers only through its [`Call`]. Only this module creates one, from the [`Access`] of the [`Route`].
+//! A handler reaches brokers only through its [`Call`]. Only this module creates one, from the
+//! [`Access`] of the [`Route`].
 
 mod access;
 mod body;
@@ -52,11 +53,13 @@ const HANDLER_THREADS_MAX: usize = 4;
 /// Resources that only the router may use.
 struct Guarded {
     brokers: Arc<Brokers>,
-    /// Handlers parse, merge and sort data of the whole cluster, which must not delay the requests of Kafka clients.
+    /// Handlers parse, merge and sort data of the whole cluster, which must not delay the requests
+    /// of Kafka clients.
     handlers: ScanThreads,
 }
 
-/// Returns everything that the console serves, or `None` if the operating system provides no random numbers.
+/// Returns everything that the console serves, or `None` if the operating system provides no random
+/// numbers.
 pub fn build(settings: &ConsoleSettings, sources: &Sources) -> Option<Router> {
     let state = Arc::new(State::new(sources.node.clone(), settings)?);
     let guarded = Arc::new(Guarded {
@@ -78,9 +81,9 @@ pub fn build(settings: &ConsoleSettings, sources: &Sources) -> Option<Router> {
         .method_not_allowed_fallback(wrong_method)
         .fallback(move |uri: Uri, headers: HeaderMap| file(directory, uri, headers))
         .layer(from_fn(
-            move |Extension(client): Extension<Client>, request: http::Request<Body>, next: Next| {
-                check_host(hosts.clone(), client, request, next)
-            },
+            move |Extension(client): Extension<Client>,
+                  request: http::Request<Body>,
+                  next: Next| { check_host(hosts.clone(), client, request, next) },
         ));
     Some(console)
 }
@@ -93,7 +96,8 @@ async fn check_host(
 ) -> Response {
     let is_from_outside = !client.local.ip().to_canonical().is_loopback();
     if !hosts.allow(&client.caller.host, is_from_outside) {
-        let why = "Unknown host name. Use the IP address of this node, or add the name to ottla.console.allowed.hosts.\n";
+        let why = "Unknown host name. Use the IP address of this node, or add the name to \
+                   ottla.console.allowed.hosts.\n";
         return (StatusCode::MISDIRECTED_REQUEST, why).into_response();
     }
     next.run(request).await
@@ -107,7 +111,9 @@ fn add(router: Router, route: Route, state: Arc<State>, guarded: Arc<Guarded>) -
     };
     let path = format!("/api/v1/{}", route.path);
     let route = Arc::new(route);
-    let handler = move |Extension(client): Extension<Client>, parts: http::request::Parts, body: Body| async move {
+    let handler = move |Extension(client): Extension<Client>,
+                        parts: http::request::Parts,
+                        body: Body| async move {
         let request = Request::new(state, guarded, client.caller, parts);
         route.respond(request, body, &client.connection).await
     };
@@ -125,7 +131,7 @@ async fn wrong_method() -> (StatusCode, Error) {
 }
 
 async fn no_metrics() -> (StatusCode, &'static str) {
-    let why =
-        "On a secured cluster, this port serves no metrics. Set ottla.metrics.listeners and use that port.\n";
+    let why = "On a secured cluster, this port serves no metrics. Set ottla.metrics.listeners and \
+               use that port.\n";
     (StatusCode::FORBIDDEN, why)
 }

@@ -1,7 +1,8 @@
-//! Checks the resource names in the requests that the console relays to other brokers, and in their responses (decision 24).
+//! Checks the resource names in the requests that the console relays to other brokers, and in their
+//! responses (decision 24).
 //!
-//! Those brokers authorize only the principal of this node. The checks read the encoded messages, so they hold whatever a
-//! handler has checked or filtered.
+//! Those brokers authorize only the principal of this node. The checks read the encoded messages,
+//! so they hold whatever a handler has checked or filtered.
 
 use ottla_api::Ctx;
 use ottla_api::authorizer::Operation::{self, Alter, Delete, Describe, Read, Write};
@@ -22,7 +23,8 @@ const CONFIG_TYPES: [(u8, Resource); 2] = [(2, Topic), (32, Group)];
 /// A field with a resource name or a topic id, and the permission that each of its values needs.
 type Rule = (&'static str, Operation, Resource);
 
-/// Returns the rules for a request, or `None` if its API is not relayed. APIs that need a permission on the cluster have none.
+/// Returns the rules for a request, or `None` if its API is not relayed. APIs that need a
+/// permission on the cluster have none.
 fn request_rules(key: i16) -> Option<&'static [Rule]> {
     Some(match key {
         // Produce
@@ -74,7 +76,8 @@ fn request_rules(key: i16) -> Option<&'static [Rule]> {
     })
 }
 
-/// Returns the rule for the rows of a response that lists resources which its request has not named.
+/// Returns the rule for the rows of a response that lists resources which its request has not
+/// named.
 fn response_rules(key: i16) -> &'static [Rule] {
     match key {
         // Metadata, OffsetFetch
@@ -102,7 +105,10 @@ impl Acls for Ctx {
     }
 
     fn topic_name(&self, id: Uuid) -> Option<String> {
-        self.image().topics.by_id(id).map(|topic| topic.name.to_string())
+        self.image()
+            .topics
+            .by_id(id)
+            .map(|topic| topic.name.to_string())
     }
 }
 
@@ -116,11 +122,14 @@ fn lacking(acls: &dyn Acls, rules: &[Rule], field: &str, value: &[u8]) -> Option
         None if value.is_empty() && resource != Group => true,
         None => str::from_utf8(value).is_ok_and(allows),
     };
-    (!is_allowed).then_some(Permission { operation, resource })
+    (!is_allowed).then_some(Permission {
+        operation,
+        resource,
+    })
 }
 
-/// Returns why a request must not be relayed. `declared` is the permission of its API. The reason names no resource, because
-/// the user may not know it.
+/// Returns why a request must not be relayed. `declared` is the permission of its API. The reason
+/// names no resource, because the user may not know it.
 pub(super) fn check_request(
     acls: &dyn Acls,
     declared: Permission,
@@ -140,8 +149,8 @@ pub(super) fn check_request(
     } else if declared.resource == Cluster {
         Ok(())
     } else {
-        let rules =
-            request_rules(key).ok_or_else(|| format!("the console cannot check the names in API {key}"))?;
+        let rules = request_rules(key)
+            .ok_or_else(|| format!("the console cannot check the names in API {key}"))?;
         schema::visit_request(key, version, body, &mut |field, value| {
             denied = denied.or_else(|| lacking(acls, rules, field, value));
         })
@@ -152,8 +161,8 @@ pub(super) fn check_request(
     })
 }
 
-/// Returns a response without the rows that the broker would have omitted for the user, or `None` if it needs no filter.
-/// `declared` has the permissions of the route.
+/// Returns a response without the rows that the broker would have omitted for the user, or `None`
+/// if it needs no filter. `declared` has the permissions of the route.
 pub(super) fn filter_response(
     acls: &dyn Acls,
     declared: &[Permission],
@@ -163,7 +172,8 @@ pub(super) fn filter_response(
     let rules = response_rules(key);
     let is_complete = match key {
         LIST_GROUPS => acls.allows(Describe, Cluster, ottla_security::acls::CLUSTER),
-        // A route that aborts transactions must not take a hidden one for a hanging one. It fails when it describes that one.
+        // A route that aborts transactions must not take a hidden one for a hanging one. It fails
+        // when it describes that one.
         LIST_TRANSACTIONS => declared
             .iter()
             .any(|one| (one.operation, one.resource) == (Alter, Cluster)),
@@ -214,7 +224,10 @@ mod tests {
                 let check = |acls| {
                     check_request(
                         &acls,
-                        Permission { operation, resource },
+                        Permission {
+                            operation,
+                            resource,
+                        },
                         (row.key, version),
                         &body,
                     )
@@ -240,7 +253,18 @@ mod tests {
     fn an_api_without_rules_is_not_relayed() {
         let (operation, resource) = table::row(11).unwrap().needs.unwrap();
         let body = sample::sample(schema::message(11).unwrap(), 0, false).body;
-        assert!(check_request(&Except(None), Permission { operation, resource }, (11, 0), &body).is_err());
+        assert!(
+            check_request(
+                &Except(None),
+                Permission {
+                    operation,
+                    resource
+                },
+                (11, 0),
+                &body
+            )
+            .is_err()
+        );
     }
 
     #[test]
@@ -276,8 +300,11 @@ mod tests {
             .filter(|row| !response_rules(row.key).is_empty())
         {
             for version in row.versions.clone() {
-                let body = sample::sample(schema::response_message(row.key).unwrap(), version, false).body;
-                let filter = |acls: &dyn Acls| filter_response(acls, &[], (row.key, version), &body).unwrap();
+                let body =
+                    sample::sample(schema::response_message(row.key).unwrap(), version, false).body;
+                let filter = |acls: &dyn Acls| {
+                    filter_response(acls, &[], (row.key, version), &body).unwrap()
+                };
                 assert!(
                     filter(&Except(None)).is_none_or(|kept| kept == body),
                     "{} {version}",
@@ -294,12 +321,15 @@ mod tests {
     fn each_version_of_each_group_with_a_hidden_topic_becomes_an_error() {
         for row in [69, 77, 89].map(|key| table::row(key).unwrap()) {
             for version in row.versions.clone() {
-                let body = sample::sample(schema::response_message(row.key).unwrap(), version, false).body;
+                let body =
+                    sample::sample(schema::response_message(row.key).unwrap(), version, false).body;
                 let [visible, hidden] = [None, Some(Topic)].map(|resource| {
-                    let filtered = filter_response(&Except(resource), &[], (row.key, version), &body);
+                    let filtered =
+                        filter_response(&Except(resource), &[], (row.key, version), &body);
                     filtered.unwrap().unwrap()
                 });
-                // The error code of the first group follows the throttle time and the number of groups.
+                // The error code of the first group follows the throttle time and the number of
+                // groups.
                 assert_eq!(
                     (visible.len(), &visible[5..7]),
                     (body.len(), &body[5..7]),

@@ -1,4 +1,5 @@
-//! Generates `docs/console-api.json` from the route table and the Rust types. `just types` checks the front end against that file.
+//! Generates `docs/console-api.json` from the route table and the Rust types. `just types` checks
+//! the front end against that file.
 
 use std::fs;
 
@@ -51,8 +52,7 @@ fn operation(route: &Route, outputs: &mut SchemaGenerator) -> Value {
     if output["type"] == "null" {
         operation["responses"]["3XX"] = json!({"description": "Redirect"});
     } else {
-        operation["responses"]["200"] =
-            json!({"description": "Success", "content": {(route.content_type): {"schema": output}}});
+        operation["responses"]["200"] = json!({"description": "Success", "content": {(route.content_type): {"schema": output}}});
     }
     // Few routes share an input type, so these schemas are inline.
     let inputs = SchemaSettings::draft2020_12().with(|settings| settings.inline_subschemas = true);
@@ -72,7 +72,10 @@ fn document() -> Value {
     let mut outputs = settings.into_generator();
     let (mut paths, mut schemas) = (json!({}), json!({}));
     for route in crate::api::routes() {
-        let (path, method) = (format!("/{}", route.path), route.method.as_str().to_lowercase());
+        let (path, method) = (
+            format!("/{}", route.path),
+            route.method.as_str().to_lowercase(),
+        );
         paths[path][method] = operation(&route, &mut outputs);
     }
     let error = outputs.subschema_for::<ErrorBody<'_>>();
@@ -93,7 +96,10 @@ fn document() -> Value {
 
 #[test]
 fn the_file_matches_the_routes() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/console-api.json");
+    let path = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../../docs/console-api.json"
+    );
     if std::env::var_os("OTTLA_WRITE_DOCS").is_some() {
         fs::write(path, format!("{:#}\n", document())).unwrap();
     }
@@ -104,10 +110,15 @@ fn the_file_matches_the_routes() {
     );
 }
 
-/// `schemars` numbers types with the same name in the order of the routes, so a new route could change their meaning.
+/// `schemars` numbers types with the same name in the order of the routes, so a new route could
+/// change their meaning.
 #[test]
 fn schema_names_are_unique() {
-    for name in document()["components"]["schemas"].as_object().unwrap().keys() {
+    for name in document()["components"]["schemas"]
+        .as_object()
+        .unwrap()
+        .keys()
+    {
         assert!(
             !name.ends_with(char::is_numeric),
             "{name} needs `schemars(rename)` or `schemars(inline)`"

@@ -1,7 +1,8 @@
 //! The byte rate quotas of the console's users.
 //!
-//! A broker enforces a quota by muting a connection. Each HTTP request has a connection of its own, and other brokers see only
-//! the principal of this node, so the console remembers the throttle time of each user.
+//! A broker enforces a quota by muting a connection. Each HTTP request has a connection of its own,
+//! and other brokers see only the principal of this node, so the console remembers the throttle
+//! time of each user.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -24,13 +25,18 @@ pub(super) struct Throttles(Mutex<HashMap<(String, bool), Instant>>);
 fn client(ctx: &Ctx) -> Client<'_> {
     let principal: &str = &ctx.connection.principal;
     Client {
-        user: principal.split_once(':').map_or(principal, |(_, name)| name),
+        user: principal
+            .split_once(':')
+            .map_or(principal, |(_, name)| name),
         client_id: CLIENT_ID,
     }
 }
 
 fn key(ctx: &Ctx, measured: Measured) -> (String, bool) {
-    (client(ctx).user.to_owned(), measured == Measured::ProducedBytes)
+    (
+        client(ctx).user.to_owned(),
+        measured == Measured::ProducedBytes,
+    )
 }
 
 impl Throttles {
@@ -58,7 +64,8 @@ impl Throttles {
         }
     }
 
-    /// Waits for the end of a short throttle time, and fails for a long one. A throttle time ends when its quota is removed.
+    /// Waits for the end of a short throttle time, and fails for a long one. A throttle time ends
+    /// when its quota is removed.
     pub async fn wait(&self, ctx: &Ctx, measured: Measured) -> Result<(), Error> {
         let has_quota = ctx.node.quotas.burst_max(measured, client(ctx)).is_some();
         let end = self.0.lock().get(&key(ctx, measured)).copied();

@@ -1,4 +1,5 @@
-//! A request to the API before its authorization: its user, its input, and the protection against other sites.
+//! A request to the API before its authorization: its user, its input, and the protection against
+//! other sites.
 
 use std::sync::Arc;
 
@@ -35,7 +36,12 @@ pub struct Request {
 }
 
 impl Request {
-    pub(super) fn new(state: Arc<State>, guarded: Arc<Guarded>, caller: Caller, parts: Parts) -> Self {
+    pub(super) fn new(
+        state: Arc<State>,
+        guarded: Arc<Guarded>,
+        caller: Caller,
+        parts: Parts,
+    ) -> Self {
         let mut request = Self {
             state,
             caller,
@@ -66,7 +72,8 @@ impl Request {
     }
 
     pub fn cookie(&self, name: &str) -> Option<&str> {
-        // A proxy can split the header, and the cookies of other applications on this host need not be UTF-8.
+        // A proxy can split the header, and the cookies of other applications on this host need not
+        // be UTF-8.
         let headers = self.parts.headers.get_all("cookie").into_iter();
         let cookies = headers.flat_map(|header| header.as_bytes().split(|byte| *byte == b';'));
         let mut cookies = cookies.filter_map(|cookie| str::from_utf8(cookie).ok());
@@ -77,7 +84,8 @@ impl Request {
         self.user.as_ref().ok_or_else(Error::login_required)
     }
 
-    /// Counts the request in the share of its user, or of its address if the user has not logged in.
+    /// Counts the request in the share of its user, or of its address if the user has not logged
+    /// in.
     pub(super) fn admit(&self) -> Result<Account, Error> {
         let user = self.logged_in()?;
         let owner = if user.is_authenticated() {
@@ -86,7 +94,10 @@ impl Request {
             Owner::Network(self.caller.network())
         };
         let image = self.state.node.image.load();
-        let replicas = image.brokers.keys().map(|id| image.topics.replica_count(*id));
+        let replicas = image
+            .brokers
+            .keys()
+            .map(|id| image.topics.replica_count(*id));
         self.state.budget.admit(owner, replicas.sum())
     }
 
@@ -94,25 +105,35 @@ impl Request {
         Attempt {
             refusals: &self.state.refusals,
             owner: account.owner(),
-            principal: self.user.as_ref().map_or("", |user| user.principal.as_str()),
+            principal: self
+                .user
+                .as_ref()
+                .map_or("", |user| user.principal.as_str()),
             address: self.caller.address,
             outcome,
         }
     }
 
-    /// Refuses a request that a page of another origin has started. Such a page cannot read the response, but it could make a
-    /// change or start a search.
+    /// Refuses a request that a page of another origin has started. Such a page cannot read the
+    /// response, but it could make a change or start a search.
     pub(super) fn check_origin(&self) -> Result<(), Error> {
         let refuse = |why: &str| Err(Error::new(Code::Csrf, why));
-        if matches!(self.header("sec-fetch-site"), Some("cross-site" | "same-site")) {
+        if matches!(
+            self.header("sec-fetch-site"),
+            Some("cross-site" | "same-site")
+        ) {
             return refuse("The request comes from another site.");
         }
         if self.parts.method != Method::POST {
             return Ok(());
         }
-        if !self.header("origin").is_some_and(|origin| self.is_own(origin)) {
+        if !self
+            .header("origin")
+            .is_some_and(|origin| self.is_own(origin))
+        {
             return refuse(
-                "The Origin header does not match the console. Behind a proxy, set ottla.console.url.",
+                "The Origin header does not match the console. Behind a proxy, set \
+                 ottla.console.url.",
             );
         }
         let media_type = self
@@ -132,7 +153,9 @@ impl Request {
 
     fn is_own(&self, origin: &str) -> bool {
         // A proxy that is not configured may have ended TLS, so `https` is always possible.
-        let insecure = origin.strip_prefix("http://").filter(|_| !self.caller.is_https);
+        let insecure = origin
+            .strip_prefix("http://")
+            .filter(|_| !self.caller.is_https);
         let Some(host) = origin.strip_prefix("https://").or(insecure) else {
             return false;
         };

@@ -1,6 +1,8 @@
-//! One row of the route table: method, path, declaration and handler. The table also generates `docs/console-api.json`.
+//! One row of the route table: method, path, declaration and handler. The table also generates
+//! `docs/console-api.json`.
 //!
-//! The constructors box the handlers. Only parsing the input and serializing the output are compiled for each route.
+//! The constructors box the handlers. Only parsing the input and serializing the output are
+//! compiled for each route.
 
 use std::sync::Arc;
 
@@ -31,8 +33,9 @@ pub(super) enum Handler {
     Admitted(Box<dyn Fn(Request, Account) -> Responding + Send + Sync>),
 }
 
-/// A route below `api/v1/`. The input of a GET route is its query string, that of a POST route its JSON body. Names of resources
-/// are never part of the path, because browsers and proxies rewrite `..` and `%2F`.
+/// A route below `api/v1/`. The input of a GET route is its query string, that of a POST route its
+/// JSON body. Names of resources are never part of the path, because browsers and proxies rewrite
+/// `..` and `%2F`.
 #[cfg_attr(
     not(test),
     allow(dead_code, reason = "only the OpenAPI file needs the descriptions")
@@ -51,7 +54,12 @@ pub struct Route {
 
 impl Route {
     /// A GET route that responds with one JSON value.
-    pub fn get<I, O, F>(path: &str, summary: &str, access: Access<I>, handler: fn(Call, I) -> F) -> Self
+    pub fn get<I, O, F>(
+        path: &str,
+        summary: &str,
+        access: Access<I>,
+        handler: fn(Call, I) -> F,
+    ) -> Self
     where
         I: DeserializeOwned + JsonSchema + Send + 'static,
         O: Serialize + JsonSchema + Send + 'static,
@@ -77,7 +85,8 @@ impl Route {
         )
     }
 
-    /// A route that responds with JSON lines. The items are dropped when the browser disconnects or the user loses access.
+    /// A route that responds with JSON lines. The items are dropped when the browser disconnects or
+    /// the user loses access.
     pub fn stream<I, O, F>(
         method: Method,
         path: &str,
@@ -109,7 +118,11 @@ impl Route {
     {
         let is_post = method == Method::POST;
         let start: Start = Box::new(move |request, account, checks| {
-            let input: I = if is_post { request.json() } else { request.query() }?;
+            let input: I = if is_post {
+                request.json()
+            } else {
+                request.query()
+            }?;
             let call = Call::authorize(request, account.clone(), checks, &input, Timeouts::LONG)
                 .inspect_err(|error| {
                     log_denial(&request.attempt(&account, Outcome::Refused(error)), &input)
@@ -140,7 +153,14 @@ impl Route {
         F: Future<Output = Result<Response, Error>> + Send + 'static,
     {
         let handler = Handler::Public(Box::new(move |request| Box::pin(handler(request))));
-        Self::new(method, path, summary, Vec::new(), Schemas::of::<I, O>(), handler)
+        Self::new(
+            method,
+            path,
+            summary,
+            Vec::new(),
+            Schemas::of::<I, O>(),
+            handler,
+        )
     }
 
     /// Allows other sites to send the browser here, as an OpenID provider does.
@@ -204,7 +224,10 @@ impl Route {
         let Ok(Some(account)) = admitted else {
             return self.handle(request, None).await.into_response();
         };
-        let (_exemption, is_stream) = (connection.exempt(), self.content_type == stream::CONTENT_TYPE);
+        let (_exemption, is_stream) = (
+            connection.exempt(),
+            self.content_type == stream::CONTENT_TYPE,
+        );
         let (threads, of_handler) = (request.guarded.handlers.clone(), Some(account.clone()));
         let handled = async move { self.handle(request, of_handler).await };
         let response = threads.run(account.owner(), handled).await;
@@ -229,7 +252,9 @@ impl Route {
     async fn handle(&self, request: Request, account: Option<Account>) -> Result<Response, Error> {
         match &self.handler {
             Handler::Public(handler) => handler(request).await,
-            Handler::Admitted(handler) => handler(request, account.ok_or_else(Error::login_required)?).await,
+            Handler::Admitted(handler) => {
+                handler(request, account.ok_or_else(Error::login_required)?).await
+            }
         }
     }
 }

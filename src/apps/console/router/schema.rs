@@ -1,4 +1,5 @@
-//! The input and output types of a route. Only the test that generates `docs/console-api.json` compiles their schemas.
+//! The input and output types of a route. Only the test that generates `docs/console-api.json`
+//! compiles their schemas.
 
 #[cfg(test)]
 pub use schemars::JsonSchema;

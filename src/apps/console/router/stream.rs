@@ -17,8 +17,8 @@ use crate::error::Error;
 use crate::json;
 
 pub(super) const CONTENT_TYPE: &str = "application/x-ndjson";
-/// Heartbeats keep proxies from closing the connection. The session and the ACLs are checked before each line, so this is
-/// also the longest time that a stream outlives them.
+/// Heartbeats keep proxies from closing the connection. The session and the ACLs are checked before
+/// each line, so this is also the longest time that a stream outlives them.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An encoded line, which counts towards the budget until it is sent.
@@ -34,7 +34,8 @@ pub type Encode<T> = fn(&Call, &T) -> Result<Item, Error>;
 pub struct Items<T>(pub(super) ItemStream, PhantomData<fn(&T)>);
 
 impl<T: Serialize> Items<T> {
-    /// Passes the encoder to `start`, so the stream can only send the type that the OpenAPI file describes.
+    /// Passes the encoder to `start`, so the stream can only send the type that the OpenAPI file
+    /// describes.
     pub fn new(start: impl FnOnce(Encode<T>) -> ItemStream) -> Self {
         let encode: Encode<T> =
             |call, item| json::to_reserved(&call.account, &Line::Item { item }, b"\n").map(Item);
@@ -96,12 +97,16 @@ pub(super) fn response(call: Call, items: ItemStream) -> Response {
                 (bytes.into(), !matches!(line, Line::Heartbeat))
             }
         };
-        Some((Ok::<Bytes, Infallible>(bytes), (!is_last).then_some(running)))
+        Some((
+            Ok::<Bytes, Infallible>(bytes),
+            (!is_last).then_some(running),
+        ))
     });
     let mut response = Response::new(Body::from_stream(lines));
     for (name, value) in [
         ("content-type", CONTENT_TYPE),
-        // The connection no longer counts towards the connection limit, so it must end with the stream.
+        // The connection no longer counts towards the connection limit, so it must end with the
+        // stream.
         ("connection", "close"),
         // Turns off the buffering of nginx.
         ("x-accel-buffering", "no"),

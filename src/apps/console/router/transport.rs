@@ -1,5 +1,5 @@
-//! The path of a user's Kafka requests: in process to this node, and with the credentials of this node to other brokers
-//! (decision 24).
+//! The path of a user's Kafka requests: in process to this node, and with the credentials of this
+//! node to other brokers (decision 24).
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -25,16 +25,19 @@ use crate::Sources;
 use crate::budget::Account;
 
 pub const CLIENT_ID: &str = "ottla-console";
-/// The health check sends this API to find brokers that do not respond. Brokers require no permission for it.
+/// The health check sends this API to find brokers that do not respond. Brokers require no
+/// permission for it.
 const API_VERSIONS: i16 = 18;
 const WRITE_TXN_MARKERS: i16 = 27;
 const PRODUCE: i16 = 0;
 const FETCH: i16 = 1;
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
-/// Minimum timeout of requests to this node. No page can do without their responses, and they may wait for the controller.
+/// Minimum timeout of requests to this node. No page can do without their responses, and they may
+/// wait for the controller.
 const LOCAL_TIMEOUT_MIN: Duration = Duration::from_secs(15);
 
-/// Number of session timeouts without an accepted heartbeat after which the ACLs of this node count as stale.
+/// Number of session timeouts without an accepted heartbeat after which the ACLs of this node count
+/// as stale.
 const STALE_SESSIONS: u32 = 3;
 
 /// This node's request service, and its connections to the other brokers.
@@ -80,15 +83,16 @@ pub(super) struct UserTransport {
     brokers: Arc<Brokers>,
     ctx: Ctx,
     local: InProcess,
-    /// Connections for fetches and changes, which would delay other users on a shared connection. They are closed with the
-    /// HTTP request.
+    /// Connections for fetches and changes, which would delay other users on a shared connection.
+    /// They are closed with the HTTP request.
     dedicated: Mutex<Option<BrokerPeers>>,
     account: Account,
     paces_fetches: bool,
     /// Whether `local` is muted for longer than this request may wait.
     is_muted: AtomicBool,
     declared: Vec<Permission>,
-    /// Permissions of the requests to other brokers, since the last request that this node may have denied.
+    /// Permissions of the requests to other brokers, since the last request that this node may have
+    /// denied.
     relayed: Mutex<Vec<Permission>>,
 }
 
@@ -122,11 +126,19 @@ impl UserTransport {
         &self.brokers.throttles
     }
 
-    /// Returns the connection and the permission for a request to another broker, or the reason why it must not be sent.
-    fn other(&self, broker_id: i32, address: &Address, key: i16) -> Result<(Arc<Peer>, Permission), String> {
+    /// Returns the connection and the permission for a request to another broker, or the reason why
+    /// it must not be sent.
+    fn other(
+        &self,
+        broker_id: i32,
+        address: &Address,
+        key: i16,
+    ) -> Result<(Arc<Peer>, Permission), String> {
         let permission = check_declared(&self.declared, key)?;
         // The cluster has only one name, so this check does not depend on the handler.
-        if permission.resource == Resource::Cluster && !self.ctx.authorize_cluster(permission.operation) {
+        if permission.resource == Resource::Cluster
+            && !self.ctx.authorize_cluster(permission.operation)
+        {
             return Err(format!("the user lacks the permission {permission}"));
         }
         let others = self.brokers.others.as_ref().map_err(ToString::to_string)?;
@@ -146,7 +158,10 @@ impl UserTransport {
             ));
         }
         if self.has_stale_acls() {
-            return Err("this broker cannot reach the controller, so its ACLs may be out of date".to_owned());
+            return Err(
+                "this broker cannot reach the controller, so its ACLs may be out of date"
+                    .to_owned(),
+            );
         }
         let mut dedicated = self.dedicated.lock();
         let dedicated = dedicated.get_or_insert_with(|| {
@@ -159,7 +174,8 @@ impl UserTransport {
         Ok((dedicated.at(broker_id, address.clone()), permission))
     }
 
-    /// Other brokers list a producer under the principal of this node, so the client id of a write names the user.
+    /// Other brokers list a producer under the principal of this node, so the client id of a write
+    /// names the user.
     fn client_id(&self) -> String {
         let write = Permission {
             operation: Operation::Write,
@@ -172,8 +188,8 @@ impl UserTransport {
         }
     }
 
-    /// A broker that is cut off from the controller loses its partitions. It must not serve those of other brokers instead,
-    /// because the user's ACLs may have been deleted meanwhile.
+    /// A broker that is cut off from the controller loses its partitions. It must not serve those
+    /// of other brokers instead, because the user's ACLs may have been deleted meanwhile.
     fn has_stale_acls(&self) -> bool {
         let node = &self.ctx.node;
         let [session_ms, interval_ms] = [
@@ -181,11 +197,13 @@ impl UserTransport {
             keys::BROKER_HEARTBEAT_INTERVAL_MS,
         ]
         .map(|key| node.config.get(key));
-        let limit = Duration::from_millis(session_ms.max(interval_ms).unsigned_abs().into()) * STALE_SESSIONS;
+        let limit = Duration::from_millis(session_ms.max(interval_ms).unsigned_abs().into())
+            * STALE_SESSIONS;
         node.authorizer.is_some() && (self.brokers.heartbeat_age)().is_none_or(|age| age > limit)
     }
 
-    /// Sends a request to another broker, with the checks and the quotas that this broker would apply to the user.
+    /// Sends a request to another broker, with the checks and the quotas that this broker would
+    /// apply to the user.
     async fn relay(
         &self,
         broker_id: i32,
@@ -200,8 +218,12 @@ impl UserTransport {
         let has_acls = ctx.node.authorizer.is_some();
         let (refusal, request_bytes) = (OnceLock::new(), AtomicUsize::new(0));
         let check = |version: i16, body: &[u8]| {
-            if has_acls && let Err(why) = names::check_request(ctx, permission, (key, version), body) {
-                return Err(WireError::Unencodable(String::clone(refusal.get_or_init(|| why))));
+            if has_acls
+                && let Err(why) = names::check_request(ctx, permission, (key, version), body)
+            {
+                return Err(WireError::Unencodable(String::clone(
+                    refusal.get_or_init(|| why),
+                )));
             }
             request_bytes.store(body.len(), Ordering::Relaxed);
             Ok(())
@@ -213,13 +235,15 @@ impl UserTransport {
             let bytes = request_bytes.load(Ordering::Relaxed);
             self.throttles().record(ctx, Measured::ProducedBytes, bytes);
         } else if key == FETCH {
-            let wait = self.throttles().record(ctx, Measured::FetchedBytes, body.len());
+            let wait = self
+                .throttles()
+                .record(ctx, Measured::FetchedBytes, body.len());
             if self.paces_fetches && !wait.is_zero() {
                 sleep(wait).await;
             }
         } else {
-            let filtered =
-                has_acls.then(|| names::filter_response(ctx, &self.declared, (key, version), &body));
+            let filtered = has_acls
+                .then(|| names::filter_response(ctx, &self.declared, (key, version), &body));
             let filtered = filtered.transpose().map_err(|source| PeerError::Wire {
                 address: address.clone(),
                 source,
@@ -227,7 +251,8 @@ impl UserTransport {
             body = filtered.flatten().map_or(body, Bytes::from);
         }
         if permission.only_describes() {
-            // A shared connection belongs to no request, so it cannot reserve the memory before it reads.
+            // A shared connection belongs to no request, so it cannot reserve the memory before it
+            // reads.
             let reservation = self.account.memory().reserve(body.len());
             body = reservation
                 .map_err(|error| not_sent(address, error))?
@@ -251,16 +276,22 @@ impl UserTransport {
             .call(address, request, limit.max(LOCAL_TIMEOUT_MIN))
             .await?;
         if request.key() == PRODUCE {
-            // The broker has counted the bytes, but its throttle time applies only to this HTTP request.
-            self.throttles().record(&self.ctx, Measured::ProducedBytes, 0);
+            // The broker has counted the bytes, but its throttle time applies only to this HTTP
+            // request.
+            self.throttles()
+                .record(&self.ctx, Measured::ProducedBytes, 0);
         } else if request.key() == FETCH && !self.paces_fetches {
             // The response starts with the throttle time.
-            let throttle_ms = body.first_chunk().map_or(0, |field| u32::from_be_bytes(*field));
+            let throttle_ms = body
+                .first_chunk()
+                .map_or(0, |field| u32::from_be_bytes(*field));
             let wait = Duration::from_millis(throttle_ms.into());
             if wait > WAIT_MAX {
-                self.throttles().extend(&self.ctx, Measured::FetchedBytes, wait);
+                self.throttles()
+                    .extend(&self.ctx, Measured::FetchedBytes, wait);
                 self.is_muted.store(true, Ordering::Relaxed);
-                // After a response without partitions, the client would sleep for the whole throttle time.
+                // After a response without partitions, the client would sleep for the whole
+                // throttle time.
                 if body.len() <= EMPTY_FETCH_BYTES_MAX {
                     return Err(not_sent(address, "the user is throttled"));
                 }
@@ -310,24 +341,34 @@ fn not_sent(address: &Address, why: impl std::fmt::Display) -> PeerError {
 /// Returns the permission that another broker requires for this API, if the route has declared it.
 fn check_declared(declared: &[Permission], key: i16) -> Result<Permission, String> {
     let needs = match key {
-        activity::KEY | repair::DESCRIBE_KEY | API_VERSIONS => Some((Operation::Describe, Resource::Cluster)),
-        // Brokers accept Alter instead of ClusterAction, so that administrators can abort hanging transactions.
+        activity::KEY | repair::DESCRIBE_KEY | API_VERSIONS => {
+            Some((Operation::Describe, Resource::Cluster))
+        }
+        // Brokers accept Alter instead of ClusterAction, so that administrators can abort hanging
+        // transactions.
         WRITE_TXN_MARKERS => Some((Operation::Alter, Resource::Cluster)),
         _ => table::row(key).and_then(|row| row.needs),
     };
     let Some((operation, resource)) = needs else {
-        return Err(format!("API {key} has no permission that a route could declare"));
+        return Err(format!(
+            "API {key} has no permission that a route could declare"
+        ));
     };
     let resource = match operation {
         // This node serves all configs except those of other brokers, which belong to the cluster.
         Operation::DescribeConfigs | Operation::AlterConfigs => Resource::Cluster,
         _ => resource,
     };
-    let permission = Permission { operation, resource };
+    let permission = Permission {
+        operation,
+        resource,
+    };
     if declared.contains(&permission) {
         Ok(permission)
     } else {
-        Err(format!("the route does not declare the permission {permission}"))
+        Err(format!(
+            "the route does not declare the permission {permission}"
+        ))
     }
 }
 

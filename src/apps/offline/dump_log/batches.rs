@@ -44,11 +44,21 @@ impl Dump<'_> {
         let (timestamps, magic, codec, crc) = match &positioned.batch {
             AnyBatch::Current(header) => {
                 write!(self.out, "{}", batch_fields(header))?;
-                (header.timestamp_type(), header.magic, header.codec(), header.crc)
+                (
+                    header.timestamp_type(),
+                    header.magic,
+                    header.codec(),
+                    header.crc,
+                )
             }
             AnyBatch::Legacy(header) => {
                 write!(self.out, "offset: {last_offset}")?;
-                (header.timestamp_type(), header.magic, header.codec(), header.crc)
+                (
+                    header.timestamp_type(),
+                    header.magic,
+                    header.codec(),
+                    header.crc,
+                )
             }
         };
         let timestamps = if magic == 0 {
@@ -58,8 +68,8 @@ impl Dump<'_> {
         };
         writeln!(
             self.out,
-            " position: {position} {timestamps}: {max_timestamp} size: {size} magic: {magic} compresscodec: {} crc: {crc} \
-             isvalid: {}",
+            " position: {position} {timestamps}: {max_timestamp} size: {size} magic: {magic} \
+             compresscodec: {} crc: {crc} isvalid: {}",
             codec.map_or("unknown", codec_name),
             positioned.batch.crc_is_valid(bytes)
         )
@@ -73,7 +83,8 @@ impl Dump<'_> {
         bytes: &[u8],
         mut previous: Option<i64>,
     ) -> io::Result<Option<i64>> {
-        let records = batch::records(bytes, DECOMPRESSED_BATCH_BYTES_MAX).map_err(io::Error::other)?;
+        let records =
+            batch::records(bytes, DECOMPRESSED_BATCH_BYTES_MAX).map_err(io::Error::other)?;
         for record in records {
             let record = record.map_err(io::Error::other)?;
             if let Some(previous) = previous
@@ -117,8 +128,9 @@ fn batch_fields(header: &BatchHeader) -> String {
         None => "OptionalLong.empty".to_owned(),
     };
     format!(
-        "baseOffset: {} lastOffset: {} count: {} baseSequence: {} lastSequence: {} producerId: {} producerEpoch: {} \
-         partitionLeaderEpoch: {} isTransactional: {} isControl: {} deleteHorizonMs: {horizon}",
+        "baseOffset: {} lastOffset: {} count: {} baseSequence: {} lastSequence: {} producerId: {} \
+         producerEpoch: {} partitionLeaderEpoch: {} isTransactional: {} isControl: {} \
+         deleteHorizonMs: {horizon}",
         header.base_offset,
         header.last_offset(),
         header.record_count,
@@ -165,7 +177,8 @@ fn record_fields(batch: &AnyBatch, record: &Record) -> String {
     line
 }
 
-/// Returns the sequence of a record: the base sequence plus its index, with wraparound after 31 bits.
+/// Returns the sequence of a record: the base sequence plus its index, with wraparound after 31
+/// bits.
 fn sequence_of(header: &BatchHeader, offset: i64) -> i64 {
     if header.base_sequence < 0 {
         return -1;
@@ -187,11 +200,14 @@ fn control_fields(record: &Record) -> String {
             };
             format!(" endTxnMarker: {kind} coordinatorEpoch: {coordinator_epoch}")
         }
-        Ok(ControlRecord::LeaderChange(change)) => format!(" LeaderChange: {}", leader_change(&change)),
+        Ok(ControlRecord::LeaderChange(change)) => {
+            format!(" LeaderChange: {}", leader_change(&change))
+        }
         Ok(ControlRecord::SnapshotHeader {
             last_contained_log_timestamp,
         }) => format!(
-            " SnapshotHeader {{\"version\":0,\"lastContainedLogTimestamp\":{last_contained_log_timestamp}}}"
+            " SnapshotHeader \
+             {{\"version\":0,\"lastContainedLogTimestamp\":{last_contained_log_timestamp}}}"
         ),
         Ok(ControlRecord::SnapshotFooter) => " SnapshotFooter {\"version\":0}".to_owned(),
         Ok(ControlRecord::KRaftVersion(version)) => {
@@ -243,8 +259,8 @@ fn kraft_voters(voters: &[Voter]) -> String {
                 })
                 .collect();
             format!(
-                "{{\"voterId\":{},\"voterDirectoryId\":\"{}\",\"endpoints\":[{}],\
-                 \"kRaftVersionFeature\":{{\"minSupportedVersion\":{},\"maxSupportedVersion\":{}}}}}",
+                "{{\"voterId\":{},\"voterDirectoryId\":\"{}\",\"endpoints\":[{}],\"\
+                 kRaftVersionFeature\":{{\"minSupportedVersion\":{},\"maxSupportedVersion\":{}}}}}",
                 voter.id,
                 ottla_base::ids::uuid_to_string(voter.directory_id),
                 endpoints.join(","),

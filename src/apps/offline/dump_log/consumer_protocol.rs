@@ -1,4 +1,5 @@
-//! Decodes the subscriptions and assignments of classic consumer groups, which Kafka's tool also shows.
+//! Decodes the subscriptions and assignments of classic consumer groups, which Kafka's tool also
+//! shows.
 
 use bytes::Bytes;
 use ottla_base::schema::Schema;
@@ -6,8 +7,8 @@ use ottla_base::schema::json::{Json, to_json};
 use ottla_coordinator::consumer_protocol::{self, Assignment, PROTOCOL_TYPE, Subscription};
 use ottla_coordinator::records::GroupMetadataValue;
 
-/// Replaces the encoded member data in the JSON of a group with its decoded contents. Data that cannot be parsed stays
-/// unchanged.
+/// Replaces the encoded member data in the JSON of a group with its decoded contents. Data that
+/// cannot be parsed stays unchanged.
 pub(super) fn explain(group: &GroupMetadataValue, mut json: String) -> String {
     if group.protocol_type != PROTOCOL_TYPE {
         return json;

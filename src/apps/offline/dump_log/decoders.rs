@@ -20,8 +20,8 @@ pub(super) enum Decoder {
 }
 
 impl Decoder {
-    /// Returns the decoder for a Java class, as Kafka's tool names them. Only the four classes that are part of Kafka
-    /// are supported.
+    /// Returns the decoder for a Java class, as Kafka's tool names them. Only the four classes that
+    /// are part of Kafka are supported.
     pub(super) fn by_class(class: &str) -> Result<Self, &'static str> {
         match class.rsplit('.').next().unwrap_or(class) {
             "StringDecoder" => Ok(Self::Text),
@@ -58,9 +58,10 @@ impl Dump<'_> {
                 let record = group_records::Record::decode(key, value)?;
                 let (key, value) = record.to_json(version);
                 match record {
-                    group_records::Record::GroupMetadata(_, Some(group)) => {
-                        Ok((key, value.map(|json| consumer_protocol::explain(&group, json))))
-                    }
+                    group_records::Record::GroupMetadata(_, Some(group)) => Ok((
+                        key,
+                        value.map(|json| consumer_protocol::explain(&group, json)),
+                    )),
                     _ => Ok((key, value)),
                 }
             });
@@ -89,27 +90,37 @@ impl Dump<'_> {
     }
 }
 
-/// Formats a record of a coordinator topic. If it cannot be parsed, an error message replaces the key, and the record
-/// is skipped. `to_json` receives key, value and the version of the value.
+/// Formats a record of a coordinator topic. If it cannot be parsed, an error message replaces the
+/// key, and the record is skipped. `to_json` receives key, value and the version of the value.
 fn coordinator_record(
     record: &Record,
     to_json: impl FnOnce(&[u8], Option<&[u8]>, i16) -> Result<(String, Option<String>), RecordError>,
 ) -> (Option<String>, Option<String>) {
     let offset = record.offset;
-    let decoded = record.key.as_deref().ok_or(RecordError::NoKey).and_then(|key| {
-        let value = record.value.as_deref();
-        let version = value.map_or(Ok(0), group_records::value_version)?;
-        to_json(key, value, version)
-    });
+    let decoded = record
+        .key
+        .as_deref()
+        .ok_or(RecordError::NoKey)
+        .and_then(|key| {
+            let value = record.value.as_deref();
+            let version = value.map_or(Ok(0), group_records::value_version)?;
+            to_json(key, value, version)
+        });
     match decoded {
-        Ok((key, value)) => (Some(key), Some(value.unwrap_or_else(|| "<DELETE>".to_owned()))),
+        Ok((key, value)) => (
+            Some(key),
+            Some(value.unwrap_or_else(|| "<DELETE>".to_owned())),
+        ),
         Err(RecordError::UnknownType(kind)) => (
             Some(format!(
                 "Unknown record type {kind} at offset {offset}, skipping."
             )),
             None,
         ),
-        Err(error) => (Some(format!("Error at offset {offset}, skipping. {error}")), None),
+        Err(error) => (
+            Some(format!("Error at offset {offset}, skipping. {error}")),
+            None,
+        ),
     }
 }
 

@@ -17,7 +17,9 @@ use super::Dump;
 impl Dump<'_> {
     pub(super) fn offset_index(&mut self, path: &Path, base: i64) -> io::Result<()> {
         let entries = read_offset_index(path, base)?;
-        if self.is_done(path, entries.is_empty(), || sane_offsets(path, base, &entries))? {
+        if self.is_done(path, entries.is_empty(), || {
+            sane_offsets(path, base, &entries)
+        })? {
             return Ok(());
         }
         let log = File::open(path.with_file_name(FileKind::Log.file_name(base)))?;
@@ -47,7 +49,9 @@ impl Dump<'_> {
 
     pub(super) fn time_index(&mut self, path: &Path, base: i64) -> io::Result<()> {
         let entries = read_time_index(path, base)?;
-        if self.is_done(path, entries.is_empty(), || sane_times(path, base, &entries))? {
+        if self.is_done(path, entries.is_empty(), || {
+            sane_times(path, base, &entries)
+        })? {
             return Ok(());
         }
         let log = File::open(path.with_file_name(FileKind::Log.file_name(base)))?;
@@ -108,7 +112,8 @@ impl Dump<'_> {
         Ok(())
     }
 
-    /// Handles empty indexes and `--index-sanity-check`. Returns true if nothing else needs to be printed.
+    /// Handles empty indexes and `--index-sanity-check`. Returns true if nothing else needs to be
+    /// printed.
     fn is_done(
         &mut self,
         path: &Path,
@@ -136,7 +141,10 @@ impl Dump<'_> {
             )?;
         }
         if !rest.is_empty() {
-            return Err(io::Error::other(format!("{} bytes are not an entry", rest.len())));
+            return Err(io::Error::other(format!(
+                "{} bytes are not an entry",
+                rest.len()
+            )));
         }
         Ok(())
     }
@@ -156,7 +164,8 @@ fn producer_line(entry: &ProducerEntry) -> String {
         None => "OptionalLong.empty".to_owned(),
     };
     let mut line = format!(
-        "producerId: {} producerEpoch: {} coordinatorEpoch: {} currentTxnFirstOffset: {txn} lastTimestamp: {} ",
+        "producerId: {} producerEpoch: {} coordinatorEpoch: {} currentTxnFirstOffset: {txn} \
+         lastTimestamp: {} ",
         entry.producer_id, entry.epoch, entry.coordinator_epoch, entry.last_timestamp_ms
     );
     if let Some(batch) = entry.last_batch() {
@@ -224,7 +233,8 @@ fn sane_times(path: &Path, base: i64, entries: &[(i64, i64)]) -> io::Result<()> 
     sane(path, time_index::ENTRY_BYTES, last_is_sane)
 }
 
-/// Runs Kafka's sanity check for indexes: the file contains only complete entries, and the last one is plausible.
+/// Runs Kafka's sanity check for indexes: the file contains only complete entries, and the last one
+/// is plausible.
 fn sane(path: &Path, entry_bytes: usize, last_is_sane: bool) -> io::Result<()> {
     if std::fs::metadata(path)?.len() % entry_bytes as u64 != 0 || !last_is_sane {
         return Err(io::Error::other(

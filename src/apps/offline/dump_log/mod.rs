@@ -1,9 +1,10 @@
 //! `ottla dump-log`: prints log segments, indexes and snapshots like `kafka-dump-log.sh`.
 //!
-//! Options and output are the same as those of Apache Kafka's tool, so that existing scripts keep working. There are
-//! three intentional differences. Where Kafka's tool fails with an exception at the first invalid batch, this one prints
-//! the number of invalid bytes and continues with the next file. The first record of a segment is not reported as
-//! non-consecutive to offset −1. And the decoder of the metadata log omits secrets.
+//! Options and output are the same as those of Apache Kafka's tool, so that existing scripts keep
+//! working. There are three intentional differences. Where Kafka's tool fails with an exception at
+//! the first invalid batch, this one prints the number of invalid bytes and continues with the next
+//! file. The first record of a segment is not reported as non-consecutive to offset −1. And the
+//! decoder of the metadata log omits secrets.
 
 mod batches;
 mod consumer_protocol;
@@ -123,7 +124,10 @@ impl<'a> Dump<'a> {
             return self.log(path);
         }
         if let Some((end_offset, epoch)) = snapshot_name(path) {
-            writeln!(self.out, "Snapshot end offset: {end_offset}, epoch: {epoch}")?;
+            writeln!(
+                self.out,
+                "Snapshot end offset: {end_offset}, epoch: {epoch}"
+            )?;
             return self.log(path);
         }
         match FileKind::parse(file_name(path)) {
@@ -165,7 +169,9 @@ const BOOTSTRAP_SNAPSHOT: &str = "bootstrap.checkpoint";
 /// Parses end offset and epoch from the file name of a metadata snapshot, such as
 /// `00000000000000000042-0000000007.checkpoint`.
 fn snapshot_name(path: &Path) -> Option<(i64, i32)> {
-    let (end_offset, epoch) = file_name(path).strip_suffix(".checkpoint")?.split_once('-')?;
+    let (end_offset, epoch) = file_name(path)
+        .strip_suffix(".checkpoint")?
+        .split_once('-')?;
     Some((end_offset.parse().ok()?, epoch.parse().ok()?))
 }
 

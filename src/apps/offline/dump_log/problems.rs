@@ -1,5 +1,5 @@
-//! Collects inconsistencies between indexes and logs, and between consecutive offsets. They are printed after all
-//! files.
+//! Collects inconsistencies between indexes and logs, and between consecutive offsets. They are
+//! printed after all files.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,7 +17,8 @@ pub(super) struct Problems {
 }
 
 impl Problems {
-    /// Records that the index entry for `index_offset` points to a batch with a different last offset.
+    /// Records that the index entry for `index_offset` points to a batch with a different last
+    /// offset.
     pub fn index_mismatch(&mut self, file: &Path, index_offset: i64, log_offset: i64) {
         add(&mut self.index_mismatches, file, (index_offset, log_offset));
     }
@@ -30,8 +31,8 @@ impl Problems {
         add(&mut self.times_out_of_order, file, (index_time, previous));
     }
 
-    /// Records that no batch ends at the offset of a time index entry. `found` is the last offset of the next batch, or
-    /// −1 if there is none.
+    /// Records that no batch ends at the offset of a time index entry. `found` is the last offset
+    /// of the next batch, or −1 if there is none.
     pub fn offset_not_found(&mut self, file: &Path, offset: i64, found: i64) {
         add(&mut self.offsets_not_found, file, (offset, found));
     }
@@ -46,7 +47,8 @@ fn add(to: &mut Pairs, file: &Path, pair: (i64, i64)) {
     to.entry(path).or_default().push(pair);
 }
 
-/// Prints the problems of one kind. As in Kafka's tool, the problems of each file are listed in reverse order.
+/// Prints the problems of one kind. As in Kafka's tool, the problems of each file are listed in
+/// reverse order.
 fn section(
     f: &mut fmt::Formatter<'_>,
     pairs: &Pairs,
@@ -64,9 +66,12 @@ fn section(
 
 impl fmt::Display for Problems {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        section(f, &self.index_mismatches, "Mismatches in :", |index, log| {
-            format!("  Index offset: {index}, log offset: {log}")
-        })?;
+        section(
+            f,
+            &self.index_mismatches,
+            "Mismatches in :",
+            |index, log| format!("  Index offset: {index}, log offset: {log}"),
+        )?;
         section(
             f,
             &self.time_mismatches,
@@ -77,7 +82,9 @@ impl fmt::Display for Problems {
             f,
             &self.times_out_of_order,
             "Found out of order timestamp in :",
-            |index, previous| format!("  Index timestamp: {index}, Previously indexed timestamp: {previous}"),
+            |index, previous| {
+                format!("  Index timestamp: {index}, Previously indexed timestamp: {previous}")
+            },
         )?;
         section(
             f,

@@ -1,4 +1,5 @@
-//! Compares the output for a partition of Apache Kafka 4.3.1 in tests/golden with that of Kafka's own tool.
+//! Compares the output for a partition of Apache Kafka 4.3.1 in tests/golden with that of Kafka's
+//! own tool.
 
 use super::*;
 
@@ -92,19 +93,28 @@ type Choose = fn(&mut DumpLog);
 #[test]
 fn internal_topics_in_json() {
     let cases: [(&str, Choose); 5] = [
-        ("metadata", |options| options.cluster_metadata_decoder = true),
+        ("metadata", |options| {
+            options.cluster_metadata_decoder = true
+        }),
         ("groups", |options| options.offsets_decoder = true),
         ("classic-groups", |options| options.offsets_decoder = true),
-        ("transactions", |options| options.transaction_log_decoder = true),
-        ("share-states", |options| options.share_group_state_decoder = true),
+        ("transactions", |options| {
+            options.transaction_log_decoder = true
+        }),
+        ("share-states", |options| {
+            options.share_group_state_decoder = true
+        }),
     ];
     for (name, choose) in cases {
-        let log = golden("decoders").join(name).join("00000000000000000000.log");
+        let log = golden("decoders")
+            .join(name)
+            .join("00000000000000000000.log");
         let mut options = options(vec![log]);
         choose(&mut options);
         let found = dump(options);
         let found: Vec<&str> = found.lines().skip(2).map(str::trim_end).collect();
-        let expected = std::fs::read_to_string(golden("decoders").join(format!("{name}.txt"))).unwrap();
+        let expected =
+            std::fs::read_to_string(golden("decoders").join(format!("{name}.txt"))).unwrap();
         let expected: Vec<&str> = expected.lines().map(str::trim_end).collect();
         assert!(expected.len() > 10);
         for (found, expected) in found.iter().zip(&expected) {
@@ -155,7 +165,10 @@ fn inconsistent_indexes_are_reported() {
         assert!(problems.contains(line), "{problems}");
     }
     let out = String::from_utf8(out).unwrap();
-    assert!(out.lines().nth(1).unwrap().ends_with("isvalid: false"), "{out}");
+    assert!(
+        out.lines().nth(1).unwrap().ends_with("isvalid: false"),
+        "{out}"
+    );
     assert!(
         out.ends_with("Found 33 invalid bytes at the end of 00000000000000000000.log\n"),
         "{out}"

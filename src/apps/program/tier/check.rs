@@ -55,7 +55,8 @@ impl Check {
             let (is_in_cluster, mut without_metadata) = (live.is_some(), Vec::new());
             match live {
                 Some(live) => {
-                    without_metadata = partitions_without_metadata(&client, live, &mut metadata).await?
+                    without_metadata =
+                        partitions_without_metadata(&client, live, &mut metadata).await?
                 }
                 None => comparison.missing.clear(),
             }
@@ -84,7 +85,8 @@ impl Check {
             .collect();
         for row in rows.iter().filter(|row| !row.without_metadata.is_empty()) {
             errors.push(format!(
-                "__remote_log_metadata lacks segments of {0}. Keep its objects, and recover them with: ottla tier restore {0} --as NAME",
+                "__remote_log_metadata lacks segments of {0}. Keep its objects, and recover them \
+                 with: ottla tier restore {0} --as NAME",
                 row.topic
             ));
         }
@@ -94,7 +96,8 @@ impl Check {
             ));
         } else if rows.iter().any(|row| !row.comparison.missing.is_empty()) {
             errors.push(format!(
-                "objects are missing in {store}. Consumers cannot read these offsets. Restore the objects, or give up their records with 'ottla topic trim'"
+                "objects are missing in {store}. Consumers cannot read these offsets. Restore the \
+                 objects, or give up their records with 'ottla topic trim'"
             ));
         }
         fail_if_any(&errors)
@@ -105,7 +108,8 @@ impl Check {
 async fn is_disabled(client: &Client, topic: &str) -> Result<bool, CommandError> {
     let configs = client.topic_configs(&[topic], Some(ENABLE)).await?;
     let mut entries = configs.into_values().flatten().flatten();
-    Ok(entries.any(|entry| entry.name == ENABLE && entry.value.is_some_and(|value| value == "false")))
+    Ok(entries
+        .any(|entry| entry.name == ENABLE && entry.value.is_some_and(|value| value == "false")))
 }
 
 async fn partitions_without_metadata(
@@ -118,13 +122,18 @@ async fn partitions_without_metadata(
             .topic_partitions()
             .map(|partition| (partition, spec))
             .collect();
-        client.lookup_offsets(&specs, Isolation::ReadUncommitted).await
+        client
+            .lookup_offsets(&specs, Isolation::ReadUncommitted)
+            .await
     };
     // In this order, neither a copy nor a deletion in the meantime looks like a gap.
     let local_starts = offsets(OffsetSpec::EarliestLocal).await;
     let catalog = metadata.current().await?;
     let mut partitions = Vec::new();
-    for ((name, start), (_, local_start)) in offsets(OffsetSpec::Earliest).await.into_iter().zip(local_starts)
+    for ((name, start), (_, local_start)) in offsets(OffsetSpec::Earliest)
+        .await
+        .into_iter()
+        .zip(local_starts)
     {
         let (start, end) = (start?.offset.unwrap_or(0), local_start?.offset.unwrap_or(0));
         if start < end
@@ -175,7 +184,8 @@ fn print(rows: &[Row], store: &RemoteStore) {
     }
     if rows.iter().any(|row| !row.is_in_cluster) {
         println!(
-            "Such a topic is deleted, belongs to another cluster, or is hidden by ACLs. 'ottla tier restore' can recover it while its objects exist."
+            "Such a topic is deleted, belongs to another cluster, or is hidden by ACLs. 'ottla \
+             tier restore' can recover it while its objects exist."
         );
     }
 }

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use ottla_base::ids::REMOTE_LOG_METADATA_TOPIC as TOPIC;
 use ottla_base::{ErrorCode, TopicPartition, Uuid};
 use ottla_client::producer::{Completed, Record, TopicWriter};
-use ottla_client::{Client, Consumer, ConsumerSettings, Isolation, Position, Producer, ProducerSettings};
+use ottla_client::{
+    Client, Consumer, ConsumerSettings, Isolation, Position, Producer, ProducerSettings,
+};
 use ottla_commands::CommandError;
 use ottla_config::ClientConfig;
 use ottla_tier::Catalog;
@@ -58,7 +60,8 @@ impl MetadataReader {
     async fn catch_up(&mut self, mut on_change: impl FnMut(Uuid)) -> Result<(), CommandError> {
         let topic = match self.client.topic(TOPIC).await {
             Err(error)
-                if error.code() == Some(ErrorCode::UnknownTopicOrPartition) && self.ends.is_empty() =>
+                if error.code() == Some(ErrorCode::UnknownTopicOrPartition)
+                    && self.ends.is_empty() =>
             {
                 return Ok(());
             }
@@ -84,7 +87,8 @@ impl MetadataReader {
                 .map_or(Position::Earliest, |end| Position::Offset(*end));
             consumer.assign(partition.clone(), start, Some(*end));
         }
-        let stalled = |_| CommandError::Failed(format!("{TOPIC} cannot be read: a leader does not respond"));
+        let stalled =
+            |_| CommandError::Failed(format!("{TOPIC} cannot be read: a leader does not respond"));
         while let Some(next) = timeout(self.client.settings().request_timeout, consumer.next())
             .await
             .map_err(stalled)??

@@ -1,4 +1,5 @@
-//! `ottla tier`: tiered storage. `check` and `restore` access the store directly, with the settings of a broker.
+//! `ottla tier`: tiered storage. `check` and `restore` access the store directly, with the settings
+//! of a broker.
 
 mod check;
 mod metadata_topic;
@@ -36,7 +37,8 @@ pub(super) struct Tier {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Show the local and the remote size of the tiered topics, and the work that waits for the store or a transaction.
+    /// Show the local and the remote size of the tiered topics, and the work that waits for the
+    /// store or a transaction.
     Status {
         /// Default: all tiered topics.
         topics: Vec<String>,
@@ -61,15 +63,20 @@ struct StoreOptions {
 
 impl StoreOptions {
     fn open(&self) -> Result<RemoteStore, CommandError> {
-        let container = (self.server_config.is_none() && Container::is_image()).then(Container::of_process);
+        let container =
+            (self.server_config.is_none() && Container::is_image()).then(Container::of_process);
         let container = container.unwrap_or_default();
         let file = self.server_config.as_deref().or(container.file.as_deref());
         let config = config::load_with(file, &self.overrides, &container.settings);
         let config = config.map_err(|error| CommandError::Usage(error.to_string()))?;
-        let store =
-            RemoteStore::open_for_tool(&config).map_err(|error| CommandError::Usage(error.to_string()))?;
+        let store = RemoteStore::open_for_tool(&config)
+            .map_err(|error| CommandError::Usage(error.to_string()))?;
         store.ok_or_else(|| {
-            CommandError::Usage("select the store with --server-config FILE of a broker, or with --override ottla.tiered.url=URL".to_owned())
+            CommandError::Usage(
+                "select the store with --server-config FILE of a broker, or with --override \
+                 ottla.tiered.url=URL"
+                    .to_owned(),
+            )
         })
     }
 }
@@ -85,13 +92,18 @@ pub(super) fn run(
         Verb::Status { .. } => "describe on cluster",
         Verb::Check(_) => "read on topic:__remote_log_metadata; describe on the topics",
         Verb::Restore(_) => {
-            "read and write on topic:__remote_log_metadata; create, read, describe-configs and alter-configs on the topic; describe and alter on cluster"
+            "read and write on topic:__remote_log_metadata; create, read, describe-configs and \
+             alter-configs on the topic; describe and alter on cluster"
         }
     };
     let result = block_on(async {
         match verb {
             Verb::Status { topics } => status(&connection.connect().await?, &topics, output).await,
-            Verb::Check(check) => check.run(Arc::new(connection.connect().await?), output).await,
+            Verb::Check(check) => {
+                check
+                    .run(Arc::new(connection.connect().await?), output)
+                    .await
+            }
             Verb::Restore(restore) => restore.run(&connection, output).await,
         }
     });
@@ -116,13 +128,15 @@ async fn status(client: &Client, topics: &[String], output: Output) -> Result<()
     let closed = status.topics.iter().filter(|topic| topic.is_closed);
     errors.extend(closed.map(|found| {
         format!(
-            "{} rejects all records. If its restore was interrupted, run 'ottla tier restore' again",
+            "{} rejects all records. If its restore was interrupted, run 'ottla tier restore' \
+             again",
             found.topic
         )
     }));
     let unchecked = status.unchecked.iter();
     errors.extend(
-        unchecked.map(|(broker, why)| format!("the partitions of broker {broker} are missing: {why}")),
+        unchecked
+            .map(|(broker, why)| format!("the partitions of broker {broker} are missing: {why}")),
     );
     fail_if_any(&errors)
 }
@@ -130,7 +144,8 @@ async fn status(client: &Client, topics: &[String], output: Output) -> Result<()
 fn print_status(status: &TierStatus) {
     if status.topics.is_empty() && status.unchecked.is_empty() {
         return println!(
-            "No topic uses tiered storage. With ottla.tiered.url on all brokers, enable it with: ottla config set topic/NAME remote.storage.enable=true"
+            "No topic uses tiered storage. With ottla.tiered.url on all brokers, enable it with: \
+             ottla config set topic/NAME remote.storage.enable=true"
         );
     }
     Table::new(&status.topics)

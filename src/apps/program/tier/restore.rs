@@ -34,7 +34,8 @@ use super::{StoreOptions, failed, size};
 const CLOSED: (&str, &str) = ("max.message.bytes", "0");
 /// Shows the leaders that the list of segments is incomplete.
 const COPYING: (&str, &str) = ("remote.log.copy.disable", "true");
-/// The store does not have the retention of the source. The default could delete the restored records at once.
+/// The store does not have the retention of the source. The default could delete the restored
+/// records at once.
 const CONFIGS: [(&str, &str); 6] = [
     ("remote.storage.enable", "true"),
     ("cleanup.policy", "delete"),
@@ -119,11 +120,9 @@ impl Restore {
                 "{store} has several topics named {name}. Select one with --id"
             )))
         })?;
-        let mut problems = Vec::from_iter(
-            listing
-                .is_incomplete
-                .then(|| "the source lacks segments, because its own restore was interrupted".to_owned()),
-        );
+        let mut problems = Vec::from_iter(listing.is_incomplete.then(|| {
+            "the source lacks segments, because its own restore was interrupted".to_owned()
+        }));
         let plan = store.plan_restore(&source, listing).await.map_err(failed)?;
         problems.extend(
             plan.unusable
@@ -140,7 +139,8 @@ impl Restore {
             None => (self.create(&client, new_name, &plan).await?, true),
         };
         eprintln!(
-            "{new_name} rejects records until the restore is complete. After an interruption, run this command again."
+            "{new_name} rejects records until the restore is complete. After an interruption, run \
+             this command again."
         );
         let target = StoredTopic {
             name: topic.name.clone(),
@@ -155,10 +155,17 @@ impl Restore {
             topic,
         };
         let restored = job.run(is_copying, self.concurrency.into()).await;
-        problems.extend(restored.inspect_err(|_| eprintln!("The restore of {new_name} is incomplete."))?);
-        let extent = if problems.is_empty() { "" } else { "a part of " };
+        problems.extend(
+            restored.inspect_err(|_| eprintln!("The restore of {new_name} is incomplete."))?,
+        );
+        let extent = if problems.is_empty() {
+            ""
+        } else {
+            "a part of "
+        };
         eprintln!(
-            "Restored {extent}{new_name}. It keeps all records, also on the disks, until you set retention.ms and local.retention.ms."
+            "Restored {extent}{new_name}. It keeps all records, also on the disks, until you set \
+             retention.ms and local.retention.ms."
         );
         fail_if_any(&problems)
     }
@@ -172,7 +179,10 @@ impl Restore {
         let mut sources = Vec::new();
         for topic in store.topics().await.map_err(failed)? {
             if self.topic.as_ref().is_none_or(|name| *name == topic.name)
-                && self.id.as_ref().is_none_or(|id| *id == uuid_to_string(topic.id))
+                && self
+                    .id
+                    .as_ref()
+                    .is_none_or(|id| *id == uuid_to_string(topic.id))
                 && target != Some(topic.id)
             {
                 let listing = store.listing(&topic).await.map_err(failed)?;
@@ -190,19 +200,28 @@ impl Restore {
         }
     }
 
-    async fn create(&self, client: &Client, name: &str, plan: &RestorePlan) -> Result<Topic, CommandError> {
+    async fn create(
+        &self,
+        client: &Client,
+        name: &str,
+        plan: &RestorePlan,
+    ) -> Result<Topic, CommandError> {
         let last = plan.partitions.keys().last();
         let needed = last
             .ok_or_else(|| CommandError::Failed("the topic has no complete segment".to_owned()))?
             .saturating_add(1);
-        if self.partitions.is_some_and(|partitions| partitions < needed) {
+        if self
+            .partitions
+            .is_some_and(|partitions| partitions < needed)
+        {
             return Err(CommandError::Usage(format!(
                 "the topic had at least {needed} partitions"
             )));
         }
         if self.partitions.is_none() {
             eprintln!(
-                "Assuming that the topic had {}. If it had more, keys move to other partitions: use --partitions.",
+                "Assuming that the topic had {}. If it had more, keys move to other partitions: \
+                 use --partitions.",
                 count(needed as usize, "partition")
             );
         }
@@ -210,7 +229,10 @@ impl Restore {
         let mut configs: BTreeMap<_, _> = configs
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
             .collect();
-        configs.insert(INITIAL_LEADER_EPOCH.to_owned(), plan.leader_epoch().to_string());
+        configs.insert(
+            INITIAL_LEADER_EPOCH.to_owned(),
+            plan.leader_epoch().to_string(),
+        );
         let topic = NewTopic {
             name: name.to_owned(),
             partitions: Some(self.partitions.unwrap_or(needed)),
@@ -218,13 +240,19 @@ impl Restore {
             configs,
             ..NewTopic::default()
         };
-        client.create_topic(&topic, false).await.inspect_err(|error| {
-            if error.to_string().contains(INITIAL_LEADER_EPOCH) {
-                eprintln!("A restore needs Ottla on all controllers and brokers.");
-            }
-        })?;
+        client
+            .create_topic(&topic, false)
+            .await
+            .inspect_err(|error| {
+                if error.to_string().contains(INITIAL_LEADER_EPOCH) {
+                    eprintln!("A restore needs Ottla on all controllers and brokers.");
+                }
+            })?;
         // Another broker may not have the topic yet.
-        wait_for("the topic is created", async || existing(client, name).await).await
+        wait_for("the topic is created", async || {
+            existing(client, name).await
+        })
+        .await
     }
 }
 
@@ -235,8 +263,12 @@ async fn existing(client: &Client, name: &str) -> Result<Option<Topic>, CommandE
     }
 }
 
-/// Returns the topic of an interrupted restore, and whether it has [`COPYING`]. Fails if another topic has the name.
-async fn unfinished_restore(client: &Client, name: &str) -> Result<Option<(Topic, bool)>, CommandError> {
+/// Returns the topic of an interrupted restore, and whether it has [`COPYING`]. Fails if another
+/// topic has the name.
+async fn unfinished_restore(
+    client: &Client,
+    name: &str,
+) -> Result<Option<(Topic, bool)>, CommandError> {
     let Some(topic) = existing(client, name).await? else {
         return Ok(None);
     };
@@ -244,14 +276,17 @@ async fn unfinished_restore(client: &Client, name: &str) -> Result<Option<(Topic
         .describe_configs(&ConfigResource::new(ResourceKind::Topic, name))
         .await?;
     let has = |(key, value): (&str, &str)| {
-        let mut own = configs.iter().filter(|entry| entry.source == ConfigSource::Topic);
+        let mut own = configs
+            .iter()
+            .filter(|entry| entry.source == ConfigSource::Topic);
         own.any(|entry| entry.name == key && entry.value.as_deref() == Some(value))
     };
     if has(CLOSED) && CONFIGS.into_iter().all(has) {
         return Ok(Some((topic, has(COPYING))));
     }
     Err(CommandError::Failed(format!(
-        "topic {name} exists already. If a client has created it, stop the clients and delete it. For another copy, choose a name with --as"
+        "topic {name} exists already. If a client has created it, stop the clients and delete it. \
+         For another copy, choose a name with --as"
     )))
 }
 
@@ -314,8 +349,9 @@ fn print_plan(plan: &RestorePlan, output: Output) -> Result<(), CommandError> {
 fn gaps(plan: &RestorePlan, offsets: impl Fn(i32) -> Vec<Range<i64>>) -> Vec<String> {
     let describe = |partition: &i32| match offsets(*partition).as_slice() {
         [.., _, last] => Some(format!(
-            "partition {partition} lacks segments before offset {}. Consumers stop at the missing offsets until they seek past them, or \
-             until 'ottla topic trim' deletes the earlier records",
+            "partition {partition} lacks segments before offset {}. Consumers stop at the missing \
+             offsets until they seek past them, or until 'ottla topic trim' deletes the earlier \
+             records",
             last.start
         )),
         _ => None,
@@ -358,16 +394,20 @@ impl RestoreJob {
         }
         let mut problems = self.copy(&metadata, is_copying, concurrency).await?;
         let catalog = metadata.current().await?;
-        let gaps = gaps(&self.plan, |partition| catalog.offsets(self.topic.id, partition));
+        let gaps = gaps(&self.plan, |partition| {
+            catalog.offsets(self.topic.id, partition)
+        });
         self.remove_config(COPYING).await?;
         for index in self.plan.partitions.keys() {
             let partition = TopicPartition::new(&*self.topic.name, *index);
             let end = catalog
                 .restored_end(self.topic.id, *index)
                 .ok_or_else(|| self.source_mismatch())?;
-            self.wait_for_replicas(&partition, end, gaps.is_empty()).await?;
+            self.wait_for_replicas(&partition, end, gaps.is_empty())
+                .await?;
             if self.abort_transactions(&partition).await? {
-                self.wait_for_replicas(&partition, end, gaps.is_empty()).await?;
+                self.wait_for_replicas(&partition, end, gaps.is_empty())
+                    .await?;
             }
         }
         problems.extend(gaps);
@@ -376,14 +416,17 @@ impl RestoreJob {
 
     fn source_mismatch(&self) -> CommandError {
         CommandError::Failed(format!(
-            "{} is an interrupted restore of a different source. Delete it, and run the command again",
+            "{} is an interrupted restore of a different source. Delete it, and run the command \
+             again",
             self.topic.name
         ))
     }
 
-    /// Copies the segments, newest first, so that the retention of a live source causes no gap. Returns a message for each segment that was deleted first.
+    /// Copies the segments, newest first, so that the retention of a live source causes no gap.
+    /// Returns a message for each segment that was deleted first.
     ///
-    /// Without `is_copying`, only replaces missing objects of recorded segments. An earlier attempt may have written them to the wrong store.
+    /// Without `is_copying`, only replaces missing objects of recorded segments. An earlier attempt
+    /// may have written them to the wrong store.
     async fn copy(
         &self,
         metadata: &MetadataReader,
@@ -391,7 +434,10 @@ impl RestoreJob {
         concurrency: usize,
     ) -> Result<Vec<String>, CommandError> {
         let target = &self.target;
-        self.store.set_incomplete(target, true).await.map_err(failed)?;
+        self.store
+            .set_incomplete(target, true)
+            .await
+            .map_err(failed)?;
         let listing = self.store.listing(target).await.map_err(failed)?;
         let writer = MetadataWriter::open(self.client.clone()).await?;
         let copy = async |segment: &SourceSegment| {
@@ -407,7 +453,9 @@ impl RestoreJob {
                 .await
             {
                 Ok(()) => writer.write(record(true)?).await.map(|()| None),
-                Err(error @ TierError::NotFound { .. }) => Ok(Some(format!("skipped a segment: {error}"))),
+                Err(error @ TierError::NotFound { .. }) => {
+                    Ok(Some(format!("skipped a segment: {error}")))
+                }
                 Err(error) => Err(failed(error)),
             }
         };
@@ -421,8 +469,11 @@ impl RestoreJob {
                 }
             })
             .collect();
-        let (mut remaining, mut reported_at, mut skipped) = (segments.len(), Instant::now(), Vec::new());
-        let mut copies = stream::iter(segments).map(copy).buffer_unordered(concurrency);
+        let (mut remaining, mut reported_at, mut skipped) =
+            (segments.len(), Instant::now(), Vec::new());
+        let mut copies = stream::iter(segments)
+            .map(copy)
+            .buffer_unordered(concurrency);
         while let Some(copied) = copies.next().await {
             skipped.extend(copied?);
             remaining -= 1;
@@ -431,12 +482,16 @@ impl RestoreJob {
                 reported_at = Instant::now();
             }
         }
-        self.store.set_incomplete(target, false).await.map_err(failed)?;
+        self.store
+            .set_incomplete(target, false)
+            .await
+            .map_err(failed)?;
         Ok(skipped)
     }
 
-    /// Waits until all replicas have the same log end offset, at least `end`. A lagging replica could become the leader and assign the restored
-    /// offsets again. Brokers report a gap as an error, so their errors are ignored unless `is_complete`.
+    /// Waits until all replicas have the same log end offset, at least `end`. A lagging replica
+    /// could become the leader and assign the restored offsets again. Brokers report a gap as an
+    /// error, so their errors are ignored unless `is_complete`.
     async fn wait_for_replicas(
         &self,
         partition: &TopicPartition,
@@ -450,9 +505,9 @@ impl RestoreJob {
                 checked_at = Instant::now();
             }
             match self.replica_ends(partition).await {
-                Ok(ends) => {
-                    Ok((ends.first() >= Some(&end) && ends.iter().min() == ends.iter().max()).then_some(()))
-                }
+                Ok(ends) => Ok((ends.first() >= Some(&end)
+                    && ends.iter().min() == ends.iter().max())
+                .then_some(())),
                 Err(error) if error.is_denied() => Err(error.into()),
                 Err(_) => Ok(None),
             }
@@ -498,7 +553,8 @@ impl RestoreJob {
                 .retry(|| self.client.abort_transaction(&target))
                 .await?;
             eprintln!(
-                "Aborted the transaction at offset {} of {partition}, because the store does not have its outcome.",
+                "Aborted the transaction at offset {} of {partition}, because the store does not \
+                 have its outcome.",
                 producer.current_txn_start_offset
             );
         }
@@ -514,7 +570,12 @@ impl RestoreJob {
             .and_then(|found| found.error);
         fail_if_any(
             error
-                .map(|error| format!("{error}\nThe brokers must use {}, with the same keys", self.store))
+                .map(|error| {
+                    format!(
+                        "{error}\nThe brokers must use {}, with the same keys",
+                        self.store
+                    )
+                })
                 .as_slice(),
         )
     }

@@ -1,4 +1,5 @@
-//! The variables and defaults of Bitnami's image for the quorum, SASL and TLS. Explicit settings take precedence over them.
+//! The variables and defaults of Bitnami's image for the quorum, SASL and TLS. Explicit settings
+//! take precedence over them.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,7 +10,8 @@ use ottla_config::names_jaas_file;
 
 use super::{BITNAMI_PREFIX, Container};
 
-/// Variable names without the prefix `KAFKA_`. With the suffix `_FILE`, a variable names a file that contains its value.
+/// Variable names without the prefix `KAFKA_`. With the suffix `_FILE`, a variable names a file
+/// that contains its value.
 const NAMES: [&str; 11] = [
     "CERTIFICATE_PASSWORD",
     "CLIENT_PASSWORDS",
@@ -24,7 +26,10 @@ const NAMES: [&str; 11] = [
     "TLS_TYPE",
 ];
 pub(super) const MOUNTED_FILE: &str = "/bitnami/kafka/config/server.properties";
-const CERTIFICATE_DIRS: [&str; 2] = ["/bitnami/kafka/config/certs", "/opt/bitnami/kafka/config/certs"];
+const CERTIFICATE_DIRS: [&str; 2] = [
+    "/bitnami/kafka/config/certs",
+    "/opt/bitnami/kafka/config/certs",
+];
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const DEFAULT_MECHANISMS: &str = "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512";
 
@@ -37,11 +42,14 @@ pub(super) struct Variables {
 }
 
 impl Variables {
-    /// Removes the variables of this image. Returns `None` if nothing indicates that the container was configured for it.
+    /// Removes the variables of this image. Returns `None` if nothing indicates that the container
+    /// was configured for it.
     pub fn take(variables: &mut BTreeMap<String, String>) -> Result<Option<Self>> {
         let mut values = BTreeMap::new();
         for name in NAMES {
-            let mut value = variables.remove(&format!("KAFKA_{name}")).unwrap_or_default();
+            let mut value = variables
+                .remove(&format!("KAFKA_{name}"))
+                .unwrap_or_default();
             if let Some(path) = variables
                 .remove(&format!("KAFKA_{name}_FILE"))
                 .filter(|path| !path.is_empty())
@@ -52,7 +60,10 @@ impl Variables {
                 values.insert(name, value);
             }
         }
-        let is_used = !values.is_empty() || variables.keys().any(|name| name.starts_with(BITNAMI_PREFIX));
+        let is_used = !values.is_empty()
+            || variables
+                .keys()
+                .any(|name| name.starts_with(BITNAMI_PREFIX));
         let has_jaas_file = names_jaas_file(&|name| variables.get(name).cloned());
         Ok(is_used.then_some(Self {
             values,
@@ -63,12 +74,18 @@ impl Variables {
     pub fn translate(&self, container: &mut Container) -> Result<()> {
         self.add_quorum(container);
         let listeners = listeners(container);
-        if listeners.iter().any(|(_, protocol)| protocol.ends_with("SSL")) {
+        if listeners
+            .iter()
+            .any(|(_, protocol)| protocol.ends_with("SSL"))
+        {
             self.add_key_stores(container)?;
         } else {
             self.report_unused(container, "no listener uses TLS", &["CERTIFICATE_", "TLS_"]);
         }
-        if !listeners.iter().any(|(_, protocol)| protocol.starts_with("SASL")) {
+        if !listeners
+            .iter()
+            .any(|(_, protocol)| protocol.starts_with("SASL"))
+        {
             self.report_unused(
                 container,
                 "no listener uses SASL",
@@ -76,7 +93,9 @@ impl Variables {
             );
         }
         for (name, protocol) in listeners {
-            if let Some(mode) = container.take(&format!("tls.{}.client.auth", name.replace('_', "."))) {
+            if let Some(mode) =
+                container.take(&format!("tls.{}.client.auth", name.replace('_', ".")))
+            {
                 container.set_default(&format!("listener.name.{name}.ssl.client.auth"), &mode);
             }
             if protocol.starts_with("SASL") {
@@ -103,14 +122,19 @@ impl Variables {
     fn add_quorum(&self, container: &mut Container) {
         const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
         const LOCAL: &str = "localhost:9093";
-        let roles = container.get("process.roles").unwrap_or_default().to_owned();
+        let roles = container
+            .get("process.roles")
+            .unwrap_or_default()
+            .to_owned();
         let voters = container
             .get("controller.quorum.voters")
             .map(|voters| voters.split(',').count());
-        if roles.contains("controller") && voters.is_none() && !container.format.has_quorum_option() {
+        if roles.contains("controller") && voters.is_none() && !container.format.has_quorum_option()
+        {
             let initial = self.get("INITIAL_CONTROLLERS");
             // On the host's network, the local address may belong to another controller.
-            let has_local_port = split(container.get("listeners")).any(|entry| entry.ends_with(":9093"));
+            let has_local_port =
+                split(container.get("listeners")).any(|entry| entry.ends_with(":9093"));
             container.is_standalone_by_default = initial.is_none()
                 && container.get("controller.quorum.voters.command").is_none()
                 && container
@@ -137,7 +161,14 @@ impl Variables {
         let key_store = match certificate_file(&format!("kafka.keystore.{kind}")) {
             Ok(path) => path,
             // Other settings may name the key store.
-            Err(_) if self.get("TLS_TYPE").or(self.get("TLS_CLIENT_AUTH")).is_none() => return Ok(()),
+            Err(_)
+                if self
+                    .get("TLS_TYPE")
+                    .or(self.get("TLS_CLIENT_AUTH"))
+                    .is_none() =>
+            {
+                return Ok(());
+            }
             Err(error) => return Err(error),
         };
         let trust_store = match self.get("TLS_TRUSTSTORE_FILE") {
@@ -172,7 +203,8 @@ impl Variables {
 
     /// Adds the login modules of a SASL listener, and the SCRAM credentials of its users.
     fn add_logins(&self, container: &mut Container, listener: &str) -> Result<()> {
-        let is_named = |key| split(container.get(key)).any(|name| name.eq_ignore_ascii_case(listener));
+        let is_named =
+            |key| split(container.get(key)).any(|name| name.eq_ignore_ascii_case(listener));
         let user = |role: &str, default_name| {
             let name = self.get(&format!("{role}_USER")).unwrap_or(default_name);
             Some((name, self.get(&format!("{role}_PASSWORD"))?))
@@ -184,8 +216,8 @@ impl Variables {
                 user("CONTROLLER", "controller_user"),
             )
         } else {
-            let is_inter_broker =
-                is_named("inter.broker.listener.name") || is_named("security.inter.broker.protocol");
+            let is_inter_broker = is_named("inter.broker.listener.name")
+                || is_named("security.inter.broker.protocol");
             (
                 None,
                 self.clients()?,
@@ -206,8 +238,9 @@ impl Variables {
                     !users.is_empty()
                         || self.has_jaas_file
                         || container.get(&jaas_key(listener, mechanism)).is_some(),
-                    "listener {} has no users. Set KAFKA_CLIENT_USERS and KAFKA_CLIENT_PASSWORDS, or for a listener between nodes \
-                     KAFKA_INTER_BROKER_PASSWORD or KAFKA_CONTROLLER_PASSWORD",
+                    "listener {} has no users. Set KAFKA_CLIENT_USERS and KAFKA_CLIENT_PASSWORDS, \
+                     or for a listener between nodes KAFKA_INTER_BROKER_PASSWORD or \
+                     KAFKA_CONTROLLER_PASSWORD",
                     listener.to_uppercase()
                 );
                 login_module("plain.PlainLoginModule", own, &users)
@@ -215,11 +248,12 @@ impl Variables {
                 // A comma ends the password in a credential.
                 ensure!(
                     own.is_none_or(|(_, password)| !password.contains(',')),
-                    "with SCRAM, KAFKA_INTER_BROKER_PASSWORD and KAFKA_CONTROLLER_PASSWORD must not contain a comma"
+                    "with SCRAM, KAFKA_INTER_BROKER_PASSWORD and KAFKA_CONTROLLER_PASSWORD must \
+                     not contain a comma"
                 );
-                let credentials = users
-                    .iter()
-                    .map(|(name, password)| format!("{mechanism}=[name={name},password={password}]"));
+                let credentials = users.iter().map(|(name, password)| {
+                    format!("{mechanism}=[name={name},password={password}]")
+                });
                 container.format.add_scram.extend(credentials);
                 login_module("scram.ScramLoginModule", own, &BTreeMap::new())
             } else {
@@ -243,13 +277,15 @@ impl Variables {
     }
 }
 
-/// Returns the name in lower case and the security protocol of each listener, including that of remote controllers.
+/// Returns the name in lower case and the security protocol of each listener, including that of
+/// remote controllers.
 fn listeners(container: &Container) -> Vec<(String, String)> {
     let map = container
         .get("listener.security.protocol.map")
         .unwrap_or_default()
         .to_uppercase();
-    let entries = split(container.get("listeners")).chain(split(container.get("controller.listener.names")));
+    let entries =
+        split(container.get("listeners")).chain(split(container.get("controller.listener.names")));
     let with_protocol = |entry: &str| {
         let name = entry
             .split_once(':')
@@ -258,7 +294,10 @@ fn listeners(container: &Container) -> Vec<(String, String)> {
         let protocol = map
             .split(',')
             .find_map(|entry| entry.trim().strip_prefix(&name)?.trim().strip_prefix(':'));
-        (name.to_lowercase(), protocol.unwrap_or(&name).trim().to_owned())
+        (
+            name.to_lowercase(),
+            protocol.unwrap_or(&name).trim().to_owned(),
+        )
     };
     entries.map(with_protocol).collect()
 }
@@ -272,7 +311,8 @@ fn jaas_key(listener: &str, mechanism: &str) -> String {
 
 fn login_module(class: &str, own: Option<User<'_>>, users: &BTreeMap<&str, &str>) -> String {
     let quote = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
-    let own = own.map(|(name, password)| format!(" username={} password={}", quote(name), quote(password)));
+    let own = own
+        .map(|(name, password)| format!(" username={} password={}", quote(name), quote(password)));
     let users = users
         .iter()
         .map(|(name, password)| format!(" {}={}", quote(&format!("user_{name}")), quote(password)));
@@ -297,7 +337,8 @@ fn certificate_file(name: &str) -> Result<PathBuf> {
 }
 
 fn read(path: &Path) -> Result<String> {
-    let text = fs::read_to_string(path).with_context(|| format!("failed to read {}", path.display()))?;
+    let text =
+        fs::read_to_string(path).with_context(|| format!("failed to read {}", path.display()))?;
     Ok(text.trim_end_matches('\n').to_owned())
 }
 
@@ -327,7 +368,11 @@ mod tests {
     #[test]
     fn clients_cannot_log_in_to_the_controller() {
         let config = load(&node(&[]));
-        let users = |name| config.sasl(config.listeners.by_name(name).unwrap()).plain_users;
+        let users = |name| {
+            config
+                .sasl(config.listeners.by_name(name).unwrap())
+                .plain_users
+        };
         assert_eq!(users("A"), [("a@b".to_owned(), "x\"\\y".to_owned())]);
         assert_eq!(users("C"), [("controller_user".to_owned(), "c".to_owned())]);
     }
@@ -345,7 +390,10 @@ mod tests {
     #[test]
     fn a_node_that_names_other_controllers_is_not_standalone() {
         assert!(node(&[]).format.standalone);
-        let local = ("KAFKA_CFG_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS", "localhost:9093");
+        let local = (
+            "KAFKA_CFG_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS",
+            "localhost:9093",
+        );
         assert!(
             node(&[local, ("KAFKA_CFG_LISTENERS", "C://:9093")])
                 .format
@@ -371,7 +419,10 @@ mod tests {
 
     #[test]
     fn unused_security_variables_are_reported() {
-        let variables = [("KAFKA_CLIENT_USERS", "a"), ("KAFKA_TLS_CLIENT_AUTH", "required")];
+        let variables = [
+            ("KAFKA_CLIENT_USERS", "a"),
+            ("KAFKA_TLS_CLIENT_AUTH", "required"),
+        ];
         assert_eq!(container(&variables, &[]).ignored.len(), 2);
         assert!(node(&[]).ignored.is_empty());
     }

@@ -1,7 +1,8 @@
-//! Ensures that only one of the brokers that share a ZooKeeper starts as a single KRaft node (decision 48).
+//! Ensures that only one of the brokers that share a ZooKeeper starts as a single KRaft node
+//! (decision 48).
 //!
-//! An ephemeral znode excludes other brokers while the node runs, and a persistent one while it is stopped. A file in each
-//! broker's volume keeps the outcome if ZooKeeper loses its data.
+//! An ephemeral znode excludes other brokers while the node runs, and a persistent one while it is
+//! stopped. A file in each broker's volume keeps the outcome if ZooKeeper loses its data.
 
 use std::fmt::Display;
 use std::future::pending;
@@ -29,7 +30,8 @@ pub const REFUSED_FILE: &str = "zookeeper-claim-refused";
 const OWNER: &str = "/ottla/owner";
 /// Ephemeral znode with a random id of the running process.
 const RUNNING: &str = "/ottla/running";
-/// Znodes whose children belong to a cluster of Apache Kafka. Tools can write ACLs without a broker, and the node would not enforce them.
+/// Znodes whose children belong to a cluster of Apache Kafka. Tools can write ACLs without a
+/// broker, and the node would not enforce them.
 const KAFKA_ZNODES: [(&str, Conflict); 9] = [
     ("/brokers/ids", Conflict::KafkaBroker),
     ("/brokers/topics", Conflict::Topics),
@@ -39,7 +41,10 @@ const KAFKA_ZNODES: [(&str, Conflict); 9] = [
     ("/kafka-acl/TransactionalId", Conflict::Acls),
     ("/kafka-acl-extended/prefixed/Group", Conflict::Acls),
     ("/kafka-acl-extended/prefixed/Topic", Conflict::Acls),
-    ("/kafka-acl-extended/prefixed/TransactionalId", Conflict::Acls),
+    (
+        "/kafka-acl-extended/prefixed/TransactionalId",
+        Conflict::Acls,
+    ),
 ];
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
@@ -82,7 +87,8 @@ impl Claim {
         create_marker(config, GRANTED_FILE)?;
         client.is_granted = true;
         warn!(
-            "starting as a single KRaft node for development; ZooKeeper is unused, except to refuse further brokers"
+            "starting as a single KRaft node for development; ZooKeeper is unused, except to \
+             refuse further brokers"
         );
         let (sender, conflict) = oneshot::channel();
         let ((end, ended), runtime) = (oneshot::channel(), Handle::current());
@@ -144,7 +150,10 @@ pub fn check_node(config: &BrokerConfig) -> Result<()> {
             refused.display()
         ))
     );
-    match config::directories(config).iter().find(|dir| !is_empty(dir)) {
+    match config::directories(config)
+        .iter()
+        .find(|dir| !is_empty(dir))
+    {
         Some(dir) => Err(refusal(format!("{} is not empty", dir.display()))),
         None => Ok(()),
     }
@@ -152,16 +161,18 @@ pub fn check_node(config: &BrokerConfig) -> Result<()> {
 
 fn refusal(reason: impl Display) -> Error {
     anyhow!(
-        "KAFKA_ZOOKEEPER_CONNECT: Ottla accepts this variable only for a single new broker, but {reason}. For several brokers, \
-         configure KRaft with KAFKA_PROCESS_ROLES, KAFKA_NODE_ID, KAFKA_CONTROLLER_QUORUM_VOTERS, KAFKA_CONTROLLER_LISTENER_NAMES \
-         and CLUSTER_ID. To keep the data of Apache Kafka, convert it with `ottla zookeeper import`. To start without data, give \
-         the broker and ZooKeeper new volumes"
+        "KAFKA_ZOOKEEPER_CONNECT: Ottla accepts this variable only for a single new broker, but \
+         {reason}. For several brokers, configure KRaft with KAFKA_PROCESS_ROLES, KAFKA_NODE_ID, \
+         KAFKA_CONTROLLER_QUORUM_VOTERS, KAFKA_CONTROLLER_LISTENER_NAMES and CLUSTER_ID. To keep \
+         the data of Apache Kafka, convert it with `ottla zookeeper import`. To start without \
+         data, give the broker and ZooKeeper new volumes"
     )
 }
 
 fn create_marker(config: &BrokerConfig, name: &str) -> Result<()> {
     let dir = &config.metadata_log_dir;
-    // The marker must be durable before another directory is formatted, or the next start would refuse that directory.
+    // The marker must be durable before another directory is formatted, or the next start would
+    // refuse that directory.
     let created = fs::create_dir_all(dir)
         .and_then(|()| fs::write(dir.join(name), ""))
         .and_then(|()| fs::File::open(dir)?.sync_all());
@@ -173,7 +184,8 @@ fn create_marker(config: &BrokerConfig, name: &str) -> Result<()> {
     })
 }
 
-/// Returns a name that differs between the brokers of a cluster: the configured id, or else the advertised addresses.
+/// Returns a name that differs between the brokers of a cluster: the configured id, or else the
+/// advertised addresses.
 fn broker_name(config: &BrokerConfig) -> String {
     if config.node_id != GENERATED_ID {
         return format!("broker {}", config.node_id);
@@ -181,7 +193,9 @@ fn broker_name(config: &BrokerConfig) -> String {
     let host_name = nix::unistd::gethostname().unwrap_or_default();
     let addresses = config.listeners.broker().map(|listener| {
         let advertised = listener.advertised.as_ref();
-        match advertised.map_or((listener.host.as_str(), listener.port), |at| (&at.host, at.port)) {
+        match advertised.map_or((listener.host.as_str(), listener.port), |at| {
+            (&at.host, at.port)
+        }) {
             ("" | "0.0.0.0" | "::", port) => format!("{}:{port}", host_name.display()),
             (host, port) => format!("{host}:{port}"),
         }
@@ -200,10 +214,15 @@ enum Conflict {
 impl Conflict {
     fn to_error(&self) -> Error {
         match self {
-            Self::KafkaBroker => refusal("a broker of Apache Kafka is registered in this ZooKeeper"),
+            Self::KafkaBroker => {
+                refusal("a broker of Apache Kafka is registered in this ZooKeeper")
+            }
             Self::Topics => refusal("this ZooKeeper has topics"),
             Self::Acls => refusal("this ZooKeeper has ACLs, which the node would not enforce"),
-            Self::Owner(name) => refusal(format!("{} has claimed this ZooKeeper", name.escape_debug())),
+            Self::Owner(name) => refusal(format!(
+                "{} has claimed this ZooKeeper",
+                name.escape_debug()
+            )),
             Self::Running => refusal("another broker is running with this ZooKeeper"),
         }
     }
@@ -216,7 +235,8 @@ struct ClaimClient {
     session: Option<ZooKeeper>,
     name: String,
     process_id: String,
-    /// Whether an earlier start with this volume acquired the claim. The name of the broker may have changed since.
+    /// Whether an earlier start with this volume acquired the claim. The name of the broker may
+    /// have changed since.
     is_granted: bool,
     is_failing: bool,
 }
@@ -226,7 +246,8 @@ impl ClaimClient {
         let (start, mut expiry) = (Instant::now(), None);
         loop {
             match self.check().await {
-                // The znode may belong to a killed process. ZooKeeper rounds its expiry up by at most half a timeout.
+                // The znode may belong to a killed process. ZooKeeper rounds its expiry up by at
+                // most half a timeout.
                 Ok(Some(Conflict::Running)) => {
                     let granted = self
                         .session
@@ -253,7 +274,8 @@ impl ClaimClient {
         }
     }
 
-    /// Repeats the check until there is a conflict, or the receiver is dropped. The node continues while ZooKeeper is unavailable.
+    /// Repeats the check until there is a conflict, or the receiver is dropped. The node continues
+    /// while ZooKeeper is unavailable.
     async fn renew(mut self, mut sender: oneshot::Sender<Conflict>) {
         while timeout(CHECK_INTERVAL, sender.closed()).await.is_err() {
             if let Ok(Some(conflict)) = self.check().await {
@@ -266,7 +288,8 @@ impl ClaimClient {
         }
     }
 
-    /// Looks for other brokers, and creates the missing znodes. After a failure, the next call tries the next server.
+    /// Looks for other brokers, and creates the missing znodes. After a failure, the next call
+    /// tries the next server.
     async fn check(&mut self) -> Result<Option<Conflict>> {
         let result = timeout(CHECK_TIMEOUT, self.try_check()).await;
         let result = result.unwrap_or_else(|_| Err(anyhow!("the request timed out")));
@@ -287,7 +310,9 @@ impl ClaimClient {
         let server = self.servers.first().context("zookeeper.connect is empty")?;
         let session = match self.session.take() {
             Some(session) => session,
-            None => ZooKeeper::connect(server, &self.chroot, &self.security, SESSION_TIMEOUT).await?,
+            None => {
+                ZooKeeper::connect(server, &self.chroot, &self.security, SESSION_TIMEOUT).await?
+            }
         };
         let session = self.session.insert(session);
         session.sync().await?;

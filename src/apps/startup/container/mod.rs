@@ -1,13 +1,14 @@
-//! `--container`: configuration from the same variables and paths as Apache Kafka's images, so that Ottla's image can
-//! replace them.
+//! `--container`: configuration from the same variables and paths as Apache Kafka's images, so that
+//! Ottla's image can replace them.
 //!
-//! Settings come from environment variables: `KAFKA_LOG_RETENTION_HOURS` is `log.retention.hours`. Two underscores
-//! stand for an underscore, and three for a dash. The variables override a `server.properties` that is mounted at the
-//! path that those images use. Unless the settings define the role, id or quorum of the node, they are applied on top
-//! of a single-node default configuration, which serves clients on the host that publishes the container's port.
+//! Settings come from environment variables: `KAFKA_LOG_RETENTION_HOURS` is `log.retention.hours`.
+//! Two underscores stand for an underscore, and three for a dash. The variables override a
+//! `server.properties` that is mounted at the path that those images use. Unless the settings
+//! define the role, id or quorum of the node, they are applied on top of a single-node default
+//! configuration, which serves clients on the host that publishes the container's port.
 //!
-//! `bitnami` translates the variables of that image, `zookeeper` those of a broker that expects ZooKeeper, and `claim` ensures that
-//! such a broker is the only one.
+//! `bitnami` translates the variables of that image, `zookeeper` those of a broker that expects
+//! ZooKeeper, and `claim` ensures that such a broker is the only one.
 
 mod bitnami;
 pub(crate) mod claim;
@@ -60,7 +61,12 @@ const IGNORED: [(&str, &[&str]); 4] = [
     ),
     (
         "OTTLA_LOG sets the log levels",
-        &["BITNAMI_DEBUG", "KAFKA_LOG4J_", "KAFKA_TOOLS_LOG4J_", "LOG4J_"],
+        &[
+            "BITNAMI_DEBUG",
+            "KAFKA_LOG4J_",
+            "KAFKA_TOOLS_LOG4J_",
+            "LOG4J_",
+        ],
     ),
     (
         "only the scripts of other images read them",
@@ -119,17 +125,20 @@ pub struct Container {
 }
 
 impl Container {
-    /// Returns whether the process runs in Ottla's image. The image sets a variable instead of passing `--container`, because arguments of
-    /// `docker run` replace the default arguments. Clap does not read it, because it would report a conflict with a configuration file.
+    /// Returns whether the process runs in Ottla's image. The image sets a variable instead of
+    /// passing `--container`, because arguments of `docker run` replace the default arguments. Clap
+    /// does not read it, because it would report a conflict with a configuration file.
     pub fn is_image() -> bool {
         std::env::var_os("OTTLA_CONTAINER").is_some_and(|value| value == "true")
     }
 
     /// Reads the settings of the container in which this process runs.
     pub fn of_process() -> Self {
-        let variables = std::env::vars_os()
-            .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-        // Mounted certificates also create Bitnami's directory, in the file system of the container. It counts only as a volume.
+        let variables = std::env::vars_os().filter_map(|(name, value)| {
+            Some((name.into_string().ok()?, value.into_string().ok()?))
+        });
+        // Mounted certificates also create Bitnami's directory, in the file system of the
+        // container. It counts only as a volume.
         let device = |path: &str| std::fs::metadata(path).ok().map(|metadata| metadata.dev());
         let has_volume = [BITNAMI, "/bitnami/kafka"]
             .into_iter()
@@ -140,7 +149,8 @@ impl Container {
         })
     }
 
-    /// Translates the file of a start script, and reads no variables. Returns `None` unless its broker expects ZooKeeper.
+    /// Translates the file of a start script, and reads no variables. Returns `None` unless its
+    /// broker expects ZooKeeper.
     pub(crate) fn of_zookeeper_file(file: &Path) -> Option<Self> {
         // A pipe can be read only once.
         let mut container = Self {
@@ -151,7 +161,10 @@ impl Container {
         container.zookeeper.is_some().then_some(container)
     }
 
-    pub fn of(variables: impl Iterator<Item = (String, String)>, exists: &dyn Fn(&Path) -> bool) -> Self {
+    pub fn of(
+        variables: impl Iterator<Item = (String, String)>,
+        exists: &dyn Fn(&Path) -> bool,
+    ) -> Self {
         let mut container = Self {
             file: MOUNTED_FILES
                 .into_iter()
@@ -166,22 +179,26 @@ impl Container {
             .map(str::to_owned)
             .collect();
         variables.retain(|name, _| !is_service_link(name, &services));
-        // In a new volume, the data directory of Bitnami's image does not exist yet, so its parent directory is
-        // sufficient.
-        let is_there =
-            |dir: &&&str| exists(Path::new(dir)) || dir.starts_with(BITNAMI) && exists(Path::new(BITNAMI));
+        // In a new volume, the data directory of Bitnami's image does not exist yet, so its parent
+        // directory is sufficient.
+        let is_there = |dir: &&&str| {
+            exists(Path::new(dir)) || dir.starts_with(BITNAMI) && exists(Path::new(BITNAMI))
+        };
         let is_formatted = |dir: &&&str| exists(&Path::new(dir).join("meta.properties"));
         let formatted = DATA.iter().chain([&OWN_DATA]).find(is_formatted);
         let data = formatted.or_else(|| DATA.iter().find(is_there));
         let own = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
         container.settings.defaults = vec![
             own(("log.dirs", data.unwrap_or(&OWN_DATA))),
-            // A container formats any empty volume, even one that replaces a voter's lost volume. This setting prevents
-            // such voters from electing a leader with an empty metadata log.
+            // A container formats any empty volume, even one that replaces a voter's lost volume.
+            // This setting prevents such voters from electing a leader with an empty metadata log.
             own(("ottla.first.election.requires.all.voters", "true")),
         ];
         container.settings.single_node_defaults = SINGLE_NODE.map(own).to_vec();
-        container.problem = container.read(variables).err().map(|error| format!("{error:#}"));
+        container.problem = container
+            .read(variables)
+            .err()
+            .map(|error| format!("{error:#}"));
         container
     }
 
@@ -197,14 +214,18 @@ impl Container {
 
     pub(crate) fn log_ignored_variables(&self) {
         for (reason, names) in &self.ignored {
-            info!("variables without effect, because {reason}: {}", names.join(", "));
+            info!(
+                "variables without effect, because {reason}: {}",
+                names.join(", ")
+            );
         }
     }
 
     fn read(&mut self, mut variables: BTreeMap<String, String>) -> Result<()> {
         // An unreadable or invalid file is reported when the configuration is loaded.
         let file = self.file.as_ref().and_then(|file| std::fs::read(file).ok());
-        let entries = properties::parse(&properties::latin1(&file.unwrap_or_default())).unwrap_or_default();
+        let entries =
+            properties::parse(&properties::latin1(&file.unwrap_or_default())).unwrap_or_default();
         self.file_values = entries
             .into_iter()
             .map(|entry| (entry.key, entry.value))
@@ -212,10 +233,15 @@ impl Container {
         let ids = CLUSTER_IDS.map(|name| variables.remove(name));
         self.cluster_id = ids.into_iter().flatten().find(|id| !id.is_empty());
         if let Some(arguments) = variables.get(FORMAT_ARGUMENTS) {
-            let words = [FORMAT_ARGUMENTS].into_iter().chain(arguments.split_whitespace());
+            let words = [FORMAT_ARGUMENTS]
+                .into_iter()
+                .chain(arguments.split_whitespace());
             // Clap's full message quotes the argument, which may contain a password.
             self.format = FormatArguments::try_parse_from(words).map_err(|error| {
-                anyhow!("{FORMAT_ARGUMENTS}: {}; see `ottla format --help`", error.kind())
+                anyhow!(
+                    "{FORMAT_ARGUMENTS}: {}; see `ottla format --help`",
+                    error.kind()
+                )
             })?;
         }
         let lines = variables.remove(PROPERTIES).unwrap_or_default();
@@ -233,10 +259,14 @@ impl Container {
             }
 
             let matches = |prefix: &&str| name.starts_with(prefix);
-            if let Some((reason, _)) = IGNORED.iter().find(|(_, prefixes)| prefixes.iter().any(matches)) {
+            if let Some((reason, _)) = IGNORED
+                .iter()
+                .find(|(_, prefixes)| prefixes.iter().any(matches))
+            {
                 self.ignore(reason, name);
             } else if let Some(key) = setting(&name) {
-                // Bitnami's image does not apply variables to this file, so they must not replace its security settings.
+                // Bitnami's image does not apply variables to this file, so they must not replace
+                // its security settings.
                 if self.file.as_deref() == Some(Path::new(bitnami::MOUNTED_FILE))
                     && self.file_values.contains_key(&key)
                 {
@@ -246,7 +276,8 @@ impl Container {
                 }
             }
         }
-        // In all images, `KAFKA_LISTENERS` takes precedence over `KAFKA_CFG_LISTENERS`. The `config` of the Helm chart takes precedence over both.
+        // In all images, `KAFKA_LISTENERS` takes precedence over `KAFKA_CFG_LISTENERS`. The
+        // `config` of the Helm chart takes precedence over both.
         self.settings
             .variables
             .sort_by_key(|(name, ..)| (name == PROPERTIES, !name.starts_with(BITNAMI_PREFIX)));
@@ -262,8 +293,14 @@ impl Container {
 
     /// Returns the value of a setting from the variables or the file, unless it is empty.
     fn get(&self, key: &str) -> Option<&str> {
-        let variable = self.settings.variables.iter().rfind(|(_, other, _)| other == key);
-        let value = variable.map(|(.., value)| value).or(self.file_values.get(key))?;
+        let variable = self
+            .settings
+            .variables
+            .iter()
+            .rfind(|(_, other, _)| other == key);
+        let value = variable
+            .map(|(.., value)| value)
+            .or(self.file_values.get(key))?;
         Some(java_trim(value)).filter(|value| !value.is_empty())
     }
 
@@ -284,10 +321,13 @@ impl Container {
     }
 
     fn set_default(&mut self, key: &str, value: &str) {
-        self.settings.defaults.push((key.to_owned(), value.to_owned()));
+        self.settings
+            .defaults
+            .push((key.to_owned(), value.to_owned()));
     }
 
-    /// Gives the internal topics one replica by default, as the images of Bitnami and wurstmeister do.
+    /// Gives the internal topics one replica by default, as the images of Bitnami and wurstmeister
+    /// do.
     fn default_to_one_replica(&mut self) {
         for (key, value) in NO_FILE {
             if key.ends_with(".replication.factor") || key.ends_with(".min.isr") {
@@ -297,7 +337,8 @@ impl Container {
     }
 }
 
-/// Returns whether Kubernetes has set the variable for one of these services, such as `KAFKA_PORT` for a service named `kafka`.
+/// Returns whether Kubernetes has set the variable for one of these services, such as `KAFKA_PORT`
+/// for a service named `kafka`.
 fn is_service_link(variable: &str, services: &[String]) -> bool {
     let mut rests = services
         .iter()
@@ -339,7 +380,9 @@ mod tests {
             "KAFKA_NODE_ID",
         ];
         let container = Container::of(
-            names.into_iter().map(|name| (name.to_owned(), "1".to_owned())),
+            names
+                .into_iter()
+                .map(|name| (name.to_owned(), "1".to_owned())),
             &|_| false,
         );
         let keys: Vec<_> = container
@@ -410,13 +453,20 @@ mod tests {
         let config = load(&container(&[several, ("KAFKA_NUM_PARTITIONS", "3")], &[]));
         assert_eq!(config.raw_value("num.partitions"), Some("2"));
         assert_eq!(config.raw_value("broker.rack"), Some("a=b"));
-        assert!(container(&[(PROPERTIES, "no value")], &[]).problem.is_some());
+        assert!(
+            container(&[(PROPERTIES, "no value")], &[])
+                .problem
+                .is_some()
+        );
     }
 
     #[test]
     fn variables_change_single_settings_of_the_default_node() {
         let advertised = "PLAINTEXT://localhost:24092";
-        let config = load(&container(&[("KAFKA_ADVERTISED_LISTENERS", advertised)], &[]));
+        let config = load(&container(
+            &[("KAFKA_ADVERTISED_LISTENERS", advertised)],
+            &[],
+        ));
         assert_eq!(config.raw_value("advertised.listeners"), Some(advertised));
         let listener = &config.listeners.all[0];
         assert_eq!((listener.host.as_str(), listener.port), ("", 9092));
@@ -427,7 +477,9 @@ mod tests {
     fn the_console_is_no_more_exposed_than_the_listeners() {
         let console = |variables: &[(&str, &str)]| {
             let config = load(&container(variables, &[]));
-            config.raw_value("ottla.console.listeners").map(str::to_owned)
+            config
+                .raw_value("ottla.console.listeners")
+                .map(str::to_owned)
         };
         let local = ("KAFKA_LISTENERS", "PLAINTEXT://localhost:9092");
         assert_eq!(console(&[]).as_deref(), Some(":9644"));
@@ -448,10 +500,16 @@ mod tests {
             Some("true")
         );
         assert_eq!(configured.cluster_id.as_deref(), Some("c"));
-        assert_eq!(default(&configured, "log.dirs"), Some("/var/lib/kafka/data"));
+        assert_eq!(
+            default(&configured, "log.dirs"),
+            Some("/var/lib/kafka/data")
+        );
         assert!(container(&[], &MOUNTED_FILES).is_configured());
         let new_volume = container(&[("KAFKA_CFG_NODE_ID", "3")], &["/bitnami"]);
-        assert_eq!(default(&new_volume, "log.dirs"), Some("/bitnami/kafka/data"));
+        assert_eq!(
+            default(&new_volume, "log.dirs"),
+            Some("/bitnami/kafka/data")
+        );
     }
 
     #[test]
@@ -462,7 +520,15 @@ mod tests {
 
     #[test]
     fn errors_do_not_quote_format_arguments() {
-        let arguments = (FORMAT_ARGUMENTS, "-S SCRAM-SHA-256=[name=a, password=secret]");
-        assert!(!container(&[arguments], &[]).problem.unwrap().contains("secret"));
+        let arguments = (
+            FORMAT_ARGUMENTS,
+            "-S SCRAM-SHA-256=[name=a, password=secret]",
+        );
+        assert!(
+            !container(&[arguments], &[])
+                .problem
+                .unwrap()
+                .contains("secret")
+        );
     }
 }

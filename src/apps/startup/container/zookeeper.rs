@@ -1,4 +1,5 @@
-//! Translates the variables of a broker that expects ZooKeeper into those of a single KRaft node (decision 48).
+//! Translates the variables of a broker that expects ZooKeeper into those of a single KRaft node
+//! (decision 48).
 
 use anyhow::Result;
 use ottla_broker::CreateTopic;
@@ -51,26 +52,37 @@ fn add_controller(container: &mut Container) {
     const NAME: &str = "LOCAL_CONTROLLER";
     const PROTOCOL_MAP: &str = "listener.security.protocol.map";
     let id = container.take("broker.id").or(container.take("node.id"));
-    let id = id.filter(|id| id != "-1").unwrap_or(GENERATED_ID.to_string());
+    let id = id
+        .filter(|id| id != "-1")
+        .unwrap_or(GENERATED_ID.to_string());
     if container.file_values.contains_key("broker.id") {
         container.set("broker.id", &id, "KAFKA_BROKER_ID");
     }
     container.set("node.id", &id, "KAFKA_BROKER_ID");
-    let default_listeners = listeners_for_advertised(container).unwrap_or("PLAINTEXT://:9092".to_owned());
+    let default_listeners =
+        listeners_for_advertised(container).unwrap_or("PLAINTEXT://:9092".to_owned());
     let list = |key, default| container.get(key).unwrap_or(default).trim_end_matches(',');
     let listeners = format!(
         "{},{NAME}://localhost:0",
         list("listeners", default_listeners.as_str())
     );
-    let protocols = format!("{},{NAME}:PLAINTEXT", list(PROTOCOL_MAP, DEFAULT_PROTOCOL_MAP));
+    let protocols = format!(
+        "{},{NAME}:PLAINTEXT",
+        list(PROTOCOL_MAP, DEFAULT_PROTOCOL_MAP)
+    );
     container.set("listeners", &listeners, ORIGIN);
     container.set(PROTOCOL_MAP, &protocols, ORIGIN);
     container.set("process.roles", "broker,controller", ORIGIN);
     container.set("controller.listener.names", NAME, ORIGIN);
-    container.set("controller.quorum.voters", &format!("{id}@localhost:0"), ORIGIN);
+    container.set(
+        "controller.quorum.voters",
+        &format!("{id}@localhost:0"),
+        ORIGIN,
+    );
 }
 
-/// Returns listeners on the advertised ports, which are the default of Confluent's image but not of the others.
+/// Returns listeners on the advertised ports, which are the default of Confluent's image but not of
+/// the others.
 fn listeners_for_advertised(container: &Container) -> Option<String> {
     let mut variables = container.settings.variables.iter();
     let (.., advertised) = variables.find(|(name, ..)| name == "KAFKA_ADVERTISED_LISTENERS")?;
@@ -84,7 +96,8 @@ fn listeners_for_advertised(container: &Container) -> Option<String> {
     Some(Vec::from_iter(advertised.split(',').filter_map(listener)).join(","))
 }
 
-/// Translates the host and port settings that Apache Kafka 3.0 removed. They apply only if the listeners are not set.
+/// Translates the host and port settings that Apache Kafka 3.0 removed. They apply only if the
+/// listeners are not set.
 fn replace_host_and_port(container: &mut Container) {
     let listener = |host: Option<String>, port: Option<String>| {
         format!(
@@ -97,10 +110,15 @@ fn replace_host_and_port(container: &mut Container) {
     // A link to a container named `kafka` sets KAFKA_PORT to a URL.
     let port = port.filter(|port| !port.contains("://"));
     if container.get("advertised.listeners").is_none() {
-        let [own_host, own_port] = ["advertised.host.name", "advertised.port"].map(|key| container.take(key));
+        let [own_host, own_port] =
+            ["advertised.host.name", "advertised.port"].map(|key| container.take(key));
         if own_host.is_some() || own_port.is_some() {
             let advertised = listener(own_host.or(host.clone()), own_port.or(port.clone()));
-            container.set("advertised.listeners", &advertised, "KAFKA_ADVERTISED_HOST_NAME");
+            container.set(
+                "advertised.listeners",
+                &advertised,
+                "KAFKA_ADVERTISED_HOST_NAME",
+            );
         }
     }
     if container.get("listeners").is_none() && (host.is_some() || port.is_some()) {
@@ -110,7 +128,8 @@ fn replace_host_and_port(container: &mut Container) {
     }
 }
 
-/// Parses `KAFKA_CREATE_TOPICS` of wurstmeister's image. As in that image, an invalid entry does not prevent the start.
+/// Parses `KAFKA_CREATE_TOPICS` of wurstmeister's image. As in that image, an invalid entry does
+/// not prevent the start.
 fn take_topics(container: &mut Container) -> Vec<CreateTopic> {
     let separators = container
         .take("create.topics.separator")
@@ -205,7 +224,10 @@ mod tests {
 
     #[test]
     fn invalid_and_repeated_topics_are_skipped() {
-        let container = container(&[("KAFKA_CREATE_TOPICS", "a:2:1, b,a:3:1,\nc:1:1:compact")], &[]);
+        let container = container(
+            &[("KAFKA_CREATE_TOPICS", "a:2:1, b,a:3:1,\nc:1:1:compact")],
+            &[],
+        );
         let topics = container
             .topics
             .iter()

@@ -91,8 +91,14 @@ fn formatting_does_not_resume_beside_other_files() {
     for (name, text) in [
         ("b/.lock", ""),
         ("b/meta.properties.copy", META),
-        ("b/meta.properties", "version=1\nnode.id=2\ncluster.id=first\n"),
-        ("b/meta.properties", "version=0\nbroker.id=1\ncluster.id=first\n"),
+        (
+            "b/meta.properties",
+            "version=1\nnode.id=2\ncluster.id=first\n",
+        ),
+        (
+            "b/meta.properties",
+            "version=0\nbroker.id=1\ncluster.id=first\n",
+        ),
         ("a/__cluster_metadata-0/quorum-state", ""),
     ] {
         let root = after(&STEPS[..9]);

@@ -1,4 +1,5 @@
-//! Log directories at startup: checks whether they are formatted, and formats the directories of a new node if that is safe.
+//! Log directories at startup: checks whether they are formatted, and formats the directories of a
+//! new node if that is safe.
 
 use std::io;
 use std::net::IpAddr;
@@ -34,11 +35,16 @@ impl<'a> ConfigSource<'a> {
     }
 }
 
-/// Returns the cluster id with which startup formats the log directories; `None` if they are already formatted. Writes nothing.
+/// Returns the cluster id with which startup formats the log directories; `None` if they are
+/// already formatted. Writes nothing.
 ///
-/// Formatting requires that [`cluster_of`] succeeds, and that all directories are empty or have only the files of an interrupted
-/// format (decision 1). If the node has no configuration, the directories may contain other files, but no logs.
-pub(super) fn plan_format(config: &BrokerConfig, source: ConfigSource<'_>) -> Result<Option<String>> {
+/// Formatting requires that [`cluster_of`] succeeds, and that all directories are empty or have
+/// only the files of an interrupted format (decision 1). If the node has no configuration, the
+/// directories may contain other files, but no logs.
+pub(super) fn plan_format(
+    config: &BrokerConfig,
+    source: ConfigSource<'_>,
+) -> Result<Option<String>> {
     let directories = config::directories(config);
     if source
         .container()
@@ -47,18 +53,25 @@ pub(super) fn plan_format(config: &BrokerConfig, source: ConfigSource<'_>) -> Re
         claim::check_node(config)?;
     }
     let is_formatted = |dir: &&PathBuf| dir.join("meta.properties").exists();
-    // As in Apache Kafka, a formatted node treats a log directory that is a regular file as a failed disk.
+    // As in Apache Kafka, a formatted node treats a log directory that is a regular file as a
+    // failed disk.
     if !is_formatted(&&config.metadata_log_dir)
         && let Some(file) = directories.iter().find(|dir| dir.exists() && !dir.is_dir())
     {
         return Err(not_a_directory(config, file).into());
     }
-    let has_lost_file =
-        |dir: &&PathBuf| !is_formatted(dir) && dir.join(meta_copy::COPY_NAME).exists() && has_logs(dir);
-    if let Some(dir) = directories.iter().find(has_lost_file).map(|dir| dir.display()) {
+    let has_lost_file = |dir: &&PathBuf| {
+        !is_formatted(dir) && dir.join(meta_copy::COPY_NAME).exists() && has_logs(dir)
+    };
+    if let Some(dir) = directories
+        .iter()
+        .find(has_lost_file)
+        .map(|dir| dir.display())
+    {
         bail!(
-            "No `meta.properties` found in {dir}, but the directory contains logs. If the file was deleted by mistake, restore it: \
-             cp {dir}/{} {dir}/meta.properties. Otherwise run `ottla format`",
+            "No `meta.properties` found in {dir}, but the directory contains logs. If the file \
+             was deleted by mistake, restore it: cp {dir}/{} {dir}/meta.properties. Otherwise run \
+             `ottla format`",
             meta_copy::COPY_NAME
         );
     }
@@ -91,11 +104,13 @@ pub(super) fn plan_format(config: &BrokerConfig, source: ConfigSource<'_>) -> Re
     Ok(Some(cluster_id))
 }
 
-/// Returns the cluster id of the directory `formatted`, if formatting has stopped before the last directory and no node has run since.
+/// Returns the cluster id of the directory `formatted`, if formatting has stopped before the last
+/// directory and no node has run since.
 fn interrupted_format(config: &BrokerConfig, formatted: &Path) -> Option<String> {
     // The metadata log directory is formatted last.
     let is_incomplete = !config.metadata_log_dir.join("meta.properties").exists();
-    // A dedicated controller may run without writing to its data directories, so unused ones prove nothing.
+    // A dedicated controller may run without writing to its data directories, so unused ones prove
+    // nothing.
     if !is_incomplete || !config.is_broker || !are_new(&config::directories(config), true) {
         return None;
     }
@@ -114,7 +129,11 @@ pub(super) fn prepare_directories(config: &BrokerConfig, source: ConfigSource<'_
         config::directories(config),
         !matches!(source, ConfigSource::Nothing),
     );
-    let existing: Vec<PathBuf> = directories.iter().filter(|dir| dir.exists()).cloned().collect();
+    let existing: Vec<PathBuf> = directories
+        .iter()
+        .filter(|dir| dir.exists())
+        .cloned()
+        .collect();
     let defaults = FormatArguments::default();
     let arguments = source
         .container()
@@ -127,7 +146,8 @@ pub(super) fn prepare_directories(config: &BrokerConfig, source: ConfigSource<'_
         if may_lack_its_disk {
             warn!(
                 %directory,
-                "formatted an empty log directory. If it should contain data, stop the node and mount its disk"
+                "formatted an empty log directory. If it should contain data, stop the node and \
+                 mount its disk"
             )
         } else {
             info!(%directory, "created the log directory")
@@ -151,26 +171,28 @@ fn not_a_directory(config: &BrokerConfig, path: &Path) -> SettingError {
     config.locate(SettingError::new(key, why))
 }
 
-/// Fails if a formatted directory has a different cluster id than the one that the container's environment specifies.
+/// Fails if a formatted directory has a different cluster id than the one that the container's
+/// environment specifies.
 fn check_cluster_id(formatted: &Path, source: ConfigSource<'_>) -> Result<()> {
-    let (Some(expected), Ok(Some(meta))) = (cluster_id(source), MetaProperties::read(formatted)) else {
+    let (Some(expected), Ok(Some(meta))) = (cluster_id(source), MetaProperties::read(formatted))
+    else {
         return Ok(());
     };
     let found = meta.identity.cluster_id;
     ensure!(
         found == expected,
-        "CLUSTER_ID is {expected}, but {} belongs to cluster {found} (meta.properties). Set CLUSTER_ID to {found}, or mount the volume of \
-         cluster {expected}",
+        "CLUSTER_ID is {expected}, but {} belongs to cluster {found} (meta.properties). Set \
+         CLUSTER_ID to {found}, or mount the volume of cluster {expected}",
         formatted.display()
     );
     Ok(())
 }
 
-/// Returns the cluster id for a new node; `None` if it starts a new cluster. Fails if the node may belong to an existing
-/// cluster.
+/// Returns the cluster id for a new node; `None` if it starts a new cluster. Fails if the node may
+/// belong to an existing cluster.
 ///
-/// Quorum settings that list only this node do not prove that it is the only node: other brokers and controllers may
-/// have joined later.
+/// Quorum settings that list only this node do not prove that it is the only node: other brokers
+/// and controllers may have joined later.
 fn cluster_of<'a>(config: &BrokerConfig, source: ConfigSource<'a>) -> Result<Option<&'a str>> {
     let has_quorum_settings =
         !config.voters.is_empty() || config.is_set("controller.quorum.bootstrap.servers");
@@ -181,16 +203,20 @@ fn cluster_of<'a>(config: &BrokerConfig, source: ConfigSource<'a>) -> Result<Opt
     if config.is_controller && !has_quorum_settings && is_local {
         return Ok(cluster_id(source));
     }
-    const QUORUM_ADVICE: &str = "Name all controllers in KAFKA_CONTROLLER_QUORUM_VOTERS. For a dynamic quorum, set \
-        STORAGE_FORMAT_ARGS to --standalone on the first controller of a new cluster, and to \
-        --no-initial-controllers on the others";
+    const QUORUM_ADVICE: &str = "Name all controllers in KAFKA_CONTROLLER_QUORUM_VOTERS. For a \
+                                 dynamic quorum, set STORAGE_FORMAT_ARGS to --standalone on the \
+                                 first controller of a new cluster, and to \
+                                 --no-initial-controllers on the others";
     let what_to_do = match source {
         ConfigSource::Variables(container)
-            if config.is_controller && config.voters.is_empty() && !container.format.has_quorum_option() =>
+            if config.is_controller
+                && config.voters.is_empty()
+                && !container.format.has_quorum_option() =>
         {
             QUORUM_ADVICE.to_owned()
         }
-        // The images of Apache Kafka, Confluent and Bitnami format such a node automatically, and Compose files rely on that.
+        // The images of Apache Kafka, Confluent and Bitnami format such a node automatically, and
+        // Compose files rely on that.
         ConfigSource::Variables(container) => {
             let is_only_voter =
                 config.is_controller && (config.voters.len() == 1 || container.format.standalone);
@@ -202,7 +228,8 @@ fn cluster_of<'a>(config: &BrokerConfig, source: ConfigSource<'a>) -> Result<Opt
         ConfigSource::Nothing | ConfigSource::File(_) => format_advice(config, source),
     };
     bail!(
-        "No `meta.properties` found in the log dirs, and this node may belong to an existing cluster: is a disk not mounted? {what_to_do}"
+        "No `meta.properties` found in the log dirs, and this node may belong to an existing \
+         cluster: is a disk not mounted? {what_to_do}"
     )
 }
 
@@ -214,13 +241,16 @@ fn format_advice(config: &BrokerConfig, source: ConfigSource<'_>) -> String {
         ""
     };
     format!(
-        "To format a new disk: {command}, with the id that kafka-cluster.sh cluster-id prints or, for a new cluster, the same id \
-         from ottla random-uuid on each node{voters}"
+        "To format a new disk: {command}, with the id that kafka-cluster.sh cluster-id prints or, \
+         for a new cluster, the same id from ottla random-uuid on each node{voters}"
     )
 }
 
 fn is_loopback(host: &str) -> bool {
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+    host == "localhost"
+        || host
+            .parse::<IpAddr>()
+            .is_ok_and(|address| address.is_loopback())
 }
 
 fn cluster_id(source: ConfigSource<'_>) -> Option<&str> {
@@ -229,8 +259,8 @@ fn cluster_id(source: ConfigSource<'_>) -> Option<&str> {
 
 /// Returns whether the directories have never been used by a node.
 fn are_new(directories: &[PathBuf], must_be_empty: bool) -> bool {
-    // With several directories, an unreadable one may be a failed disk that holds data. With a single one, formatting
-    // reports the error.
+    // With several directories, an unreadable one may be a failed disk that holds data. With a
+    // single one, formatting reports the error.
     let are_readable = directories.len() == 1 || directories.iter().all(|dir| can_be_used(dir));
     let is_new = |dir: &PathBuf| {
         if must_be_empty {
@@ -255,17 +285,20 @@ fn has_logs(dir: &Path) -> bool {
     files.any(|file| matches!(FileKind::parse(file_name(&file)), Some((FileKind::Log, _))))
 }
 
-/// Returns whether the directory is empty, apart from the files of a new file system and the markers of a ZooKeeper claim.
+/// Returns whether the directory is empty, apart from the files of a new file system and the
+/// markers of a ZooKeeper claim.
 pub(super) fn is_empty(dir: &Path) -> bool {
     is_empty_except(dir, |_| false)
 }
 
 fn is_empty_except(dir: &Path, is_allowed: fn(&Path) -> bool) -> bool {
     const IGNORED: [&str; 3] = ["lost+found", claim::GRANTED_FILE, claim::REFUSED_FILE];
-    let is_ignored = |path: &Path| IGNORED.iter().any(|name| path.ends_with(name)) || is_allowed(path);
+    let is_ignored =
+        |path: &Path| IGNORED.iter().any(|name| path.ends_with(name)) || is_allowed(path);
     match std::fs::read_dir(dir) {
         Ok(mut entries) => entries.all(|entry| entry.is_ok_and(|entry| is_ignored(&entry.path()))),
-        // A missing directory counts as empty. So does an unreadable one: formatting it fails and reports the reason.
+        // A missing directory counts as empty. So does an unreadable one: formatting it fails and
+        // reports the reason.
         Err(error) => matches!(
             error.kind(),
             io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied
@@ -273,8 +306,8 @@ fn is_empty_except(dir: &Path, is_allowed: fn(&Path) -> bool) -> bool {
     }
 }
 
-/// Returns whether the directory is readable or does not exist yet. An unreadable directory is a failed disk, which
-/// does not prevent startup, because the other directories are still served.
+/// Returns whether the directory is readable or does not exist yet. An unreadable directory is a
+/// failed disk, which does not prevent startup, because the other directories are still served.
 fn can_be_used(dir: &Path) -> bool {
     match std::fs::read_dir(dir) {
         Ok(_) => true,
@@ -283,17 +316,20 @@ fn can_be_used(dir: &Path) -> bool {
 }
 
 fn not_empty(directories: &[PathBuf], source: ConfigSource<'_>) -> anyhow::Error {
-    let dirs: Vec<String> = directories.iter().map(|dir| dir.display().to_string()).collect();
+    let dirs: Vec<String> = directories
+        .iter()
+        .map(|dir| dir.display().to_string())
+        .collect();
     anyhow!(
-        "No `meta.properties` found in {}, and the directories are not empty. If these are the directories of a new node, \
-         format them first: {}",
+        "No `meta.properties` found in {}, and the directories are not empty. If these are the \
+         directories of a new node, format them first: {}",
         dirs.join(", "),
         format_command(source, "--cluster-id $(ottla random-uuid) --standalone")
     )
 }
 
-/// Returns the error for a node with both formatted and unformatted directories. If a disk is not mounted, formatting
-/// its mount point would replicate the data again from other nodes, or lose it.
+/// Returns the error for a node with both formatted and unformatted directories. If a disk is not
+/// mounted, formatting its mount point would replicate the data again from other nodes, or lose it.
 fn half_formatted(
     config: &BrokerConfig,
     formatted: &Path,
@@ -308,7 +344,8 @@ fn half_formatted(
         ""
     };
     anyhow!(
-        "No `meta.properties` found in {}, but in {}: is a disk not mounted? If it is a new disk, format it: {}",
+        "No `meta.properties` found in {}, but in {}: is a disk not mounted? If it is a new disk, \
+         format it: {}",
         missing.display(),
         formatted.display(),
         format_command(
@@ -318,8 +355,8 @@ fn half_formatted(
     )
 }
 
-/// Returns the `ottla format` command line for this node. The command needs a configuration file, so a placeholder name
-/// is used if the node has none.
+/// Returns the `ottla format` command line for this node. The command needs a configuration file,
+/// so a placeholder name is used if the node has none.
 fn format_command(source: ConfigSource<'_>, arguments: &str) -> String {
     let file = match source {
         ConfigSource::File(file) => file,
@@ -328,9 +365,12 @@ fn format_command(source: ConfigSource<'_>, arguments: &str) -> String {
     let command = format!("ottla format --config {} {arguments}", file.display());
     match source {
         ConfigSource::File(_) => command,
-        ConfigSource::Nothing => format!("{command} (with the settings of this node in server.properties)"),
+        ConfigSource::Nothing => {
+            format!("{command} (with the settings of this node in server.properties)")
+        }
         ConfigSource::Variables(_) => format!(
-            "{command} (in a container with the same volumes and a mounted server.properties that has the settings of this node)"
+            "{command} (in a container with the same volumes and a mounted server.properties that \
+             has the settings of this node)"
         ),
     }
 }
@@ -409,7 +449,10 @@ mod tests {
                 ("controller.quorum.bootstrap.servers", "localhost:9093"),
                 &all[..],
             ),
-            (("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093"), &all[..]),
+            (
+                ("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093"),
+                &all[..],
+            ),
             (
                 ("controller.quorum.voters", "1@localhost:9093,2@b:9093"),
                 &all[..3],
@@ -419,7 +462,10 @@ mod tests {
             let config = load(&[("log.dirs", &dirs), setting]);
             for source in sources {
                 let refusal = error(&config, *source);
-                assert!(refusal.contains("may belong to an existing cluster"), "{refusal}");
+                assert!(
+                    refusal.contains("may belong to an existing cluster"),
+                    "{refusal}"
+                );
             }
         }
         assert!(is_empty(root.path()));
@@ -438,7 +484,10 @@ mod tests {
         std::fs::create_dir(root.path().join("t-0")).expect("a directory");
         std::fs::write(root.path().join("t-0/00000000000000000000.log"), "").expect("a file");
         let refusal = error(&config, ConfigSource::Nothing);
-        assert!(refusal.contains("the directories are not empty"), "{refusal}");
+        assert!(
+            refusal.contains("the directories are not empty"),
+            "{refusal}"
+        );
     }
 
     #[test]
@@ -446,7 +495,8 @@ mod tests {
         let root = tempfile::tempdir().expect("a directory");
         let (old, new) = (root.path().join("old"), root.path().join("new"));
         let file = ConfigSource::File(Path::new("server.properties"));
-        prepare_directories(&load(&[("log.dirs", &old.display().to_string())]), file).expect("formatted");
+        prepare_directories(&load(&[("log.dirs", &old.display().to_string())]), file)
+            .expect("formatted");
         let id = MetaProperties::read(&old)
             .expect("read")
             .expect("there")
@@ -456,7 +506,10 @@ mod tests {
         let both = load(&[("log.dirs", &format!("{},{}", old.display(), new.display()))]);
         let refusal = error(&both, file);
         assert!(refusal.contains("is a disk not mounted?"), "{refusal}");
-        assert!(refusal.contains(&format!("--cluster-id {id} ")), "{refusal}");
+        assert!(
+            refusal.contains(&format!("--cluster-id {id} ")),
+            "{refusal}"
+        );
         assert!(!new.join("meta.properties").exists());
     }
 
@@ -472,8 +525,8 @@ mod tests {
             ("log.dirs", &dirs),
             ("controller.quorum.bootstrap.servers", "a:9093,b:9093"),
         ]);
-        // A single bootstrap controller on another host is also rejected, because three nodes with this setting would
-        // otherwise form three clusters.
+        // A single bootstrap controller on another host is also rejected, because three nodes with
+        // this setting would otherwise form three clusters.
         let other = load(&[
             ("log.dirs", &dirs),
             ("controller.quorum.bootstrap.servers", "a:9093"),
@@ -481,7 +534,10 @@ mod tests {
         let source = variables(Some("id-from-a-variable"));
         for others in [others, other] {
             let refusal = error(&others, source);
-            assert!(refusal.contains("KAFKA_CONTROLLER_QUORUM_VOTERS"), "{refusal}");
+            assert!(
+                refusal.contains("KAFKA_CONTROLLER_QUORUM_VOTERS"),
+                "{refusal}"
+            );
         }
         prepare_directories(&static_voters, source).expect("formatted");
         let meta = MetaProperties::read(Path::new(&dirs))
@@ -498,7 +554,10 @@ mod tests {
         let config = load(&[("log.dirs", &path.display().to_string())]);
         let refusal = error(&config, ConfigSource::Nothing);
         assert!(refusal.contains("log.dirs: "), "{refusal}");
-        assert!(refusal.contains("data is a file, not a directory"), "{refusal}");
+        assert!(
+            refusal.contains("data is a file, not a directory"),
+            "{refusal}"
+        );
     }
 
     #[test]
@@ -509,7 +568,8 @@ mod tests {
         prepare_directories(&config, variables(Some("first"))).expect("the same cluster");
         let refusal = error(&config, variables(Some("second")));
         assert!(
-            refusal.contains("CLUSTER_ID is second") && refusal.contains("belongs to cluster first"),
+            refusal.contains("CLUSTER_ID is second")
+                && refusal.contains("belongs to cluster first"),
             "{refusal}"
         );
     }
@@ -518,12 +578,18 @@ mod tests {
     fn an_invalid_file_is_not_taken_for_that_of_another_cluster() {
         let root = tempfile::tempdir().expect("a directory");
         let config = load(&[("log.dirs", &root.path().display().to_string())]);
-        let (source, path) = (variables(Some("first")), root.path().join("meta.properties"));
+        let (source, path) = (
+            variables(Some("first")),
+            root.path().join("meta.properties"),
+        );
         prepare_directories(&config, source).expect("formatted");
         meta_copy::save(root.path());
         let text = std::fs::read_to_string(&path).expect("a file");
         std::fs::write(&path, text.replace("cluster.id", "cluster.ie")).expect("a file");
-        assert_eq!(plan_format(&config, source).expect("the same cluster"), None);
+        assert_eq!(
+            plan_format(&config, source).expect("the same cluster"),
+            None
+        );
         let refusal = meta_copy::check(&config, root.path())
             .expect_err("a refusal")
             .to_string();

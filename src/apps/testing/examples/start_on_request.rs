@@ -1,4 +1,5 @@
-//! Starts a new broker for each line of input, and prints its address. `benches/test_brokers` measures this program.
+//! Starts a new broker for each line of input, and prints its address. `benches/test_brokers`
+//! measures this program.
 
 use std::error::Error;
 use std::io;

@@ -40,7 +40,11 @@ pub async fn alter(client: &Client, entities: &Entities, changes: &Changes) -> R
     Ok(())
 }
 
-async fn alter_resource(client: &Client, resource: &ConfigResource, changes: &Changes) -> Result<(), Stop> {
+async fn alter_resource(
+    client: &Client,
+    resource: &ConfigResource,
+    changes: &Changes,
+) -> Result<(), Stop> {
     if resource.kind == ResourceKind::BrokerLogger {
         let loggers = client.describe_configs(resource).await?;
         let is_unknown = |key: &&str| loggers.iter().all(|logger| logger.name != *key);
@@ -58,8 +62,8 @@ async fn alter_resource(client: &Client, resource: &ConfigResource, changes: &Ch
     Ok(client.alter_configs(resource, &changes, false).await?)
 }
 
-/// Returns whether the changes are SCRAM credentials. Fails if the entities cannot have one of the configs, or if
-/// credentials and quotas are mixed.
+/// Returns whether the changes are SCRAM credentials. Fails if the entities cannot have one of the
+/// configs, or if credentials and quotas are mixed.
 fn changes_users(entities: &Entities, changes: &Changes) -> Result<bool, Stop> {
     let quotas: &[&str] = if entities.has_type(EntityType::Ip) {
         &[IP_QUOTA]
@@ -67,7 +71,8 @@ fn changes_users(entities: &Entities, changes: &Changes) -> Result<bool, Stop> {
         &CLIENT_QUOTAS
     };
     let can_log_in = entities.types == [EntityType::User];
-    let (known, others): (Vec<&str>, Vec<&str>) = changes.keys().partition(|key| quotas.contains(key));
+    let (known, others): (Vec<&str>, Vec<&str>) =
+        changes.keys().partition(|key| quotas.contains(key));
     match others
         .iter()
         .find(|key| !can_log_in || Mechanism::parse(key).is_none())
@@ -83,7 +88,9 @@ fn changes_users(entities: &Entities, changes: &Changes) -> Result<bool, Stop> {
             },
         ))),
         None if others.is_empty() => Ok(false),
-        None if !known.is_empty() => Err(Stop::failed("Change quotas and SCRAM credentials separately")),
+        None if !known.is_empty() => Err(Stop::failed(
+            "Change quotas and SCRAM credentials separately",
+        )),
         None if entities.names.iter().any(String::is_empty) => Err(Stop::failed(
             "There are no default SCRAM credentials. Specify a user.",
         )),
@@ -92,7 +99,10 @@ fn changes_users(entities: &Entities, changes: &Changes) -> Result<bool, Stop> {
 }
 
 async fn alter_user(client: &Client, user: &str, changes: &Changes) -> Result<(), Stop> {
-    let deleted = changes.deleted.iter().filter_map(|key| Mechanism::parse(key));
+    let deleted = changes
+        .deleted
+        .iter()
+        .filter_map(|key| Mechanism::parse(key));
     let mut scram_changes: Vec<_> = deleted.map(ScramChange::Delete).collect();
     for (key, value) in &changes.set {
         scram_changes.extend(
@@ -104,7 +114,8 @@ async fn alter_user(client: &Client, user: &str, changes: &Changes) -> Result<()
     Ok(client.alter_scram_user(user, &scram_changes).await?)
 }
 
-/// Parses `iterations=8192,password=secret`. The iterations are optional, and -1 stands for the default.
+/// Parses `iterations=8192,password=secret`. The iterations are optional, and -1 stands for the
+/// default.
 fn credential(mechanism: Mechanism, text: &str) -> Result<ScramChange, Stop> {
     let invalid = || {
         let name = mechanism.name();
@@ -151,8 +162,11 @@ async fn alter_quotas(client: &Client, entities: &Entities, changes: &Changes) -
     if !missing.is_empty() {
         bail!("Invalid config(s): {}", missing.join(","));
     }
-    let mut limits: Vec<(String, Option<f64>)> =
-        changes.deleted.iter().map(|key| (key.clone(), None)).collect();
+    let mut limits: Vec<(String, Option<f64>)> = changes
+        .deleted
+        .iter()
+        .map(|key| (key.clone(), None))
+        .collect();
     for (key, value) in &changes.set {
         let invalid = |_| {
             Stop::Failed(format!(
@@ -168,5 +182,7 @@ async fn alter_quotas(client: &Client, entities: &Entities, changes: &Changes) -
             Some(name.clone()).filter(|name| !name.is_empty()),
         ))
     });
-    Ok(client.alter_quotas(&parts.collect(), &limits, false).await?)
+    Ok(client
+        .alter_quotas(&parts.collect(), &limits, false)
+        .await?)
 }

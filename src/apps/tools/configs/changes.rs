@@ -14,13 +14,17 @@ pub struct Changes {
 
 impl Changes {
     pub fn new(options: &Options) -> Result<Self, Stop> {
-        let set = match (options.value("add-config"), options.value("add-config-file")) {
+        let set = match (
+            options.value("add-config"),
+            options.value("add-config-file"),
+        ) {
             (Some(_), Some(_)) => {
                 bail!("--add-config and --add-config-file exclude each other");
             }
             (Some(text), None) => parse(text)?,
             (None, Some(path)) => {
-                let bytes = std::fs::read(path).map_err(|error| Stop::Failed(format!("{path}: {error}")))?;
+                let bytes = std::fs::read(path)
+                    .map_err(|error| Stop::Failed(format!("{path}: {error}")))?;
                 let entries = properties::parse(&properties::latin1(&bytes));
                 let entries = entries.map_err(|error| Stop::Failed(format!("{path}: {error}")))?;
                 entries
@@ -30,14 +34,18 @@ impl Changes {
             }
             (None, None) if options.has("delete-config") => BTreeMap::new(),
             (None, None) => {
-                bail!("Specify the changes with --add-config, --add-config-file or --delete-config");
+                bail!(
+                    "Specify the changes with --add-config, --add-config-file or --delete-config"
+                );
             }
         };
         let is_legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '$' | '.' | '_' | '-');
         if let Some(key) = set.keys().find(|key| !key.chars().all(is_legal)) {
             bail!("Invalid character found for config key: {key}");
         }
-        let deleted = options.values("delete-config").flat_map(|keys| keys.split(','));
+        let deleted = options
+            .values("delete-config")
+            .flat_map(|keys| keys.split(','));
         let deleted = deleted
             .map(|key| key.trim().to_owned())
             .filter(|key| !key.is_empty());
@@ -52,7 +60,8 @@ impl Changes {
     }
 }
 
-/// Parses `key=value,key=[value,value]`. As in Kafka's tool, all brackets are removed, even in the middle of a value.
+/// Parses `key=value,key=[value,value]`. As in Kafka's tool, all brackets are removed, even in the
+/// middle of a value.
 fn parse(text: &str) -> Result<BTreeMap<String, String>, Stop> {
     // Java's `split` drops empty items at the end.
     let text = text.trim_end_matches(',');
@@ -63,7 +72,8 @@ fn parse(text: &str) -> Result<BTreeMap<String, String>, Stop> {
         )),
         // The item may be the part of a password after a comma, so the message does not quote it.
         _ => Err(Stop::Failed(format!(
-            "Invalid entity config in item {number}: expected key=value, or key=[value,value] for a value with commas"
+            "Invalid entity config in item {number}: expected key=value, or key=[value,value] for \
+             a value with commas"
         ))),
     };
     split_outside_brackets(text, ',')
@@ -92,7 +102,9 @@ mod tests {
         let expected = [("a", "1"), ("b", "x,y=z"), ("c", "")];
         assert_eq!(
             parsed,
-            expected.map(|(key, value)| (key.into(), value.into())).into()
+            expected
+                .map(|(key, value)| (key.into(), value.into()))
+                .into()
         );
         for invalid in ["", "a", "a=b=c", "a=1,,b=2"] {
             assert!(parse(invalid).is_err(), "{invalid}");

@@ -83,7 +83,8 @@ async fn describe_resources(
         let mut configs = client.describe_public_configs(&resource).await?;
         configs.sort_by(|a, b| a.name.cmp(&b.name));
         let source = dynamic_source(&resource);
-        let is_shown = |config: &&ConfigEntry| all || source.is_none_or(|source| config.source == source);
+        let is_shown =
+            |config: &&ConfigEntry| all || source.is_none_or(|source| config.source == source);
         for config in configs.iter().filter(is_shown) {
             println!("  {}", terminal::name(line(config)));
         }
@@ -94,25 +95,39 @@ async fn describe_resources(
 async fn exists(client: &Client, kind: ResourceKind, name: &str) -> Result<bool, Stop> {
     Ok(match kind {
         ResourceKind::Topic => {
-            let topics = client.retry(|| async { client.topics(&[name]).await }).await?;
+            let topics = client
+                .retry(|| async { client.topics(&[name]).await })
+                .await?;
             topics.iter().any(|(_, topic)| topic.is_ok())
         }
         ResourceKind::Broker | ResourceKind::BrokerLogger => {
-            name.is_empty() || client.cluster().nodes.keys().any(|id| id.to_string() == name)
+            name.is_empty()
+                || client
+                    .cluster()
+                    .nodes
+                    .keys()
+                    .any(|id| id.to_string() == name)
         }
-        ResourceKind::ClientMetrics => subscriptions(client).await?.iter().any(|known| known == name),
+        ResourceKind::ClientMetrics => subscriptions(client)
+            .await?
+            .iter()
+            .any(|known| known == name),
         ResourceKind::Group => match configured_groups(client).await? {
             Some(groups) => {
                 groups.iter().any(|group| group == name)
-                    || client.list_groups().await?.iter().any(|group| group.id == name)
+                    || client
+                        .list_groups()
+                        .await?
+                        .iter()
+                        .any(|group| group.id == name)
             }
             None => true,
         },
     })
 }
 
-/// Returns the names of all resources of a kind. For brokers, the list includes the empty name, which denotes the cluster-wide
-/// default.
+/// Returns the names of all resources of a kind. For brokers, the list includes the empty name,
+/// which denotes the cluster-wide default.
 async fn resource_names(client: &Client, kind: ResourceKind) -> Result<Vec<String>, Stop> {
     Ok(match kind {
         ResourceKind::Topic => {
@@ -126,7 +141,11 @@ async fn resource_names(client: &Client, kind: ResourceKind) -> Result<Vec<Strin
         }
         ResourceKind::ClientMetrics => subscriptions(client).await?,
         ResourceKind::Group => {
-            let groups = client.list_groups().await?.into_iter().map(|group| group.id);
+            let groups = client
+                .list_groups()
+                .await?
+                .into_iter()
+                .map(|group| group.id);
             let mut groups: BTreeSet<String> = groups.collect();
             groups.extend(configured_groups(client).await?.into_iter().flatten());
             groups.into_iter().collect()
@@ -142,7 +161,8 @@ pub async fn subscriptions(client: &Client) -> Result<Vec<String>, Stop> {
     })
 }
 
-/// Returns the groups that have configs, or `None` if the cluster cannot list them or the user is not authorized to.
+/// Returns the groups that have configs, or `None` if the cluster cannot list them or the user is
+/// not authorized to.
 async fn configured_groups(client: &Client) -> Result<Option<Vec<String>>, Stop> {
     match client.config_resources(ResourceKind::Group).await {
         Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => Ok(None),
@@ -150,8 +170,8 @@ async fn configured_groups(client: &Client) -> Result<Option<Vec<String>>, Stop>
     }
 }
 
-/// Returns the config source that marks a value as set on this resource. `None` for broker loggers, whose levels are
-/// not filtered by source.
+/// Returns the config source that marks a value as set on this resource. `None` for broker loggers,
+/// whose levels are not filtered by source.
 fn dynamic_source(resource: &ConfigResource) -> Option<ConfigSource> {
     match resource.kind {
         ResourceKind::Topic => Some(ConfigSource::Topic),
@@ -204,15 +224,17 @@ async fn print_users(client: &Client, entities: &Entities) -> Result<(), Stop> {
         match credentials {
             Ok(credentials) => {
                 let credentials = credentials.iter();
-                let credentials = credentials
-                    .map(|(mechanism, iterations)| format!("{}=iterations={iterations}", mechanism.name()));
+                let credentials = credentials.map(|(mechanism, iterations)| {
+                    format!("{}=iterations={iterations}", mechanism.name())
+                });
                 let credentials = join(credentials, ", ");
                 println!("SCRAM credential configs for user-principal '{user}' are {credentials}");
             }
             Err(error) => {
                 let exception = error.exception();
                 println!(
-                    "Error retrieving SCRAM credential configs for user-principal '{user}': {exception}: {error}"
+                    "Error retrieving SCRAM credential configs for user-principal '{user}': \
+                     {exception}: {error}"
                 );
             }
         }

@@ -22,8 +22,8 @@ pub enum EntityType {
 
 use EntityType::{Broker, BrokerLogger, Client, ClientMetrics, Group, Ip, Topic, User};
 
-/// For each entity type: its `--entity-type` value, the option that selects one entity, and the option that selects the
-/// default entity.
+/// For each entity type: its `--entity-type` value, the option that selects one entity, and the
+/// option that selects the default entity.
 const TYPES: [(EntityType, &str, &str, Option<&str>); 8] = [
     (Topic, "topics", "topic", None),
     (Client, "clients", "client", Some("client-defaults")),
@@ -35,8 +35,8 @@ const TYPES: [(EntityType, &str, &str, Option<&str>); 8] = [
     (Group, "groups", "group", None),
 ];
 
-/// Types and names, in the order in which Kafka's tool uses them. There can be fewer names than types, and the default
-/// entity has an empty name.
+/// Types and names, in the order in which Kafka's tool uses them. There can be fewer names than
+/// types, and the default entity has an empty name.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Entities {
     pub types: Vec<EntityType>,
@@ -82,7 +82,12 @@ impl Entities {
         for value in options.values("entity-type") {
             let row = TYPES.iter().find(|(_, name, ..)| *name == value);
             let names = || TYPES.map(|(_, name, ..)| name).join(", ");
-            let unknown = || Stop::Failed(format!("Invalid entity type {value}: must be one of {}", names()));
+            let unknown = || {
+                Stop::Failed(format!(
+                    "Invalid entity type {value}: must be one of {}",
+                    names()
+                ))
+            };
             types.push(row.ok_or_else(unknown)?.0);
         }
         let names = options.given().filter_map(|(option, value)| match option {
@@ -105,7 +110,8 @@ impl Entities {
         }
         if is_generic && types.len() > before {
             bail!(
-                "--entity-type, --entity-name and --entity-default cannot be combined with options such as --topic"
+                "--entity-type, --entity-name and --entity-default cannot be combined with \
+                 options such as --topic"
             );
         }
         let entities = Self { types, names };
@@ -123,7 +129,9 @@ impl Entities {
             }
         }
         for name in self.names.iter().filter(|name| !name.is_empty()) {
-            if (self.has_type(Broker) || self.has_type(BrokerLogger)) && name.parse::<i32>().is_err() {
+            if (self.has_type(Broker) || self.has_type(BrokerLogger))
+                && name.parse::<i32>().is_err()
+            {
                 bail!("The id of a broker must be a number: {name}");
             }
             if self.has_type(Ip) && (name.as_str(), 0).to_socket_addrs().is_err() {
@@ -159,7 +167,9 @@ impl Entities {
     }
 
     fn can_have_default(&self) -> bool {
-        [User, Client, Broker, Ip].iter().any(|kind| self.has_type(*kind))
+        [User, Client, Broker, Ip]
+            .iter()
+            .any(|kind| self.has_type(*kind))
     }
 
     pub fn plurals(&self) -> String {

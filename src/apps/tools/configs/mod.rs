@@ -1,4 +1,5 @@
-//! `kafka-configs`: configs of topics, brokers, groups and client metrics, quotas, and SCRAM credentials of users.
+//! `kafka-configs`: configs of topics, brokers, groups and client metrics, quotas, and SCRAM
+//! credentials of users.
 
 mod alter;
 mod changes;
@@ -12,18 +13,20 @@ use entities::Entities;
 use super::connect::{CONTROLLER, SERVER, block_on, connect};
 use super::{Options, Stop};
 
-const DESCRIPTION: &str = "Describes and changes the configs of topics, brokers, broker loggers, groups and \
-    client metrics, the quotas of users, clients and IP addresses, and the SCRAM credentials of users.";
+const DESCRIPTION: &str = "Describes and changes the configs of topics, brokers, broker loggers, \
+                           groups and client metrics, the quotas of users, clients and IP \
+                           addresses, and the SCRAM credentials of users.";
 
 const OPTIONS: &str = "\
 --describe                    Print the configs that were changed.
 --alter                       Change configs.
 --all                         With --describe: print all configs, also those with default values.
---entity-type <TYPE>          topics, brokers, broker-loggers, users, clients, ips, groups or client-metrics; or \
-                              both users and clients.
+--entity-type <TYPE>          topics, brokers, broker-loggers, users, clients, ips, groups or \
+                       client-metrics; or both users and clients.
 --entity-name <NAME>          Name of the topic, id of the broker, and so on.
 --entity-default              All users, clients, brokers or ips without a value of their own.
---add-config <KEY=VALUE,...>  Configs to set. A value with commas is put in square brackets: k=[a,b].
+--add-config <KEY=VALUE,...>  Configs to set. A value with commas is put in square brackets: \
+                       k=[a,b].
 --add-config-file <FILE>      Properties file with the configs to set.
 --delete-config <KEY,...>     Configs to reset to their defaults.
 --topic <NAME>                The topic.
@@ -46,7 +49,10 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let options = Options::parse(DESCRIPTION, &[SERVER, CONTROLLER, OPTIONS], arguments)?;
     options.exactly_one(&["alter", "describe"])?;
     options.exclude("describe", &["add-config", "delete-config"])?;
-    for (name, _) in options.given().filter(|(name, _)| !REPEATABLE.contains(name)) {
+    for (name, _) in options
+        .given()
+        .filter(|(name, _)| !REPEATABLE.contains(name))
+    {
         if options.values(name).nth(1).is_some() {
             return Err(options.usage(format!("Option {name} can only be given once")));
         }

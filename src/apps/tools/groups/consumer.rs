@@ -9,8 +9,8 @@ use ottla_client::{Client, ClientError, GroupKind, GroupState, ListedGroup, Part
 use crate::connect::{BOOTSTRAP_SERVER, SERVER, block_on};
 use crate::groups::reset::{self, CURRENT_AND_EXPORT, POSITIONS, Plan, RELATIVE_POSITIONS};
 use crate::groups::{
-    self, Deletions, check_describe, connect, delete, describe, filter, number, print_deleted, print_error,
-    report, requires, rethrown,
+    self, Deletions, check_describe, connect, delete, describe, filter, number, print_deleted,
+    print_error, report, requires, rethrown,
 };
 use crate::table::{Table, or_dash};
 use crate::{Options, Stop};
@@ -68,7 +68,8 @@ fn check_options(options: &Options) -> Result<(), Stop> {
         reset::check_options(options)?;
         if !options.has("dry-run") && !options.has("execute") {
             eprintln!(
-                "WARN: only showing the new offsets. Use --execute to change them, or --dry-run to hide this."
+                "WARN: only showing the new offsets. Use --execute to change them, or --dry-run \
+                 to hide this."
             );
         }
     }
@@ -97,7 +98,10 @@ async fn act(options: &Options) -> Result<(), Stop> {
     if options.has("describe") {
         describe::describe(&client, options, &groups).await
     } else if options.has("delete") {
-        print_deleted("consumer", &delete(&client, &groups, Deletions::new()).await?);
+        print_deleted(
+            "consumer",
+            &delete(&client, &groups, Deletions::new()).await?,
+        );
         Ok(())
     } else if options.has("reset-offsets") {
         reset(&client, options, &groups).await
@@ -119,7 +123,10 @@ fn validate_regex(regex: &str) {
 async fn consumer_groups(client: &Client) -> Result<Vec<ListedGroup>, ClientError> {
     let mut groups = client.list_groups().await?;
     groups.retain(|group| {
-        let is_kind = matches!(group.kind, None | Some(GroupKind::Classic | GroupKind::Consumer));
+        let is_kind = matches!(
+            group.kind,
+            None | Some(GroupKind::Classic | GroupKind::Consumer)
+        );
         is_kind && matches!(&*group.protocol, "" | "consumer")
     });
     Ok(groups)
@@ -128,7 +135,8 @@ async fn consumer_groups(client: &Client) -> Result<Vec<ListedGroup>, ClientErro
 async fn list(client: &Client, options: &Options) -> Result<(), Stop> {
     let (has_type, has_state) = (options.has("type"), options.has("state"));
     let types = filter(options, "type", |name| {
-        GroupKind::parse(name).filter(|kind| matches!(kind, GroupKind::Classic | GroupKind::Consumer))
+        GroupKind::parse(name)
+            .filter(|kind| matches!(kind, GroupKind::Classic | GroupKind::Consumer))
     })?;
     let states = filter(options, "state", |name| {
         Some(GroupState::parse(name)).filter(|state| STATES.contains(state))
@@ -147,9 +155,13 @@ async fn list(client: &Client, options: &Options) -> Result<(), Stop> {
     });
     let longest = groups.iter().map(|group| group.id.chars().count()).max();
     let mut table = Table::new(&groups);
-    table.fixed("GROUP", longest.unwrap_or(0).max(15) + 10, |group| &group.id);
+    table.fixed("GROUP", longest.unwrap_or(0).max(15) + 10, |group| {
+        &group.id
+    });
     if has_type {
-        table.fixed("TYPE", 20, |group| group.kind.map_or("Unknown", GroupKind::name));
+        table.fixed("TYPE", 20, |group| {
+            group.kind.map_or("Unknown", GroupKind::name)
+        });
     }
     if has_state {
         table.fixed("STATE", 20, |group| {
@@ -182,7 +194,9 @@ async fn reset(client: &Client, options: &Options, groups: &[&str]) -> Result<()
         } else if options.has("from-file") {
             Vec::new()
         } else {
-            return Err(options.usage("--reset-offsets requires --topic, --all-topics or --from-file"));
+            return Err(
+                options.usage("--reset-offsets requires --topic, --all-topics or --from-file")
+            );
         };
         let offsets = reset::new_offsets(client, options, &id, &partitions, &committed).await?;
         if options.has("execute") {
@@ -215,7 +229,8 @@ pub async fn delete_topic_offsets(
     print_deleted_offsets(client, group, &partitions, results).await
 }
 
-/// Deletes offsets and prints the result for each partition. `results` contains earlier topic-level errors, under partition -1.
+/// Deletes offsets and prints the result for each partition. `results` contains earlier topic-level
+/// errors, under partition -1.
 pub async fn print_deleted_offsets(
     client: &Client,
     group: &str,

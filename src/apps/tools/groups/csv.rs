@@ -20,7 +20,8 @@ pub fn parse(line: &str) -> Vec<String> {
     cells
 }
 
-/// Quotes a value under the same conditions as Apache Kafka's tools: if it is long or contains a character below `-` in ASCII.
+/// Quotes a value under the same conditions as Apache Kafka's tools: if it is long or contains a
+/// character below `-` in ASCII.
 pub fn quote(value: &str) -> String {
     if value.chars().count() > UNQUOTED_MAX || value.contains(|character| character < '-') {
         format!("\"{}\"", value.replace('"', "\"\""))
@@ -41,7 +42,11 @@ mod tests {
             "say \"hi\"",
             "a-name-with-more-than-24-characters",
         ] {
-            assert_eq!(parse(&format!("{},1", quote(value))), [value, "1"], "{value}");
+            assert_eq!(
+                parse(&format!("{},1", quote(value))),
+                [value, "1"],
+                "{value}"
+            );
         }
         assert_eq!(quote("orders"), "orders");
     }

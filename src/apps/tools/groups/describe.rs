@@ -1,4 +1,5 @@
-//! `--describe` of the group tools: the state of groups of any type, and the offsets and members of consumer groups.
+//! `--describe` of the group tools: the state of groups of any type, and the offsets and members of
+//! consumer groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +25,9 @@ pub async fn describe(client: &Client, options: &Options, ids: &[&str]) -> Resul
     }
     let is_verbose = options.has("verbose");
     if options.has("members") {
-        groups.iter().for_each(|group| print_members(group, is_verbose));
+        groups
+            .iter()
+            .for_each(|group| print_members(group, is_verbose));
     } else if options.has("state") {
         for group in groups.iter().filter(|group| explain_state(group)) {
             println!("\n{}", state_table(group, is_verbose));
@@ -35,7 +38,8 @@ pub async fn describe(client: &Client, options: &Options, ids: &[&str]) -> Resul
     Ok(())
 }
 
-/// Prints a notice if the group is empty, rebalancing or does not exist. Returns whether the group exists.
+/// Prints a notice if the group is empty, rebalancing or does not exist. Returns whether the group
+/// exists.
 pub fn explain_state(group: &Group) -> bool {
     let kind = match group.kind {
         GroupKind::Classic => GroupKind::Consumer,
@@ -71,7 +75,10 @@ pub fn state_table(group: &Group, is_verbose: bool) -> String {
         } else {
             "  "
         };
-        format!("{}:{}{space}({})", node.address.host, node.address.port, node.id)
+        format!(
+            "{}:{}{space}({})",
+            node.address.host, node.address.port, node.id
+        )
     });
     if matches!(group.kind, GroupKind::Classic | GroupKind::Consumer) {
         let assignor = Some(&group.assignor).filter(|assignor| !assignor.is_empty());
@@ -129,8 +136,12 @@ async fn print_offsets(client: &Client, groups: &[Group], is_verbose: bool) -> R
             );
         }
         let assigned: BTreeSet<&TopicPartition> = rows.iter().map(|row| row.partition).collect();
-        let others = committed.keys().filter(|partition| !assigned.contains(partition));
-        let others: Vec<OffsetRow<'_>> = others.map(|partition| offset_row(partition, None)).collect();
+        let others = committed
+            .keys()
+            .filter(|partition| !assigned.contains(partition));
+        let others: Vec<OffsetRow<'_>> = others
+            .map(|partition| offset_row(partition, None))
+            .collect();
         rows.extend(others);
         if explain_state(group) && !rows.is_empty() {
             println!("\n{}", offset_table(&group.id, &rows, is_verbose));
@@ -158,7 +169,9 @@ fn offset_table(group: &str, rows: &[OffsetRow<'_>], is_verbose: bool) -> String
     table.column("CONSUMER-ID", 15, |row| {
         or_dash(row.member.map(|member| &member.id))
     });
-    table.column("HOST", 15, |row| or_dash(row.member.map(|member| &member.host)));
+    table.column("HOST", 15, |row| {
+        or_dash(row.member.map(|member| &member.host))
+    });
     table.fixed("CLIENT-ID", 0, |row| {
         or_dash(row.member.map(|member| &member.client_id))
     });
@@ -184,7 +197,9 @@ fn print_members(group: &Group, is_verbose: bool) {
     table.fixed("#PARTITIONS", 15, |member| member.assignment.len());
     if is_verbose {
         table.fixed("CURRENT-EPOCH", 15, |member| or_dash(member.epoch));
-        table.column("CURRENT-ASSIGNMENT", 20, |member| assignment(&member.assignment));
+        table.column("CURRENT-ASSIGNMENT", 20, |member| {
+            assignment(&member.assignment)
+        });
         table.fixed("TARGET-EPOCH", 15, |_| or_dash(group.assignment_epoch));
         table.column("TARGET-ASSIGNMENT", 20, |member| {
             assignment(member.target.as_deref().unwrap_or_default())

@@ -19,16 +19,18 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     options.required(BOOTSTRAP_SERVER)?;
     options.exactly_one(&["list"])?;
     let kind = match options.value("group-type") {
-        Some(name) => {
-            Some(GroupKind::parse(name).ok_or_else(|| Stop::Failed(format!("unknown group type {name}")))?)
-        }
+        Some(name) => Some(
+            GroupKind::parse(name)
+                .ok_or_else(|| Stop::Failed(format!("unknown group type {name}")))?,
+        ),
         None => None,
     };
     options.exclude("consumer", &["group-type", "protocol", "share", "streams"])?;
     options.exclude("share", &["group-type", "protocol", "streams"])?;
     options.exclude("streams", &["group-type", "protocol"])?;
     let result = block_on(async { Ok(connect(&options).await?.list_groups().await?) });
-    let mut groups = result.map_err(|stop| stop.on_stdout("Error while executing groups command : "))?;
+    let mut groups =
+        result.map_err(|stop| stop.on_stdout("Error while executing groups command : "))?;
     groups.retain(|group| is_selected(group, &options, kind));
     print(&groups);
     Ok(())
@@ -49,17 +51,23 @@ fn is_selected(group: &ListedGroup, options: &Options, kind: Option<GroupKind>) 
     }
 }
 
-/// Prints the groups as a table in which all columns are as wide as the longest cell. Rows end with a space; the
-/// heading does not.
+/// Prints the groups as a table in which all columns are as wide as the longest cell. Rows end with
+/// a space; the heading does not.
 fn print(groups: &[ListedGroup]) {
     let kind = |group: &ListedGroup| group.kind.map_or("", GroupKind::name);
     let cells = groups
         .iter()
         .flat_map(|group| [&*group.id, kind(group), &*group.protocol]);
-    let width = cells.map(|cell| cell.chars().count()).max().unwrap_or(0).max(20);
+    let width = cells
+        .map(|cell| cell.chars().count())
+        .max()
+        .unwrap_or(0)
+        .max(20);
     let mut table = Table::new(groups);
     table.fixed("GROUP", width, |group| &group.id);
     table.fixed("TYPE", width, kind);
-    table.fixed("PROTOCOL", width, |group| format!("{:width$} ", group.protocol));
+    table.fixed("PROTOCOL", width, |group| {
+        format!("{:width$} ", group.protocol)
+    });
     println!("{table}");
 }

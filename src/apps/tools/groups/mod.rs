@@ -34,7 +34,8 @@ pub const OPTIONS: &str = "\
 --all-groups         Select all groups.
 --offsets            With --describe: show offsets and lag. This is the default.
 --members            With --describe: show the members.
---state [STATE,...]  With --describe: show the state. With --list: only list groups in these states.
+--state [STATE,...]  With --describe: show the state. With --list: only list groups in these \
+                           states.
 --verbose            With --describe: show more columns.
 --dry-run            With --reset-offsets: only show the new offsets.
 --execute            With --reset-offsets: change the offsets.
@@ -61,12 +62,14 @@ pub fn exit_with(message: &str) -> Stop {
     Stop::Code(1)
 }
 
-/// Prints the error of a failed request to standard output and returns `Ok`, so the exit code is 0. Other errors, such
-/// as invalid arguments, are passed on. `kind` is the group type.
+/// Prints the error of a failed request to standard output and returns `Ok`, so the exit code is 0.
+/// Other errors, such as invalid arguments, are passed on. `kind` is the group type.
 pub fn report(kind: &str, result: Result<(), Stop>) -> Result<(), Stop> {
     match result {
         Err(Stop::Failed(reason)) => {
-            print_error(&format!("Executing {kind} group command failed due to {reason}"));
+            print_error(&format!(
+                "Executing {kind} group command failed due to {reason}"
+            ));
             Ok(())
         }
         result => result,
@@ -81,7 +84,8 @@ pub fn exception(error: impl Into<ClientError>) -> String {
     }
 }
 
-/// Formats an error like a Java exception that is wrapped in an `ExecutionException`, as Kafka's tools print it.
+/// Formats an error like a Java exception that is wrapped in an `ExecutionException`, as Kafka's
+/// tools print it.
 pub fn rethrown(error: impl Into<ClientError>) -> Stop {
     let error = exception(error);
     Stop::Failed(format!("java.util.concurrent.ExecutionException: {error}"))
@@ -135,7 +139,8 @@ pub async fn selected(
     Ok(options.values("group").map(str::to_owned).collect())
 }
 
-/// Lists the groups of a type. With `--state`, also prints their states; `states` contains the valid values of that option.
+/// Lists the groups of a type. With `--state`, also prints their states; `states` contains the
+/// valid values of that option.
 pub async fn list(
     client: &Client,
     options: &Options,
@@ -151,7 +156,9 @@ pub async fn list(
             .for_each(|group| println!("{}", terminal::name(&group.id)));
         return Ok(());
     }
-    groups.retain(|group| states.is_empty() || group.state.is_some_and(|state| states.contains(&state)));
+    groups.retain(|group| {
+        states.is_empty() || group.state.is_some_and(|state| states.contains(&state))
+    });
     let mut table = Table::new(&groups);
     table.column("GROUP", 15, |group| &group.id);
     table.fixed("STATE", 0, |group| {
@@ -162,11 +169,16 @@ pub async fn list(
 }
 
 /// Parses the list of values of an option.
-pub fn filter<T>(options: &Options, name: &str, parse: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, Stop> {
+pub fn filter<T>(
+    options: &Options,
+    name: &str,
+    parse: impl Fn(&str) -> Option<T>,
+) -> Result<Vec<T>, Stop> {
     let values = options.value(name).filter(|values| !values.is_empty());
     let values = values.into_iter().flat_map(|values| values.split(','));
     let parsed = values.map(|value| {
-        parse(value.trim()).ok_or_else(|| options.usage(format!("invalid {name} '{value}' of groups")))
+        parse(value.trim())
+            .ok_or_else(|| options.usage(format!("invalid {name} '{value}' of groups")))
     });
     parsed.collect()
 }
@@ -174,7 +186,10 @@ pub fn filter<T>(options: &Options, name: &str, parse: impl Fn(&str) -> Option<T
 /// Why a group was not deleted. The message is the exception that Kafka's tools print.
 #[derive(Debug, Error)]
 pub enum DeletionError {
-    #[error("org.apache.kafka.common.errors.GroupIdNotFoundException: Group '{id}' is not a share group.")]
+    #[error(
+        "org.apache.kafka.common.errors.GroupIdNotFoundException: Group '{id}' is not a share \
+         group."
+    )]
     ShareGroupNotFound { id: String },
     #[error(
         "java.lang.IllegalArgumentException: Group '{id}' does not exist or is not a {} group.",
@@ -195,8 +210,13 @@ pub enum DeletionError {
 /// Deletion result of each group, by group id.
 pub type Deletions = BTreeMap<String, Result<(), DeletionError>>;
 
-/// Returns an error for each group that cannot be deleted because it has members or is not of this type.
-pub async fn undeletable(client: &Client, kind: GroupKind, ids: &[&str]) -> Result<Deletions, ClientError> {
+/// Returns an error for each group that cannot be deleted because it has members or is not of this
+/// type.
+pub async fn undeletable(
+    client: &Client,
+    kind: GroupKind,
+    ids: &[&str],
+) -> Result<Deletions, ClientError> {
     let known = listed(client, kind).await?;
     let reason = |id: &str| {
         let id = id.to_owned();

@@ -1,4 +1,5 @@
-//! `--reset-offsets` of the group tools: parses the options, computes the new offsets, and prints them as a table or CSV.
+//! `--reset-offsets` of the group tools: parses the options, computes the new offsets, and prints
+//! them as a table or CSV.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +32,8 @@ const SCENARIOS: [&str; 8] = [
 pub const POSITIONS: &str = "\
 --to-earliest            Reset to the start of the log.
 --to-latest              Reset to the end of the log.
---to-datetime <TIME>     Reset to the first record at or after this time, such as 2026-12-01T10:00:00.000.
+--to-datetime <TIME>     Reset to the first record at or after this time, such as \
+                             2026-12-01T10:00:00.000.
 --to-offset <OFFSET>     Reset to this offset.
 --from-file <FILE>       Reset to the offsets in a CSV file, as written by --export.";
 pub const RELATIVE_POSITIONS: &str = "\
@@ -78,7 +80,9 @@ pub async fn new_offsets(
             .iter()
             .find(|partition| !committed.contains_key(partition));
         if let (GroupPosition::ShiftBy(_), Some(partition)) = (position, unknown) {
-            return Err(options.usage(format!("{partition} has no committed offset that can be shifted")));
+            return Err(options.usage(format!(
+                "{partition} has no committed offset that can be shifted"
+            )));
         }
         client.group_position(position, partitions, committed).await
     };
@@ -90,7 +94,9 @@ pub async fn new_offsets(
 /// Returns only the new offsets, without the information on how they were adjusted.
 pub fn plain(offsets: NewOffsets) -> BTreeMap<TopicPartition, i64> {
     let offsets = offsets.into_iter();
-    offsets.map(|(partition, new)| (partition, new.offset)).collect()
+    offsets
+        .map(|(partition, new)| (partition, new.offset))
+        .collect()
 }
 
 fn print_adjustments(offsets: &NewOffsets) {
@@ -98,10 +104,16 @@ fn print_adjustments(offsets: &NewOffsets) {
         let offset = new.offset;
         match new.adjustment {
             Some(Adjustment::BeforeStart(requested)) => {
-                eprintln!("WARN {partition} starts at offset {offset}, which is used instead of {requested}");
+                eprintln!(
+                    "WARN {partition} starts at offset {offset}, which is used instead of \
+                     {requested}"
+                );
             }
             Some(Adjustment::AfterEnd(requested)) => {
-                eprintln!("WARN {partition} ends at offset {offset}, which is used instead of {requested}");
+                eprintln!(
+                    "WARN {partition} ends at offset {offset}, which is used instead of \
+                     {requested}"
+                );
             }
             Some(Adjustment::NoLaterRecord) => println!(
                 "\nWarn: Partition {} from topic {} is empty. Falling back to latest known offset.",
@@ -136,7 +148,8 @@ pub fn position(options: &Options) -> Result<Option<GroupPosition>, Stop> {
     }))
 }
 
-/// Parses topics with optional partitions, such as `orders:0,2`. A topic without partitions expands to all its partitions.
+/// Parses topics with optional partitions, such as `orders:0,2`. A topic without partitions expands
+/// to all its partitions.
 pub async fn parse_topics(
     client: &Client,
     options: &Options,
@@ -150,7 +163,8 @@ pub async fn parse_topics(
     Ok(partitions)
 }
 
-/// Splits `--topic` values into explicitly listed partitions and the names of topics without a partition list.
+/// Splits `--topic` values into explicitly listed partitions and the names of topics without a
+/// partition list.
 pub fn split_topics<'a>(
     options: &Options,
     topics: &[&'a str],
@@ -163,8 +177,12 @@ pub fn split_topics<'a>(
             continue;
         };
         for index in indexes.split(',') {
-            let invalid = || options.usage(format!("{topic}: expected TOPIC or TOPIC:PARTITION,..."));
-            partitions.push(TopicPartition::new(name, index.parse().map_err(|_| invalid())?));
+            let invalid =
+                || options.usage(format!("{topic}: expected TOPIC or TOPIC:PARTITION,..."));
+            partitions.push(TopicPartition::new(
+                name,
+                index.parse().map_err(|_| invalid())?,
+            ));
         }
     }
     Ok((partitions, names))
@@ -183,15 +201,22 @@ async fn check_partitions(client: &Client, partitions: &[TopicPartition]) -> Res
     for (name, topic) in describe(client, &topic_names(partitions)).await? {
         topics.insert(name, topic.map_err(rethrown)?);
     }
-    let find = |partition: &&TopicPartition| topics.get(&*partition.topic)?.partition(partition.partition);
-    let (found, missing): (Vec<_>, Vec<_>) =
-        partitions.iter().partition(|partition| find(partition).is_some());
+    let find = |partition: &&TopicPartition| {
+        topics
+            .get(&*partition.topic)?
+            .partition(partition.partition)
+    };
+    let (found, missing): (Vec<_>, Vec<_>) = partitions
+        .iter()
+        .partition(|partition| find(partition).is_some());
     let leaderless =
         |partition: &&TopicPartition| find(partition).is_some_and(|found| found.leader.is_none());
     let leaderless: Vec<&TopicPartition> = found.into_iter().filter(leaderless).collect();
     if !missing.is_empty() {
         let missing = join(missing, ",");
-        Err(Stop::Failed(format!("The partitions \"{missing}\" do not exist")))
+        Err(Stop::Failed(format!(
+            "The partitions \"{missing}\" do not exist"
+        )))
     } else if !leaderless.is_empty() {
         let leaderless = join(leaderless, ",");
         Err(Stop::Failed(format!(
@@ -203,7 +228,10 @@ async fn check_partitions(client: &Client, partitions: &[TopicPartition]) -> Res
 }
 
 /// Fails if a file contains a topic that does not exist.
-async fn check_topics(client: &Client, offsets: &BTreeMap<TopicPartition, i64>) -> Result<(), Stop> {
+async fn check_topics(
+    client: &Client,
+    offsets: &BTreeMap<TopicPartition, i64>,
+) -> Result<(), Stop> {
     for partition in offsets.keys() {
         let topic = &partition.topic;
         for (_, described) in describe(client, &[topic]).await? {
@@ -233,18 +261,22 @@ fn read_plan(options: &Options, file: &str) -> Result<Plan, Stop> {
     let lines = read_csv(file)?;
     match &options.values("group").collect::<Vec<_>>()[..] {
         // The group column is optional if `--group` selects a single group.
-        [group] if lines.first().is_some_and(|line| line.len() < 4) => parse_plan(file, &lines, Some(*group)),
+        [group] if lines.first().is_some_and(|line| line.len() < 4) => {
+            parse_plan(file, &lines, Some(*group))
+        }
         _ => parse_plan(file, &lines, None),
     }
 }
 
 fn read_csv(file: &str) -> Result<Vec<Vec<String>>, Stop> {
-    let text = std::fs::read_to_string(file).map_err(|error| Stop::Failed(format!("{file}: {error}")))?;
+    let text =
+        std::fs::read_to_string(file).map_err(|error| Stop::Failed(format!("{file}: {error}")))?;
     let lines = text.lines().filter(|line| !line.is_empty());
     Ok(lines.map(csv::parse).collect())
 }
 
-/// Parses lines of group, topic, partition and offset. If `only_group` is set, the lines have no group column.
+/// Parses lines of group, topic, partition and offset. If `only_group` is set, the lines have no
+/// group column.
 fn parse_plan(file: &str, lines: &[Vec<String>], only_group: Option<&str>) -> Result<Plan, Stop> {
     let mut plan = Plan::new();
     for line in lines {
@@ -310,7 +342,8 @@ pub fn print_plan(plan: &Plan, options: &Options, kind: GroupKind) {
 /// Prints the error for a group whose offsets cannot be reset because it has members.
 pub fn print_active(group: &str, state: &str) {
     print_error(&format!(
-        "Assignments can only be reset if the group '{group}' is inactive, but the current state is {state}."
+        "Assignments can only be reset if the group '{group}' is inactive, but the current state \
+         is {state}."
     ));
 }
 

@@ -3,20 +3,27 @@
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::groups::ShareOffset;
 use ottla_client::{
-    Client, ClientError, CommittedOffsets, Group, GroupKind, GroupMember, GroupState, OffsetAndEpoch,
+    Client, ClientError, CommittedOffsets, Group, GroupKind, GroupMember, GroupState,
+    OffsetAndEpoch,
 };
 
 use crate::connect::{BOOTSTRAP_SERVER, SERVER, block_on};
 use crate::groups::describe::{assignment, explain_state, state_table};
 use crate::groups::reset::{self, CURRENT_AND_EXPORT, POSITIONS, Plan};
 use crate::groups::{
-    self, check_describe, connect, delete, exception, exit_with, list, print_deleted, print_error, report,
-    requires, selected, undeletable,
+    self, check_describe, connect, delete, exception, exit_with, list, print_deleted, print_error,
+    report, requires, selected, undeletable,
 };
 use crate::table::{Table, or_dash};
 use crate::{Options, Stop};
 
-const ACTIONS: [&str; 5] = ["list", "describe", "delete", "reset-offsets", "delete-offsets"];
+const ACTIONS: [&str; 5] = [
+    "list",
+    "describe",
+    "delete",
+    "reset-offsets",
+    "delete-offsets",
+];
 
 const OPTIONS: &str = "\
 --topic <TOPIC[:PARTITION,...]>  Topic whose offsets are reset or deleted. Can be repeated.
@@ -25,7 +32,13 @@ const OPTIONS: &str = "\
 const STATES: &[GroupState] = &[GroupState::Stable, GroupState::Dead, GroupState::Empty];
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
-    let tables = [SERVER, groups::OPTIONS, OPTIONS, POSITIONS, CURRENT_AND_EXPORT];
+    let tables = [
+        SERVER,
+        groups::OPTIONS,
+        OPTIONS,
+        POSITIONS,
+        CURRENT_AND_EXPORT,
+    ];
     let options = Options::parse("Manages share groups.", &tables, arguments)?;
     options.required(BOOTSTRAP_SERVER)?;
     options.exactly_one(&ACTIONS)?;
@@ -39,7 +52,11 @@ fn check_options(options: &Options) -> Result<(), Stop> {
     requires(options, "delete-offsets", &["group"])?;
     requires(options, "delete-offsets", &["topic"])?;
     requires(options, "reset-offsets", &["group"])?;
-    requires(options, "reset-offsets", &["topic", "all-topics", "from-file"])?;
+    requires(
+        options,
+        "reset-offsets",
+        &["topic", "all-topics", "from-file"],
+    )?;
     requires(options, "reset-offsets", &["dry-run", "execute"])?;
     requires(
         options,
@@ -103,7 +120,8 @@ async fn print_offsets(client: &Client, group: &str, is_verbose: bool) -> Result
         return Ok(());
     }
     // Without a start offset, the group has not read the partition.
-    let known = |offset: Result<ShareOffset, _>| offset.ok().filter(|offset| offset.start.is_some());
+    let known =
+        |offset: Result<ShareOffset, _>| offset.ok().filter(|offset| offset.start.is_some());
     let rows = offsets
         .into_iter()
         .map(|(partition, offset)| (partition, known(offset)));
@@ -176,7 +194,9 @@ async fn reset(client: &Client, options: &Options) -> Result<(), Stop> {
     if options.has("execute") {
         let altered = client.alter_share_offsets(id, &offsets).await;
         altered.map_err(|error| match error {
-            ClientError::Api(error) => Stop::Failed(format!("{error} {}", reset::not_altered(&offsets))),
+            ClientError::Api(error) => {
+                Stop::Failed(format!("{error} {}", reset::not_altered(&offsets)))
+            }
             error => error.into(),
         })?;
     }
@@ -188,8 +208,8 @@ async fn reset(client: &Client, options: &Options) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Returns the start offsets of the partitions that have one. Fails if the state of a partition cannot be read, because
-/// `--to-current` would move the group to the end of that partition.
+/// Returns the start offsets of the partitions that have one. Fails if the state of a partition
+/// cannot be read, because `--to-current` would move the group to the end of that partition.
 async fn start_offsets(client: &Client, group: &str) -> Result<CommittedOffsets, Stop> {
     let mut starts = CommittedOffsets::new();
     for (partition, offset) in client.share_offsets(group).await? {

@@ -1,5 +1,5 @@
-//! `kafka-streams-application-reset`: resets the offsets of a Kafka Streams application and deletes its internal
-//! topics, so that it processes its input again.
+//! `kafka-streams-application-reset`: resets the offsets of a Kafka Streams application and deletes
+//! its internal topics, so that it processes its input again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,14 +16,16 @@ const DEFAULT_SERVER: &str = "--bootstrap-server=localhost:9092";
 const OPTIONS: &str = "\
 --config-file <FILE>               Deprecated name of --command-config.
 --application-id <ID>              application.id of the application.
---input-topics <TOPIC,...>         Topics whose offsets are reset. Default: to the start of the log.
+--input-topics <TOPIC,...>         Topics whose offsets are reset. Default: to the start of the \
+                       log.
 --intermediate-topics <TOPIC,...>  Deprecated: topics whose offsets are set to the end of the log.
 --internal-topics <TOPIC,...>      Internal topics to delete, instead of all.
 --force                            Remove the members of the group, which must be stopped.
 --dry-run                          Only show what would change.";
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
-    let description = "Resets a Kafka Streams application. Its local state has to be deleted separately.";
+    let description =
+        "Resets a Kafka Streams application. Its local state has to be deleted separately.";
     let tables = [SERVER, OPTIONS, POSITIONS, RELATIVE_POSITIONS];
     let mut options = Options::parse(description, &tables, arguments)?;
     if !options.has(BOOTSTRAP_SERVER) {
@@ -39,12 +41,17 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         let topics = client.all_topics().await?;
         if options.has("dry-run") {
             println!(
-                "----Dry run displays the actions which will be performed when running Streams Reset Tool----"
+                "----Dry run displays the actions which will be performed when running Streams \
+                 Reset Tool----"
             );
         }
         let are_found = reset_offsets(&client, &options, application, &topics).await?;
         delete_internal_topics(&client, &options, application, &topics).await?;
-        if are_found { Ok(()) } else { Err(Stop::Code(1)) }
+        if are_found {
+            Ok(())
+        } else {
+            Err(Stop::Code(1))
+        }
     })
 }
 
@@ -56,7 +63,8 @@ fn list<'a>(options: &'a Options, name: &str) -> Vec<&'a str> {
         .collect()
 }
 
-/// Removes the members of the group if `is_forced` is set. Otherwise, fails if the group has members.
+/// Removes the members of the group if `is_forced` is set. Otherwise, fails if the group has
+/// members.
 async fn remove_members(client: &Client, group: &str, is_forced: bool) -> Result<(), Stop> {
     let members = match client.describe_groups(&[group]).await?.remove(group) {
         Some(Err(error)) if error.code != ErrorCode::GroupIdNotFound => return Err(error.into()),
@@ -68,7 +76,8 @@ async fn remove_members(client: &Client, group: &str, is_forced: bool) -> Result
     }
     if !is_forced {
         bail!(
-            "ERROR: group {group} has {} members. Stop the application first, or remove stopped members with --force.",
+            "ERROR: group {group} has {} members. Stop the application first, or remove stopped \
+             members with --force.",
             members.len()
         );
     }
@@ -78,7 +87,8 @@ async fn remove_members(client: &Client, group: &str, is_forced: bool) -> Result
         .await?)
 }
 
-/// Resets the offsets of the input topics and of the intermediate topics. Returns whether all of them exist.
+/// Resets the offsets of the input topics and of the intermediate topics. Returns whether all of
+/// them exist.
 async fn reset_offsets(
     client: &Client,
     options: &Options,
@@ -90,7 +100,9 @@ async fn reset_offsets(
         list(options, "intermediate-topics"),
     );
     if !intermediate.is_empty() {
-        println!("WARN: `--intermediate-topics` is deprecated and will be removed in a future release");
+        println!(
+            "WARN: `--intermediate-topics` is deprecated and will be removed in a future release"
+        );
     }
     if input.is_empty() && intermediate.is_empty() {
         println!("No input or intermediate topics specified. Skipping seek.");
@@ -122,12 +134,19 @@ async fn reset_offsets(
         }
     }
     if !intermediate.is_empty() {
-        println!("Following intermediate topics offsets will be reset to end (for consumer group {group})");
+        println!(
+            "Following intermediate topics offsets will be reset to end (for consumer group \
+             {group})"
+        );
         intermediate
             .iter()
             .for_each(|partition| println!("Topic: {}", partition.topic));
         let ends = client
-            .group_position(GroupPosition::Latest, &intermediate, &CommittedOffsets::new())
+            .group_position(
+                GroupPosition::Latest,
+                &intermediate,
+                &CommittedOffsets::new(),
+            )
             .await?;
         offsets.extend(plain(ends));
     }
@@ -138,9 +157,14 @@ async fn reset_offsets(
     Ok(has_input && has_intermediate)
 }
 
-/// Returns the partitions of the named topics, and whether all of these topics exist. Prints the missing topics, with
-/// `separator` after the label.
-fn partitions(topics: &[Topic], names: &[&str], kind: &str, separator: &str) -> (Vec<TopicPartition>, bool) {
+/// Returns the partitions of the named topics, and whether all of these topics exist. Prints the
+/// missing topics, with `separator` after the label.
+fn partitions(
+    topics: &[Topic],
+    names: &[&str],
+    kind: &str,
+    separator: &str,
+) -> (Vec<TopicPartition>, bool) {
     let mut partitions = Vec::new();
     let mut missing = Vec::new();
     for name in names {
@@ -168,7 +192,10 @@ async fn input_offsets(
     let committed = client.group_offsets(group).await?;
     let requested: BTreeMap<TopicPartition, i64> = if let Some(file) = options.value("from-file") {
         let plan = reset::read_offsets(file)?;
-        if let Some(missing) = partitions.iter().find(|partition| !plan.contains_key(partition)) {
+        if let Some(missing) = partitions
+            .iter()
+            .find(|partition| !plan.contains_key(partition))
+        {
             bail!("ERROR: {file} has no offset for {missing}");
         }
         plan.into_iter()
@@ -190,11 +217,14 @@ async fn input_offsets(
                     .collect()
             }
             position => {
-                let offsets = client.group_position(position, partitions, &committed).await?;
+                let offsets = client
+                    .group_position(position, partitions, &committed)
+                    .await?;
                 for (partition, new) in &offsets {
                     if new.adjustment == Some(Adjustment::NoLaterRecord) {
                         println!(
-                            "Partition {} from topic {} is empty, without a committed record. Falling back to latest known offset.",
+                            "Partition {} from topic {} is empty, without a committed record. \
+                             Falling back to latest known offset.",
                             partition.partition, partition.topic
                         );
                     }
@@ -206,8 +236,8 @@ async fn input_offsets(
     within_log(client, requested).await
 }
 
-/// Clamps each offset to the earliest and latest offset of its partition. Like Apache Kafka's tool, it also prints the
-/// notice for an offset that equals one of these bounds.
+/// Clamps each offset to the earliest and latest offset of its partition. Like Apache Kafka's tool,
+/// it also prints the notice for an offset that equals one of these bounds.
 async fn within_log(
     client: &Client,
     requested: BTreeMap<TopicPartition, i64>,
@@ -221,10 +251,14 @@ async fn within_log(
         let start = starts.get(&partition).copied().unwrap_or(offset);
         let end = ends.get(&partition).copied().unwrap_or(offset);
         let offset = if offset >= end {
-            println!("New offset ({offset}) is higher than latest offset. Value will be set to {end}");
+            println!(
+                "New offset ({offset}) is higher than latest offset. Value will be set to {end}"
+            );
             end
         } else if offset <= start {
-            println!("New offset ({offset}) is lower than earliest offset. Value will be set to {start}");
+            println!(
+                "New offset ({offset}) is lower than earliest offset. Value will be set to {start}"
+            );
             start
         } else {
             offset
@@ -251,7 +285,8 @@ async fn delete_internal_topics(
     let specified = list(options, "internal-topics");
     if let Some(wrong) = specified.iter().find(|name| !inferred.contains(name)) {
         bail!(
-            "ERROR: {wrong} is not an internal topic of {application}. --dry-run without --internal-topics lists them."
+            "ERROR: {wrong} is not an internal topic of {application}. --dry-run without \
+             --internal-topics lists them."
         );
     }
     let (kind, deleted) = if specified.is_empty() {
@@ -262,7 +297,8 @@ async fn delete_internal_topics(
     println!("Deleting {kind} internal topics [{}]", deleted.join(", "));
     if !options.has("dry-run") && !deleted.is_empty() {
         for (topic, result) in client.delete_topics(&deleted).await? {
-            result.map_err(|error| Stop::failed(format!("ERROR: deleting topic {topic}: {error}")))?;
+            result
+                .map_err(|error| Stop::failed(format!("ERROR: deleting topic {topic}: {error}")))?;
         }
     }
     println!("Done.");

@@ -12,8 +12,8 @@ pub enum TimestampError {
     Unparseable(String),
 }
 
-/// Parses a date with a time in milliseconds, such as `2026-12-01T10:00:00.000+02:00`. Without a time zone it is in
-/// UTC. Returns milliseconds since the epoch.
+/// Parses a date with a time in milliseconds, such as `2026-12-01T10:00:00.000+02:00`. Without a
+/// time zone it is in UTC. Returns milliseconds since the epoch.
 pub fn timestamp_ms(text: &str) -> Result<i64, TimestampError> {
     let (_, time) = text.split_once('T').ok_or(TimestampError::MissingTime)?;
     let text = if time.contains(['+', '-', 'Z']) {
@@ -33,7 +33,8 @@ fn parse_timestamp(text: &str) -> Option<i64> {
     Some(Offset::UTC.to_timestamp(time).ok()?.as_millisecond() + millis - zone(rest)? * 60_000)
 }
 
-/// Parses `Z`, `+hh:mm` or `+hh`, and returns minutes. Java ignores everything after it, even minutes without a colon.
+/// Parses `Z`, `+hh:mm` or `+hh`, and returns minutes. Java ignores everything after it, even
+/// minutes without a colon.
 fn zone(text: &str) -> Option<i64> {
     let sign = match text.chars().next()? {
         'Z' => return Some(0),

@@ -24,9 +24,10 @@ pub async fn run(client: &Client, options: &Options) -> Result<(), Stop> {
     let in_progress = client.reassignments().await?;
     if !options.has("additional") && !in_progress.is_empty() {
         return Err(refuse(
-            "Cannot execute because there is an existing partition assignment.  Use --additional to override this and \
-             create a new partition assignment in addition to the existing one. The --additional flag can also be used \
-             to change the throttle by resubmitting the current reassignment.",
+            "Cannot execute because there is an existing partition assignment.  Use --additional \
+             to override this and create a new partition assignment in addition to the existing \
+             one. The --additional flag can also be used to change the throttle by resubmitting \
+             the current reassignment.",
         ));
     }
     let cluster = client.cluster();
@@ -40,8 +41,8 @@ pub async fn run(client: &Client, options: &Options) -> Result<(), Stop> {
     let current = current_replicas(client, &targets).await?;
     let current_plan = Plan::new(&current, &current_dirs(client, &current).await?);
     println!(
-        "Current partition replica assignment\n\n{}\n\nSave this to use as the --reassignment-json-file option during \
-         rollback",
+        "Current partition replica assignment\n\n{}\n\nSave this to use as the \
+         --reassignment-json-file option during rollback",
         json(&current_plan)?
     );
     throttle(client, options, &plan, &current).await?;
@@ -95,7 +96,8 @@ pub async fn cancel(client: &Client, options: &Options) -> Result<(), Stop> {
     let target_dirs = plan.log_dirs();
     let brokers = target_dirs.keys().map(|replica| replica.broker).collect();
     let dirs = client.replica_dirs(&brokers).await?;
-    // A move between log directories is cancelled by requesting a move to the replica's current directory.
+    // A move between log directories is cancelled by requesting a move to the replica's current
+    // directory.
     let moving = dirs
         .into_iter()
         .filter(|(replica, dirs)| dirs.future.is_some() && target_dirs.contains_key(replica));
@@ -126,21 +128,31 @@ async fn throttle(
             .number(name)
             .map(|rate| rate.filter(|rate: &i64| *rate >= 0))
     };
-    let (between_brokers, between_dirs) = (rate("throttle")?, rate("replica-alter-log-dirs-throttle")?);
+    let (between_brokers, between_dirs) =
+        (rate("throttle")?, rate("replica-alter-log-dirs-throttle")?);
     if between_brokers.is_some() || between_dirs.is_some() {
         println!(
-            "Warning: You must run --verify periodically, until the reassignment completes, to ensure the throttle is \
-             removed."
+            "Warning: You must run --verify periodically, until the reassignment completes, to \
+             ensure the throttle is removed."
         );
     }
     if let Some(rate) = between_brokers {
         client
-            .throttle_reassignment(&client.reassignments().await?, current, &plan.replicas(), rate)
+            .throttle_reassignment(
+                &client.reassignments().await?,
+                current,
+                &plan.replicas(),
+                rate,
+            )
             .await?;
         println!("The inter-broker throttle limit was set to {rate} B/s");
     }
     if let Some(rate) = between_dirs {
-        let brokers = plan.log_dirs().keys().map(|replica| replica.broker).collect();
+        let brokers = plan
+            .log_dirs()
+            .keys()
+            .map(|replica| replica.broker)
+            .collect();
         client.throttle_log_dirs(brokers, rate).await?;
         println!("The replica-alter-dir throttle limit was set to {rate} B/s");
     }
@@ -154,14 +166,17 @@ async fn current_replicas(
 ) -> Result<BTreeMap<TopicPartition, Vec<i32>>, Stop> {
     let mut current = replicas(&topics(client, &topic_names(targets.keys())).await?);
     current.retain(|partition, _| targets.contains_key(partition));
-    match targets.keys().find(|partition| !current.contains_key(partition)) {
+    match targets
+        .keys()
+        .find(|partition| !current.contains_key(partition))
+    {
         Some(missing) => Err(Stop::failed(format!("Unable to find partition: {missing}"))),
         None => Ok(current),
     }
 }
 
-/// Starts moves between log directories. A replica that is new on its broker can only be moved once the broker has
-/// created it, so the request is repeated.
+/// Starts moves between log directories. A replica that is new on its broker can only be moved once
+/// the broker has created it, so the request is repeated.
 async fn start_moves(
     client: &Client,
     options: &Options,
@@ -180,8 +195,8 @@ async fn start_moves(
                 Ok(()) => {
                     let dir = moves.remove(&replica).unwrap_or_default();
                     println!(
-                        "Successfully started moving log directory to {dir} for replica {partition} with broker \
-                         {broker} "
+                        "Successfully started moving log directory to {dir} for replica \
+                         {partition} with broker {broker} "
                     );
                 }
             }

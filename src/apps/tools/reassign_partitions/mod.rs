@@ -21,22 +21,24 @@ const TOPICS_FILE: &str = "topics-to-move-json-file";
 const OPTIONS: &str = "\
 --generate                                Print a plan that spreads topics over brokers.
 --execute                                 Start the reassignment in a file.
---verify                                  Show the progress of a reassignment. If it is complete, remove its \
-                                          throttles.
+--verify                                  Show the progress of a reassignment. If it is complete, \
+                       remove its throttles.
 --cancel                                  Cancel a reassignment.
 --list                                    List the reassignments in progress.
---reassignment-json-file <FILE>           New replicas: {\"partitions\": [{\"topic\": \"orders\", \"partition\": 1, \
-                                          \"replicas\": [1, 2]}], \"version\": 1}
---topics-to-move-json-file <FILE>         Topics for --generate: {\"topics\": [{\"topic\": \"orders\"}], \
-                                          \"version\": 1}
+--reassignment-json-file <FILE>           New replicas: {\"partitions\": [{\"topic\": \"orders\", \
+                       \"partition\": 1, \"replicas\": [1, 2]}], \"version\": 1}
+--topics-to-move-json-file <FILE>         Topics for --generate: {\"topics\": [{\"topic\": \
+                       \"orders\"}], \"version\": 1}
 --broker-list <ID,...>                    Brokers for --generate.
 --disable-rack-aware                      Ignore the racks of the brokers.
---throttle <BYTES>                        Limit for the traffic between brokers, in bytes per second.
---replica-alter-log-dirs-throttle <BYTES>  Limit for the traffic between log directories, in bytes per second.
---timeout <MS>                            Time until moves between log directories must have started. Default: \
-                                          10000.
---additional                              Start the reassignment although others are in progress, or change its \
-                                          throttle.
+--throttle <BYTES>                        Limit for the traffic between brokers, in bytes per \
+                       second.
+--replica-alter-log-dirs-throttle <BYTES>  Limit for the traffic between log directories, in bytes \
+                       per second.
+--timeout <MS>                            Time until moves between log directories must have \
+                       started. Default: 10000.
+--additional                              Start the reassignment although others are in progress, \
+                       or change its throttle.
 --preserve-throttles                      Do not remove throttles.
 --disallow-replication-factor-change      Refuse to change the number of replicas.";
 
@@ -114,14 +116,23 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
 fn action(options: &Options) -> Result<&'static str, Stop> {
     let mut actions = ACTIONS.iter().filter(|action| options.has(action.name));
     let (Some(action), None) = (actions.next(), actions.next()) else {
-        return Err(options
-            .usage("Exactly one action is required: --generate, --execute, --verify, --cancel or --list."));
+        return Err(options.usage(
+            "Exactly one action is required: --generate, --execute, --verify, --cancel or --list.",
+        ));
     };
     for option in action.required {
         options.required(option)?;
     }
-    let allowed = [action.required, action.optional, &[action.name, COMMAND_CONFIG]].concat();
-    for (option, _) in options.given().filter(|(option, _)| !allowed.contains(option)) {
+    let allowed = [
+        action.required,
+        action.optional,
+        &[action.name, COMMAND_CONFIG],
+    ]
+    .concat();
+    for (option, _) in options
+        .given()
+        .filter(|(option, _)| !allowed.contains(option))
+    {
         options.exclude(option, &[action.name])?;
     }
     Ok(action.name)
@@ -152,7 +163,10 @@ async fn list(client: &Client) -> Result<(), Stop> {
             [] => String::new(),
             ids => format!(" {name}: {}.", join(ids, ",")),
         };
-        let (adding, removing) = (part("adding", &change.adding), part("removing", &change.removing));
+        let (adding, removing) = (
+            part("adding", &change.adding),
+            part("removing", &change.removing),
+        );
         println!(
             "{partition}: replicas: {}.{adding}{removing}",
             join(&change.replicas, ",")
@@ -163,7 +177,10 @@ async fn list(client: &Client) -> Result<(), Stop> {
 
 async fn generate(client: &Client, options: &Options) -> Result<(), Stop> {
     let selected: Vec<Selected> = json_file::read(options.required(TOPICS_FILE)?, "topics")?;
-    let mut names: Vec<&str> = selected.iter().map(|selected| selected.topic.as_str()).collect();
+    let mut names: Vec<&str> = selected
+        .iter()
+        .map(|selected| selected.topic.as_str())
+        .collect();
     names.sort_unstable();
     names.dedup();
     if names.len() < selected.len() {
@@ -241,7 +258,9 @@ async fn current_dirs(
 ) -> Result<BTreeMap<Replica, String>, Stop> {
     let cluster = client.cluster();
     let brokers = partitions.values().flatten().copied();
-    let brokers = brokers.filter(|id| cluster.nodes.contains_key(id)).collect();
+    let brokers = brokers
+        .filter(|id| cluster.nodes.contains_key(id))
+        .collect();
     let dirs = client.replica_dirs(&brokers).await?.into_iter();
     Ok(dirs
         .filter_map(|(replica, dirs)| Some((replica, dirs.current?)))

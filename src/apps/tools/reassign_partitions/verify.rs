@@ -19,7 +19,8 @@ pub async fn run(client: &Client, options: &Options) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Prints the state of each partition. Returns whether any reassignment is in progress, even one that is not in `targets`.
+/// Prints the state of each partition. Returns whether any reassignment is in progress, even one
+/// that is not in `targets`.
 async fn print_partitions(
     client: &Client,
     targets: &BTreeMap<TopicPartition, Vec<i32>>,
@@ -46,7 +47,8 @@ async fn print_partitions(
             println!("Reassignment of partition {partition} is completed.");
         } else {
             println!(
-                "There is no active reassignment of partition {partition}, but replica set is {} rather than {}.",
+                "There is no active reassignment of partition {partition}, but replica set is {} \
+                 rather than {}.",
                 join(current, ","),
                 join(target, ",")
             );
@@ -55,8 +57,12 @@ async fn print_partitions(
     Ok(!in_progress.is_empty())
 }
 
-/// Prints the state of each move between log directories. Returns whether one of them is in progress.
-async fn print_log_dirs(client: &Client, targets: &BTreeMap<Replica, String>) -> Result<bool, Stop> {
+/// Prints the state of each move between log directories. Returns whether one of them is in
+/// progress.
+async fn print_log_dirs(
+    client: &Client,
+    targets: &BTreeMap<Replica, String>,
+) -> Result<bool, Stop> {
     let brokers = targets.keys().map(|replica| replica.broker).collect();
     let mut dirs = client.replica_dirs(&brokers).await?;
     let (mut lines, mut is_moving) = (Vec::new(), false);
@@ -66,20 +72,28 @@ async fn print_log_dirs(client: &Client, targets: &BTreeMap<Replica, String>) ->
         is_moving |= dirs.current.is_none() || dirs.future.is_some();
         lines.push(match (dirs.current, dirs.future) {
             (None, _) => format!(
-                "Partition {partition} is not found in any live log dir on broker {broker}. There is likely an offline \
-                 log directory on the broker."
+                "Partition {partition} is not found in any live log dir on broker {broker}. There \
+                 is likely an offline log directory on the broker."
             ),
             (Some(_), Some(future)) if future == *target => {
-                format!("Reassignment of replica {} is still in progress.", name(replica))
+                format!(
+                    "Reassignment of replica {} is still in progress.",
+                    name(replica)
+                )
             }
             (Some(_), Some(future)) => format!(
-                "Partition {partition} on broker {broker} is being moved to log dir {future} instead of {target}."
+                "Partition {partition} on broker {broker} is being moved to log dir {future} \
+                 instead of {target}."
             ),
             (Some(current), None) if current == *target => {
-                format!("Reassignment of replica {} completed successfully.", name(replica))
+                format!(
+                    "Reassignment of replica {} completed successfully.",
+                    name(replica)
+                )
             }
             (Some(current), None) => format!(
-                "Partition {partition} on broker {broker} is not being moved from log dir {current} to {target}."
+                "Partition {partition} on broker {broker} is not being moved from log dir \
+                 {current} to {target}."
             ),
         });
     }
@@ -92,7 +106,8 @@ pub fn name(replica: &Replica) -> String {
     format!("{}-{}", replica.partition, replica.broker)
 }
 
-/// Removes the topic and broker throttles. All brokers are cleared, because the replicas before the reassignment are unknown.
+/// Removes the topic and broker throttles. All brokers are cleared, because the replicas before the
+/// reassignment are unknown.
 pub async fn clear_throttles(
     client: &Client,
     targets: &BTreeMap<TopicPartition, Vec<i32>>,

@@ -1,7 +1,7 @@
 //! `kafka-console-consumer`: prints records.
 //!
-//! Without `--group`, Kafka's tool joins a group with a random name. This tool assigns the partitions directly, which
-//! avoids the initial rebalance delay.
+//! Without `--group`, Kafka's tool joins a group with a random name. This tool assigns the
+//! partitions directly, which avoids the initial rebalance delay.
 
 use std::io::{Write, stderr};
 use std::time::Duration;
@@ -9,8 +9,8 @@ use std::time::Duration;
 use ottla_base::TopicPartition;
 use ottla_client::terminal;
 use ottla_client::{
-    ClientError, ConsumedRecord, Consumer, ConsumerEvent, ConsumerSettings, GroupConsumer, Position,
-    Subscription,
+    ClientError, ConsumedRecord, Consumer, ConsumerEvent, ConsumerSettings, GroupConsumer,
+    Position, Subscription,
 };
 use ottla_config::ClientConfig;
 use tokio::time::sleep;
@@ -29,7 +29,8 @@ const OPTIONS: &str = "\
 --offset <OFFSET>          Where to start in the partition: a number, earliest or latest.
 --from-beginning           Start with the oldest record if the group has no committed offset.
 --group <GROUP>            Read as a member of this consumer group.
---isolation-level <LEVEL>  read_committed skips the records of transactions that are open or aborted.
+--isolation-level <LEVEL>  read_committed skips the records of transactions that are open or \
+                       aborted.
 --skip-message-on-error    Continue if a record cannot be formatted.
 --consumer.config <FILE>   Deprecated name of --command-config.
 --property <KEY=VALUE>     Deprecated name of --formatter-property.";
@@ -39,7 +40,8 @@ pub const PRINT_OPTIONS: &str = "\
 --topic <TOPIC>                   The topic to read.
 --max-messages <NUMBER>           Exit after this number of records.
 --timeout-ms <MS>                 Exit if no record arrives for this time.
---formatter <CLASS>               Java class that formats the records; Kafka's own classes are supported.
+--formatter <CLASS>               Java class that formats the records; Kafka's own classes are \
+                                 supported.
 --formatter-property <KEY=VALUE>  Property of the formatter, such as print.key=true.
 --formatter-config <FILE>         File with properties of the formatter.
 --key-deserializer <CLASS>        Java class that decodes keys.
@@ -80,7 +82,8 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
             }
             None => {
                 let subscription = subscription(&options, &config)?;
-                let consumer = GroupConsumer::new(client, settings, &config, group.as_deref(), subscription)?;
+                let consumer =
+                    GroupConsumer::new(client, settings, &config, group.as_deref(), subscription)?;
                 Source::Subscribed(consumer)
             }
         };
@@ -90,7 +93,8 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
             if is_written {
                 close_consumer(consumer).await;
             } else {
-                // Leave without committing offsets, so that the records that were not printed are delivered again.
+                // Leave without committing offsets, so that the records that were not printed are
+                // delivered again.
                 consumer.leave().await;
             }
         }
@@ -122,7 +126,9 @@ fn check(options: &Options) -> Result<(), Stop> {
             return Err(options.usage("The topic is required when partition is specified."));
         }
         if options.has("from-beginning") && options.has("offset") {
-            return Err(options.usage("Options from-beginning and offset cannot be specified together."));
+            return Err(
+                options.usage("Options from-beginning and offset cannot be specified together.")
+            );
         }
     } else if options.has("offset") {
         return Err(options.usage("The partition is required when offset is specified."));
@@ -135,7 +141,8 @@ fn check(options: &Options) -> Result<(), Stop> {
 pub fn warn_deprecated(options: &Options) {
     for (old, new) in options.deprecated() {
         println!(
-            "Option --{old} is deprecated and will be removed in a future version. Use --{new} instead."
+            "Option --{old} is deprecated and will be removed in a future version. Use --{new} \
+             instead."
         );
     }
 }
@@ -155,7 +162,8 @@ fn config(options: &Options) -> Result<ClientConfig, Stop> {
     )?;
     match config.get(RESET) {
         Some(given) if from_beginning && given != reset => Err(Stop::failed(format!(
-            "Can't simultaneously specify --from-beginning and '{RESET}={given}', please remove one option"
+            "Can't simultaneously specify --from-beginning and '{RESET}={given}', please remove \
+             one option"
         ))),
         _ => Ok(config),
     }
@@ -185,8 +193,8 @@ fn start(options: &Options) -> Result<Position, Stop> {
         Some(offset) => match offset.parse() {
             Ok(offset) if offset >= 0 => Ok(Position::Offset(offset)),
             _ => Err(options.usage(format!(
-                "The provided offset value '{offset}' is incorrect. Valid values are 'earliest', 'latest', or a \
-                 non-negative long."
+                "The provided offset value '{offset}' is incorrect. Valid values are 'earliest', \
+                 'latest', or a non-negative long."
             ))),
         },
     }
@@ -194,7 +202,9 @@ fn start(options: &Options) -> Result<Position, Stop> {
 
 fn subscription(options: &Options, config: &ClientConfig) -> Result<Subscription, Stop> {
     match options.value("include") {
-        Some(pattern) => Subscription::pattern(pattern).map_err(|error| invalid_regex(pattern, &error)),
+        Some(pattern) => {
+            Subscription::pattern(pattern).map_err(|error| invalid_regex(pattern, &error))
+        }
         None => Ok(Subscription::Topics {
             names: vec![options.required("topic")?.to_owned()],
             create: config.get("allow.auto.create.topics") != Some("false"),
@@ -203,7 +213,9 @@ fn subscription(options: &Options, config: &ClientConfig) -> Result<Subscription
 }
 
 pub fn formatter(options: &Options) -> Result<Formatter, Stop> {
-    let class = options.value("formatter").unwrap_or("DefaultMessageFormatter");
+    let class = options
+        .value("formatter")
+        .unwrap_or("DefaultMessageFormatter");
     let mut given = Vec::new();
     for (option, property) in [
         ("key-deserializer", "key.deserializer"),
@@ -281,7 +293,8 @@ impl Printer {
     async fn print(&mut self, source: &mut Source) -> Result<(), Stop> {
         let mut interrupted = tokio::spawn(interrupted());
         while self.limit.is_none_or(|limit| self.count < limit) {
-            // Check for a signal first, so that a backlog of fetched records does not delay the exit.
+            // Check for a signal first, so that a backlog of fetched records does not delay the
+            // exit.
             let ready = if interrupted.is_finished() {
                 None
             } else {
@@ -290,7 +303,8 @@ impl Printer {
             let record = match ready {
                 Some(record) => record,
                 None => {
-                    // Flush first, because `source.next()` may commit the offsets of all records returned so far.
+                    // Flush first, because `source.next()` may commit the offsets of all records
+                    // returned so far.
                     if !self.flush() {
                         return Ok(());
                     }
@@ -313,7 +327,9 @@ impl Printer {
                     self.close();
                     return Ok(());
                 }
-                Err(FormatError::Record(why)) if self.skip_invalid => eprintln!("Skipping a record: {why}"),
+                Err(FormatError::Record(why)) if self.skip_invalid => {
+                    eprintln!("Skipping a record: {why}")
+                }
                 Err(FormatError::Record(why)) => return Err(Stop::Failed(why)),
             }
         }
@@ -321,10 +337,13 @@ impl Printer {
     }
 }
 
-/// Reports that standard output is closed. As in Kafka's tool, this is not a failure. Write errors are ignored, because
-/// standard error may be the same closed pipe.
+/// Reports that standard output is closed. As in Kafka's tool, this is not a failure. Write errors
+/// are ignored, because standard error may be the same closed pipe.
 pub fn output_closed() {
-    let _ = writeln!(stderr(), "Unable to write to standard out, closing consumer.");
+    let _ = writeln!(
+        stderr(),
+        "Unable to write to standard out, closing consumer."
+    );
 }
 
 pub fn print_total(count: u64) {

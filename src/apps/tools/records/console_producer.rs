@@ -10,7 +10,8 @@ use ottla_client::{ClientError, Producer, ProducerSettings};
 use ottla_config::ClientConfig;
 
 use crate::connect::{
-    COMMAND_CONFIG, COMMAND_PROPERTY, PROPERTY, SERVER, block_on, connect_with, interrupted, load, properties,
+    COMMAND_CONFIG, COMMAND_PROPERTY, PROPERTY, SERVER, block_on, connect_with, interrupted, load,
+    properties,
 };
 use crate::options::Options;
 use crate::records::line_reader::LineReader;
@@ -22,11 +23,14 @@ const OPTIONS: &str = "\
                                         parse.key=false          key.separator=<TAB>
                                         parse.headers=false      headers.delimiter=<TAB>
                                         headers.separator=,      headers.key.separator=:
-                                        ignore.error=false       null.marker=  (text for a null key or value)
-                                      With headers and keys, a line is 'h1:v1,h2:v2<TAB>key<TAB>value'.
+                                        ignore.error=false       null.marker=  (text for a null \
+                       key or value)
+                                      With headers and keys, a line is \
+                       'h1:v1,h2:v2<TAB>key<TAB>value'.
 --reader-config <FILE>                Properties file for the reader.
 --line-reader <CLASS>                 Only Kafka's LineMessageReader is supported.
---sync                                Wait for each record to be written before the next line is read.
+--sync                                Wait for each record to be written before the next line is \
+                       read.
 --compression-codec [CODEC]           none, gzip (without a value), snappy, lz4 or zstd.
 --request-required-acks <ACKS>        0, 1 or all (acks).
 --batch-size <BYTES>                  Maximum size of a batch (batch.size).
@@ -78,12 +82,14 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
 fn check(options: &Options) -> Result<(), Stop> {
     for (old, new) in options.deprecated() {
         println!(
-            "Warning: --{old} is deprecated and will be removed in a future version. Use --{new} instead."
+            "Warning: --{old} is deprecated and will be removed in a future version. Use --{new} \
+             instead."
         );
     }
     if options.has("max-partition-memory-bytes") {
         println!(
-            "Warning: --max-partition-memory-bytes is deprecated and will be removed in Apache Kafka 5.0. Use --batch-size instead."
+            "Warning: --max-partition-memory-bytes is deprecated and will be removed in Apache \
+             Kafka 5.0. Use --batch-size instead."
         );
     }
     if options
@@ -95,7 +101,8 @@ fn check(options: &Options) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Builds the producer configuration. Dedicated options override `--command-property`, which overrides the configuration file.
+/// Builds the producer configuration. Dedicated options override `--command-property`, which
+/// overrides the configuration file.
 fn producer_config(options: &Options) -> Result<ClientConfig, Stop> {
     let mut overrides = properties(options.values(COMMAND_PROPERTY));
     for (option, key) in SETTINGS {
@@ -109,7 +116,10 @@ fn producer_config(options: &Options) -> Result<ClientConfig, Stop> {
         let codec = options
             .value("compression-codec")
             .filter(|codec| !codec.is_empty());
-        overrides.push(("compression.type".to_owned(), codec.unwrap_or("gzip").to_owned()));
+        overrides.push((
+            "compression.type".to_owned(),
+            codec.unwrap_or("gzip").to_owned(),
+        ));
     }
     load(
         options.value(COMMAND_CONFIG),
@@ -118,7 +128,11 @@ fn producer_config(options: &Options) -> Result<ClientConfig, Stop> {
     )
 }
 
-async fn write(options: &Options, config: &ClientConfig, mut reader: LineReader) -> Result<(), Stop> {
+async fn write(
+    options: &Options,
+    config: &ClientConfig,
+    mut reader: LineReader,
+) -> Result<(), Stop> {
     let client = connect_with(options, config).await?;
     let has_failed = Arc::new(AtomicBool::new(false));
     let failed = has_failed.clone();
@@ -141,7 +155,8 @@ async fn write(options: &Options, config: &ClientConfig, mut reader: LineReader)
         let record = reader.read(line).map_err(Stop::failed)?;
         let sizes = (record.key.map(str::len), record.value.map(str::len));
         if writer.is_none() {
-            // Retry the topic lookup for each line until it succeeds, because the topic may be created in the meantime.
+            // Retry the topic lookup for each line until it succeeds, because the topic may be
+            // created in the meantime.
             let found = producer.topic(topic).await;
             writer = found.inspect_err(|error| report(topic, sizes, error)).ok();
         }
@@ -162,7 +177,11 @@ async fn write(options: &Options, config: &ClientConfig, mut reader: LineReader)
     result
 }
 
-async fn send(writer: &TopicWriter<Sizes>, line: &crate::records::line_reader::Line<'_>, sizes: Sizes) {
+async fn send(
+    writer: &TopicWriter<Sizes>,
+    line: &crate::records::line_reader::Line<'_>,
+    sizes: Sizes,
+) {
     let headers = line.headers.iter();
     let headers: Vec<_> = headers
         .map(|(key, value)| (key.as_bytes(), value.map(str::as_bytes)))
@@ -210,18 +229,23 @@ fn report(topic: &str, (key, value): Sizes, error: &ClientError) {
     let (key, value) = (size(key), size(value));
     let reason = match error {
         ClientError::Api(error) if error.code == ErrorCode::MessageTooLarge => {
-            let too_large =
-                "The request included a message larger than the max message size the server will accept.";
+            let too_large = "The request included a message larger than the max message size the \
+                             server will accept.";
             let is_default = error.message == error.code.message();
             format!(
                 "RecordTooLargeException: {}",
-                if is_default { too_large } else { &error.message }
+                if is_default {
+                    too_large
+                } else {
+                    &error.message
+                }
             )
         }
         ClientError::Api(error) => format!("{}: {error}", error.exception()),
         error => error.to_string(),
     };
     eprintln!(
-        "Error when sending message to topic {topic} with key: {key}, value: {value} with error: {reason}"
+        "Error when sending message to topic {topic} with key: {key}, value: {value} with error: \
+         {reason}"
     );
 }

@@ -1,4 +1,5 @@
-//! `kafka-console-share-consumer`: prints records as a member of a share group, and acknowledges them.
+//! `kafka-console-share-consumer`: prints records as a member of a share group, and acknowledges
+//! them.
 
 use std::io::Write;
 use std::time::{Duration, Instant};
@@ -52,7 +53,10 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let overrides = properties(options.values(COMMAND_PROPERTY));
     let file = options.value(COMMAND_CONFIG);
     let config = load(file, overrides, &[("client.id", GROUP)])?;
-    let group = options.value("group").or(config.get("group.id")).unwrap_or(GROUP);
+    let group = options
+        .value("group")
+        .or(config.get("group.id"))
+        .unwrap_or(GROUP);
     let (limit, timeout) = limits(&options)?;
     let mut printer = Printer {
         formatter: formatter(&options)?,
@@ -94,7 +98,11 @@ impl Printer {
         result
     }
 
-    async fn print_to(&mut self, out: &mut impl Write, consumer: &mut ShareConsumer) -> Result<(), Stop> {
+    async fn print_to(
+        &mut self,
+        out: &mut impl Write,
+        consumer: &mut ShareConsumer,
+    ) -> Result<(), Stop> {
         let mut interrupted = std::pin::pin!(interrupted());
         let mut idle_since = Instant::now();
         while self.limit.is_none_or(|limit| self.count < limit) {

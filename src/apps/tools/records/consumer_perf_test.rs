@@ -55,7 +55,8 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         "start.time, end.time"
     };
     let heading = format!(
-        "{first}, data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec, rebalance.time.ms, fetch.time.ms, fetch.MB.sec, fetch.nMsg.sec"
+        "{first}, data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec, \
+         rebalance.time.ms, fetch.time.ms, fetch.MB.sec, fetch.nMsg.sec"
     );
     let mut test = PerfTest {
         settings: PerfSettings::new(&options, &heading)?,
@@ -97,7 +98,10 @@ fn config(options: &Options) -> Result<ClientConfig, Stop> {
     let mut settings = properties(options.values(COMMAND_PROPERTY));
     settings.push(("auto.offset.reset".to_owned(), reset.to_owned()));
     let fetch_size = options.value("fetch-size").unwrap_or("1048576");
-    settings.push(("max.partition.fetch.bytes".to_owned(), fetch_size.to_owned()));
+    settings.push((
+        "max.partition.fetch.bytes".to_owned(),
+        fetch_size.to_owned(),
+    ));
     load(
         options.value(COMMAND_CONFIG),
         settings,
@@ -111,7 +115,8 @@ impl PerfTest {
         while self.total.records < self.settings.limit {
             if let Some(record) = consumer.next_ready()? {
                 self.count(&record);
-                // Also report from this branch, because a busy consumer may never run out of fetched records.
+                // Also report from this branch, because a busy consumer may never run out of
+                // fetched records.
                 if self.total.records.is_multiple_of(REPORT_CHECK_RECORDS) {
                     self.report_if_due();
                 }
@@ -122,8 +127,9 @@ impl PerfTest {
                 Ok(event) => match event? {
                     ConsumerEvent::Record(record) => self.count(&record),
                     ConsumerEvent::Assigned(_) => {
-                        self.total.joining +=
-                            join_start.take().map_or(Duration::ZERO, |start| start.elapsed());
+                        self.total.joining += join_start
+                            .take()
+                            .map_or(Duration::ZERO, |start| start.elapsed());
                     }
                     ConsumerEvent::Revoked(_) => join_start = Some(Instant::now()),
                 },
@@ -144,7 +150,10 @@ impl PerfTest {
 
     fn report_if_due(&mut self) {
         let elapsed = self.reported_at.elapsed();
-        if self.settings.interval.is_none_or(|interval| elapsed < interval)
+        if self
+            .settings
+            .interval
+            .is_none_or(|interval| elapsed < interval)
             || self.total.records == self.reported.records
         {
             return;

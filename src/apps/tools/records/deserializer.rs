@@ -73,8 +73,8 @@ impl Deserializer {
     }
 }
 
-/// Formats a floating-point number like Java: in scientific notation outside of 10^-3 to 10^7, and with at least one
-/// digit after the point.
+/// Formats a floating-point number like Java: in scientific notation outside of 10^-3 to 10^7, and
+/// with at least one digit after the point.
 fn decimal(value: f64, plain: &str, scientific: &str) -> String {
     let size = value.abs();
     if value == 0.0 || (1e-3..1e7).contains(&size) || value.is_nan() {

@@ -1,4 +1,5 @@
-//! `kafka-e2e-latency`: measures the time from writing a record to reading it, one record at a time.
+//! `kafka-e2e-latency`: measures the time from writing a record to reading it, one record at a
+//! time.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -6,8 +7,8 @@ use std::time::{Duration, Instant};
 use ottla_base::ErrorCode;
 use ottla_client::producer::{Completed, Record};
 use ottla_client::{
-    Client, ClientError, ConsumedRecord, Consumer, ConsumerSettings, Isolation, NewTopic, Position, Producer,
-    ProducerSettings, Topic,
+    Client, ClientError, ConsumedRecord, Consumer, ConsumerSettings, Isolation, NewTopic, Position,
+    Producer, ProducerSettings, Topic,
 };
 use ottla_config::ClientConfig;
 use tokio::sync::mpsc;
@@ -101,8 +102,9 @@ fn with_names(arguments: &[String]) -> Result<Vec<String>, Stop> {
         bail!("Expected 5 or 6 positional arguments, but got {count}.");
     }
     println!(
-        "WARNING: Positional argument usage is deprecated and will be removed in Apache Kafka 5.0. Please use named \
-         arguments instead: --bootstrap-server, --topic, --num-records, --producer-acks, --record-size, --command-config"
+        "WARNING: Positional argument usage is deprecated and will be removed in Apache Kafka \
+         5.0. Please use named arguments instead: --bootstrap-server, --topic, --num-records, \
+         --producer-acks, --record-size, --command-config"
     );
     let named = POSITIONAL.iter().zip(arguments);
     Ok(named
@@ -136,7 +138,8 @@ async fn measure(
     let writer = producer.topic(topic).await?;
     let mut latencies = Vec::new();
     for number in 0..count {
-        // Consecutive records are filled with different letters, so that reading the wrong record is detected.
+        // Consecutive records are filled with different letters, so that reading the wrong record
+        // is detected.
         let filled = |size: usize| vec![b'A' + (number % 26) as u8; size];
         let (key, value) = (filled(sizes.key), filled(sizes.value));
         let (header_key, header_value) = (filled(sizes.header_key), sizes.header_value.map(filled));
@@ -154,7 +157,8 @@ async fn measure(
         }
         let read = timeout(WAIT_MAX, consumer.next()).await;
         let elapsed = start.elapsed();
-        let read = read.map_err(|_| Stop::failed("The record was not read within 60 seconds."))??;
+        let read =
+            read.map_err(|_| Stop::failed("The record was not read within 60 seconds."))??;
         if !read.is_some_and(|read| is_same(&read, &record)) {
             bail!("The record that was read is not the one that was written.");
         }
@@ -172,7 +176,8 @@ async fn find_or_create(client: &Client, name: &str) -> Result<Topic, ClientErro
         topic => return topic,
     }
     println!(
-        "Topic \"{name}\" does not exist. Will create topic with 1 partition(s) and replication factor = 1"
+        "Topic \"{name}\" does not exist. Will create topic with 1 partition(s) and replication \
+         factor = 1"
     );
     let topic = NewTopic {
         name: name.to_owned(),

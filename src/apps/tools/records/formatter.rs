@@ -79,7 +79,8 @@ impl Formatter {
     }
 }
 
-/// `DefaultMessageFormatter`: prints the record fields that its properties select, with a separator between them.
+/// `DefaultMessageFormatter`: prints the record fields that its properties select, with a separator
+/// between them.
 pub struct TextFormat {
     timestamp: bool,
     partition: bool,
@@ -148,12 +149,18 @@ impl TextFormat {
             let out = columns.next()?;
             match consumed.timestamp_type() {
                 Some(TimestampType::CreateTime) => write!(out, "CreateTime:{}", record.timestamp)?,
-                Some(TimestampType::LogAppendTime) => write!(out, "LogAppendTime:{}", record.timestamp)?,
+                Some(TimestampType::LogAppendTime) => {
+                    write!(out, "LogAppendTime:{}", record.timestamp)?
+                }
                 None => out.write_all(b"NO_TIMESTAMP")?,
             }
         }
         if self.partition {
-            write!(columns.next()?, "Partition:{}", consumed.partition.partition)?;
+            write!(
+                columns.next()?,
+                "Partition:{}",
+                consumed.partition.partition
+            )?;
         }
         if self.offset {
             write!(columns.next()?, "Offset:{}", record.offset)?;
@@ -173,10 +180,18 @@ impl TextFormat {
             self.write_headers(consumed, columns.next()?)?;
         }
         if self.key {
-            self.write_bytes(record.key.as_deref(), self.key_deserializer, columns.next()?)?;
+            self.write_bytes(
+                record.key.as_deref(),
+                self.key_deserializer,
+                columns.next()?,
+            )?;
         }
         if self.value {
-            self.write_bytes(record.value.as_deref(), self.value_deserializer, columns.next()?)?;
+            self.write_bytes(
+                record.value.as_deref(),
+                self.value_deserializer,
+                columns.next()?,
+            )?;
         }
         if !columns.is_first {
             columns.out.write_all(self.line_separator.as_bytes())?;
@@ -184,7 +199,11 @@ impl TextFormat {
         Ok(())
     }
 
-    fn write_headers(&self, consumed: &ConsumedRecord, out: &mut impl Write) -> Result<(), FormatError> {
+    fn write_headers(
+        &self,
+        consumed: &ConsumedRecord,
+        out: &mut impl Write,
+    ) -> Result<(), FormatError> {
         let mut is_first = true;
         for (key, value) in consumed.record.headers.iter() {
             if !is_first {
@@ -201,7 +220,8 @@ impl TextFormat {
         Ok(())
     }
 
-    /// Writes a key or value. As in Kafka's tool, null is replaced by the null literal before the deserializer runs.
+    /// Writes a key or value. As in Kafka's tool, null is replaced by the null literal before the
+    /// deserializer runs.
     fn write_bytes(
         &self,
         bytes: Option<&[u8]>,
@@ -280,14 +300,20 @@ impl CoordinatorFormat {
     }
 }
 
-/// Combines key and value into one JSON object. Unquotes their type and version, which `kafka-dump-log` prints as
-/// strings and the console consumer as numbers.
+/// Combines key and value into one JSON object. Unquotes their type and version, which
+/// `kafka-dump-log` prints as strings and the console consumer as numbers.
 fn join(key: String, value: Option<String>) -> String {
     let number = |json: String| {
         let mut parts = json.splitn(5, '"');
         let parts: [Option<&str>; 5] = std::array::from_fn(|_| parts.next());
         match parts {
-            [Some(begin), Some(name), Some(colon), Some(number), Some(rest)] => {
+            [
+                Some(begin),
+                Some(name),
+                Some(colon),
+                Some(number),
+                Some(rest),
+            ] => {
                 format!("{begin}\"{name}\"{colon}{number}{rest}")
             }
             _ => json,

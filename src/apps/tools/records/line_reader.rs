@@ -1,4 +1,5 @@
-//! Parses the lines of `kafka-console-producer` into records, with the properties of Kafka's `LineMessageReader`.
+//! Parses the lines of `kafka-console-producer` into records, with the properties of Kafka's
+//! `LineMessageReader`.
 
 use ottla_config::ClientConfig;
 use ottla_pattern::{JavaPattern, Limits, MatchError, PatternError};
@@ -72,7 +73,8 @@ impl LineReader {
         Ok(reader)
     }
 
-    /// Fails if two separators, or a separator and the null marker, are equal and would make a line ambiguous.
+    /// Fails if two separators, or a separator and the null marker, are equal and would make a line
+    /// ambiguous.
     fn check(&self) -> Result<(), LineReaderError> {
         let key = ("key.separator", Some(&self.key_separator));
         let delimiter = ("headers.delimiter", Some(&self.headers_delimiter));
@@ -136,11 +138,18 @@ impl LineReader {
         }
     }
 
-    fn headers<'a>(&self, headers: &'a str) -> Result<Vec<(&'a str, Option<&'a str>)>, LineReaderError> {
-        // Like Java's `split`, this ignores an empty separator at the start and all separators at the end.
+    fn headers<'a>(
+        &self,
+        headers: &'a str,
+    ) -> Result<Vec<(&'a str, Option<&'a str>)>, LineReaderError> {
+        // Like Java's `split`, this ignores an empty separator at the start and all separators at
+        // the end.
         let (mut pairs, mut start) = (Vec::new(), 0);
         let separators = self.headers_pattern.find_all(headers, usize::MAX)?;
-        for separator in separators.iter().filter(|separator| separator.range.end > 0) {
+        for separator in separators
+            .iter()
+            .filter(|separator| separator.range.end > 0)
+        {
             pairs.extend(headers.get(start..separator.range.start));
             start = separator.range.end;
         }
@@ -188,15 +197,25 @@ mod tests {
             ("null.marker", "NULL"),
         ];
         let mut reader = reader(&properties).expect("valid");
-        let line = |headers, key, value| Line { key, value, headers };
+        let line = |headers, key, value| Line {
+            key,
+            value,
+            headers,
+        };
         let headers = vec![("a", Some("1")), ("b", None)];
         assert_eq!(
             reader.read("a:1,b:NULL,\tk\tv\tw"),
             Ok(line(headers, Some("k"), Some("v\tw")))
         );
-        assert_eq!(reader.read("NULL\tNULL\tNULL"), Ok(line(vec![], None, None)));
+        assert_eq!(
+            reader.read("NULL\tNULL\tNULL"),
+            Ok(line(vec![], None, None))
+        );
         let missing = "No key separator found on line number 3: 'a:1\tk'";
-        assert_eq!(reader.read("a:1\tk").expect_err("invalid").to_string(), missing);
+        assert_eq!(
+            reader.read("a:1\tk").expect_err("invalid").to_string(),
+            missing
+        );
     }
 
     #[test]
@@ -212,9 +231,13 @@ mod tests {
 
     #[test]
     fn the_header_separator_is_a_regular_expression() {
-        let mut reader = reader(&[("parse.headers", "true"), ("headers.separator", r"[;|]\s*")]).unwrap();
+        let mut reader =
+            reader(&[("parse.headers", "true"), ("headers.separator", r"[;|]\s*")]).unwrap();
         let headers = reader.read("a:1; b:2|c:3;\tvalue").unwrap().headers;
-        assert_eq!(headers, [("a", Some("1")), ("b", Some("2")), ("c", Some("3"))]);
+        assert_eq!(
+            headers,
+            [("a", Some("1")), ("b", Some("2")), ("c", Some("3"))]
+        );
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Options, warnings and units shared by `kafka-consumer-perf-test` and `kafka-share-consumer-perf-test`.
+//! Options, warnings and units shared by `kafka-consumer-perf-test` and
+//! `kafka-share-consumer-perf-test`.
 
 use std::time::Duration;
 
@@ -62,8 +63,8 @@ impl PerfSettings {
     /// Prints the warning that the test timed out before it consumed all records.
     pub fn warn_timeout(&self) {
         println!(
-            "WARNING: Exiting before consuming the expected number of records: timeout ({} ms) exceeded. You can use \
-             the --timeout option to increase the timeout.",
+            "WARNING: Exiting before consuming the expected number of records: timeout ({} ms) \
+             exceeded. You can use the --timeout option to increase the timeout.",
             self.timeout.as_millis()
         );
     }

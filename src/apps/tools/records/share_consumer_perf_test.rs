@@ -9,8 +9,8 @@ use ottla_client::time::now_ms;
 use ottla_config::ClientConfig;
 
 use crate::connect::{
-    BOOTSTRAP_SERVER, COMMAND_CONFIG, COMMAND_PROPERTY, PROPERTY, SERVER, block_on, connect_with, load,
-    properties,
+    BOOTSTRAP_SERVER, COMMAND_CONFIG, COMMAND_PROPERTY, PROPERTY, SERVER, block_on, connect_with,
+    load, properties,
 };
 use crate::records::perf_settings::{self, PerfSettings, megabytes, per_second};
 use crate::{Options, Stop, bail};
@@ -21,8 +21,8 @@ const OPTIONS: &str = "\
 --fetch-size <BYTES>          Maximum size of a response. Default: 1048576.
 --show-detailed-stats         Print a line for each consumer and reporting interval.
 --show-consumer-stats         Print a line for each consumer at the end.";
-const HEADING: &str =
-    "start.time, end.time, data.consumed.in.MB, MB.sec, nMsg.sec, data.consumed.in.nMsg, fetch.time.ms";
+const HEADING: &str = "start.time, end.time, data.consumed.in.MB, MB.sec, nMsg.sec, \
+                       data.consumed.in.nMsg, fetch.time.ms";
 const CLIENT_ID: &str = "client.id";
 /// Maximum time of one request.
 const POLL: Duration = Duration::from_millis(100);
@@ -96,7 +96,11 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     })
 }
 
-async fn members(options: &Options, config: &ClientConfig, topic: &str) -> Result<Vec<Member>, Stop> {
+async fn members(
+    options: &Options,
+    config: &ClientConfig,
+    topic: &str,
+) -> Result<Vec<Member>, Stop> {
     let count = options.number::<u32>("threads")?.unwrap_or(1);
     if count == 0 {
         bail!("--threads must be greater than 0.");
@@ -113,13 +117,17 @@ async fn members(options: &Options, config: &ClientConfig, topic: &str) -> Resul
         }
         let mut consumer = ShareConsumer::new(connect_with(options, &config).await?, group, topic);
         consumer.limit_response(response_bytes);
-        members.push(Member { client_id, consumer });
+        members.push(Member {
+            client_id,
+            consumer,
+        });
     }
     Ok(members)
 }
 
 impl PerfTest {
-    /// Consumes until all members together have reached the record limit, or this member receives no record within the timeout.
+    /// Consumes until all members together have reached the record limit, or this member receives
+    /// no record within the timeout.
     async fn consume(&self, consumer: &mut ShareConsumer, number: usize) -> Result<Total, Stop> {
         let (mut total, mut reported) = (Total::default(), Total::default());
         let mut last_record = self.start.elapsed();

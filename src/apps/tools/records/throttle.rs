@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 
-/// Minimum sleep time. Shorter pauses accumulate until they reach it, because the timer resolution is too coarse for them.
+/// Minimum sleep time. Shorter pauses accumulate until they reach it, because the timer resolution
+/// is too coarse for them.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 
 pub struct Throttle {
@@ -23,7 +24,8 @@ impl Throttle {
         }
     }
 
-    /// Sleeps if `written` records exceed the rate limit. With a limit of 0, it sleeps forever once a record has been written.
+    /// Sleeps if `written` records exceed the rate limit. With a limit of 0, it sleeps forever once
+    /// a record has been written.
     pub async fn wait(&mut self, written: u64) {
         if self.limit < 0.0 || written as f64 <= self.limit * self.start.elapsed().as_secs_f64() {
             return;
@@ -49,7 +51,10 @@ mod tests {
     async fn any_limit_is_possible() {
         assert!(Throttle::new(-1.0).wait(1).now_or_never().is_some());
         for limit in [0.0, f64::MIN_POSITIVE, f64::NAN] {
-            assert!(Throttle::new(limit).wait(1).now_or_never().is_none(), "{limit}");
+            assert!(
+                Throttle::new(limit).wait(1).now_or_never().is_none(),
+                "{limit}"
+            );
         }
     }
 }

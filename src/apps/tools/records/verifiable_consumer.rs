@@ -1,4 +1,5 @@
-//! `kafka-verifiable-consumer`: reads as a member of a group, and prints a JSON object for each event.
+//! `kafka-verifiable-consumer`: reads as a member of a group, and prints a JSON object for each
+//! event.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Write as _, stdout};
@@ -15,7 +16,9 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use crate::Stop;
-use crate::connect::{COMMAND_CONFIG, SERVER, block_on, close_consumer, connect_with, interrupted, load};
+use crate::connect::{
+    COMMAND_CONFIG, SERVER, block_on, close_consumer, connect_with, interrupted, load,
+};
 use crate::options::Options;
 
 const OPTIONS: &str = "\
@@ -38,7 +41,8 @@ const BATCH_RECORDS: usize = 500;
 const CLOSE_TIMEOUT_MS: u64 = 30_000;
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
-    let description = "Reads a topic as a member of a group, and prints what happens as JSON objects.";
+    let description =
+        "Reads a topic as a member of a group, and prints what happens as JSON objects.";
     let options = Options::parse_or_help(description, &[SERVER, OPTIONS], arguments)?;
     for name in ["bootstrap-server", "topic", "group-id"] {
         options.required(name)?;
@@ -50,7 +54,8 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         &[("client.id", "consumer-1")],
     )?;
     let limit = options.number::<i64>("max-messages")?.unwrap_or(-1);
-    let close_timeout = Duration::from_millis(options.number("close-timeout")?.unwrap_or(CLOSE_TIMEOUT_MS));
+    let close_timeout =
+        Duration::from_millis(options.number("close-timeout")?.unwrap_or(CLOSE_TIMEOUT_MS));
     let mut tool = VerifiableConsumer {
         left: usize::try_from(limit).unwrap_or(usize::MAX),
         is_verbose: options.has("verbose"),
@@ -64,8 +69,13 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
             create: true,
         };
         let settings = ConsumerSettings::new(&config)?;
-        let mut consumer =
-            GroupConsumer::new(client, settings, &config, options.value("group-id"), subscription)?;
+        let mut consumer = GroupConsumer::new(
+            client,
+            settings,
+            &config,
+            options.value("group-id"),
+            subscription,
+        )?;
         let result = tokio::select! {
             result = tool.consume(&mut consumer) => result,
             code = interrupted() => {
@@ -74,7 +84,8 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         };
         let close = async {
             if let Err(Stop::Failed(_)) = result {
-                // Leave without committing offsets, because the last records may not have been printed.
+                // Leave without committing offsets, because the last records may not have been
+                // printed.
                 consumer.leave().await;
             } else {
                 close_consumer(consumer).await;
@@ -112,7 +123,10 @@ fn settings(options: &Options) -> Vec<(String, String)> {
         let strategy = options.value("assignment-strategy").unwrap_or("range");
         ("partition.assignment.strategy", Some(strategy))
     } else {
-        ("group.remote.assignor", options.value("group-remote-assignor"))
+        (
+            "group.remote.assignor",
+            options.value("group-remote-assignor"),
+        )
     });
     let given = settings
         .into_iter()
@@ -161,7 +175,10 @@ impl VerifiableConsumer {
     fn print_batch(&self, records: &[ConsumedRecord]) -> Result<CommittedOffsets, Stop> {
         let mut partitions: BTreeMap<&TopicPartition, Vec<&ConsumedRecord>> = BTreeMap::new();
         for record in records {
-            partitions.entry(&record.partition).or_default().push(record);
+            partitions
+                .entry(&record.partition)
+                .or_default()
+                .push(record);
         }
         let mut offsets = BTreeMap::new();
         let mut summaries = Vec::new();
@@ -192,8 +209,9 @@ impl VerifiableConsumer {
 }
 
 fn print_record(consumed: &ConsumedRecord) -> Result<(), Stop> {
-    let text =
-        |bytes: Option<&[u8]>| bytes.map_or(Value::Null, |bytes| String::from_utf8_lossy(bytes).into());
+    let text = |bytes: Option<&[u8]>| {
+        bytes.map_or(Value::Null, |bytes| String::from_utf8_lossy(bytes).into())
+    };
     let (record, partition) = (&consumed.record, &consumed.partition);
     let (key, value) = (text(record.key.as_deref()), text(record.value.as_deref()));
     let (fields, offset) = (partition_fields(partition), record.offset);

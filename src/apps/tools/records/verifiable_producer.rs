@@ -1,4 +1,5 @@
-//! `kafka-verifiable-producer`: writes increasing numbers and prints a JSON object for each acknowledged record.
+//! `kafka-verifiable-producer`: writes increasing numbers and prints a JSON object for each
+//! acknowledged record.
 
 use std::io::{Write as _, stdout};
 use std::sync::Arc;
@@ -55,7 +56,9 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
             .number::<i64>("max-messages")?
             .map_or(u64::MAX, |count| count.try_into().unwrap_or(u64::MAX)),
         throughput: options.number("throughput")?.unwrap_or(-1),
-        create_time: options.number("message-create-time")?.filter(|time| *time != -1),
+        create_time: options
+            .number("message-create-time")?
+            .filter(|time| *time != -1),
         prefix: options.number("value-prefix")?,
         keys: options.number("repeating-keys")?,
     };
@@ -66,7 +69,11 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         )));
     }
     options.warn_deprecated();
-    let defaults = [("acks", acks), ("retries", "0"), ("client.id", "producer-1")];
+    let defaults = [
+        ("acks", acks),
+        ("retries", "0"),
+        ("client.id", "producer-1"),
+    ];
     let config = load(options.value(COMMAND_CONFIG), Vec::new(), &defaults)?;
     block_on(produce(&options, &config, plan))
 }
@@ -95,7 +102,8 @@ async fn produce(options: &Options, config: &ClientConfig, plan: Plan) -> Result
             let rate = acked as f64 / start.elapsed().as_secs_f64();
             let target = plan.throughput;
             print(&format!(
-                "{},\"sent\":{sent},\"acked\":{acked},\"target_throughput\":{target},\"avg_throughput\":{rate}",
+                "{},\"sent\":{sent},\"acked\":{acked},\"target_throughput\":{target},\"\
+                 avg_throughput\":{rate}",
                 event("tool_data")
             ));
         }
@@ -125,7 +133,8 @@ async fn produce(options: &Options, config: &ClientConfig, plan: Plan) -> Result
         };
         progress.sent.fetch_add(1, Ordering::Relaxed);
         topic.send(record, (key.clone(), value.clone())).await;
-        create_time = create_time.map(|time| time.saturating_add(start.elapsed().as_millis() as i64));
+        create_time =
+            create_time.map(|time| time.saturating_add(start.elapsed().as_millis() as i64));
         throttle.wait(number).await;
     }
     interrupted.abort();
@@ -144,7 +153,8 @@ fn print_batch(batch: &Completed<'_, Texts>, progress: &Progress) {
                 let offset = if base < 0 { -1 } else { base + index as i64 };
                 let partition = batch.partition;
                 format!(
-                    "{},\"key\":{key},\"value\":{value},\"offset\":{offset},\"topic\":{topic},\"partition\":{partition}}}\n",
+                    "{},\"key\":{key},\"value\":{value},\"offset\":{offset},\"topic\":{topic},\"\
+                     partition\":{partition}}}\n",
                     event("producer_send_success")
                 )
             }
@@ -155,8 +165,8 @@ fn print_batch(batch: &Completed<'_, Texts>, progress: &Progress) {
                 };
                 let message = Value::from(error.to_string());
                 format!(
-                    "{},\"key\":{key},\"value\":{value},\"topic\":{topic},\
-                     \"exception\":\"class org.apache.kafka.common.errors.{name}\",\"message\":{message}}}\n",
+                    "{},\"key\":{key},\"value\":{value},\"topic\":{topic},\"exception\":\"class \
+                     org.apache.kafka.common.errors.{name}\",\"message\":{message}}}\n",
                     event("producer_send_error")
                 )
             }

@@ -31,7 +31,8 @@ pub async fn run(client: &Client, options: &Options) -> Result<(), Stop> {
 
 async fn topics(client: &Client, options: &Options) -> Result<Vec<Topic>, Stop> {
     if let Some(text) = options.value("topic-id") {
-        let id = uuid_from_string(text).ok_or_else(|| Stop::failed(format!("Invalid topic id {text}")))?;
+        let id = uuid_from_string(text)
+            .ok_or_else(|| Stop::failed(format!("Invalid topic id {text}")))?;
         if !id.is_nil() {
             return topic_with_id(client, options, id).await;
         }
@@ -43,13 +44,16 @@ async fn topics(client: &Client, options: &Options) -> Result<Vec<Topic>, Stop> 
         return Ok(Vec::new());
     }
     let limit = limit.unwrap_or(PARTITIONS_MAX);
-    let topics = client.retry(|| client.topics_with_elr(&names, limit)).await?;
+    let topics = client
+        .retry(|| client.topics_with_elr(&names, limit))
+        .await?;
     topics.into_iter().map(|(_, topic)| Ok(topic?)).collect()
 }
 
 async fn topic_with_id(client: &Client, options: &Options, id: Uuid) -> Result<Vec<Topic>, Stop> {
     let mut topics = client.all_topics().await?;
-    topics.retain(|topic| topic.id == id && !(topic.is_internal && options.has("exclude-internal")));
+    topics
+        .retain(|topic| topic.id == id && !(topic.is_internal && options.has("exclude-internal")));
     if topics.is_empty() && !options.has("if-exists") {
         let id = uuid_to_string(id);
         bail!("TopicId '{id}' does not exist as expected");
@@ -60,7 +64,9 @@ async fn topic_with_id(client: &Client, options: &Options, id: Uuid) -> Result<V
 /// Returns the reassignments in progress, or none if the user is not authorized to list them.
 async fn reassignments(client: &Client) -> Result<Reassignments, Stop> {
     match client.reassignments().await {
-        Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => Ok(Reassignments::new()),
+        Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
+            Ok(Reassignments::new())
+        }
         reassignments => Ok(reassignments?),
     }
 }
@@ -72,15 +78,22 @@ fn print(
     configs: &[ConfigEntry],
     reassignments: &Reassignments,
 ) {
-    let of =
-        |partition: &Partition| reassignments.get(&TopicPartition::new(topic.name.as_str(), partition.index));
+    let of = |partition: &Partition| {
+        reassignments.get(&TopicPartition::new(topic.name.as_str(), partition.index))
+    };
     let by_health = HEALTH.iter().any(|option| options.has(option));
     let only_overrides = options.has("topics-with-overrides");
     let changed = configs
         .iter()
         .filter(|config| config.source != ConfigSource::Default);
     let changed: Vec<String> = changed
-        .map(|config| format!("{}={}", config.name, config.value.as_deref().unwrap_or("null")))
+        .map(|config| {
+            format!(
+                "{}={}",
+                config.name,
+                config.value.as_deref().unwrap_or("null")
+            )
+        })
         .collect();
     let is_plain = only_overrides && changed.is_empty();
     if !(by_health || is_plain) {
@@ -101,7 +114,9 @@ fn print(
     if only_overrides {
         return;
     }
-    let min_isr = configs.iter().find(|config| config.name == "min.insync.replicas");
+    let min_isr = configs
+        .iter()
+        .find(|config| config.name == "min.insync.replicas");
     let min_isr = min_isr
         .and_then(|config| config.value.as_ref()?.parse().ok())
         .unwrap_or(1);
@@ -112,7 +127,9 @@ fn print(
         let is_selected = |option: &&str| {
             options.has(option)
                 && match *option {
-                    "under-replicated-partitions" => in_sync < replication_factor(partition, reassignment),
+                    "under-replicated-partitions" => {
+                        in_sync < replication_factor(partition, reassignment)
+                    }
                     "unavailable-partitions" => !partition.leader.is_some_and(is_live),
                     "under-min-isr-partitions" => partition.leader.is_none() || in_sync < min_isr,
                     _ => in_sync == min_isr,
@@ -127,8 +144,8 @@ fn print(
 /// Returns the number of replicas, excluding those that a reassignment is adding.
 fn replication_factor(partition: &Partition, reassignment: Option<&Reassignment>) -> usize {
     match reassignment {
-        // Ignore a reassignment that does not match the replicas: they come from separate requests, and it may have
-        // ended in between.
+        // Ignore a reassignment that does not match the replicas: they come from separate requests,
+        // and it may have ended in between.
         Some(change)
             if partition
                 .replicas
@@ -152,7 +169,8 @@ fn line(topic: &str, partition: &Partition, reassignment: Option<&Reassignment>)
         format!("\tAdding Replicas: {adding}\tRemoving Replicas: {removing}")
     });
     format!(
-        "\tTopic: {topic}\tPartition: {}\tLeader: {leader}\tReplicas: {}\tIsr: {}{}\tElr: {}\tLastKnownElr: {}",
+        "\tTopic: {topic}\tPartition: {}\tLeader: {leader}\tReplicas: {}\tIsr: {}{}\tElr: \
+         {}\tLastKnownElr: {}",
         partition.index,
         list(&partition.replicas),
         list(&partition.isr),

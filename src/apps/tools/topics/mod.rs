@@ -16,19 +16,22 @@ const OPTIONS: &str = "\
 --describe                                Show the partitions and configs of topics.
 --alter                                   Add partitions. To change configs, use kafka-configs.
 --delete                                  Delete topics.
---topic <TOPIC>                           Name of the topic. Except with --create, a regular expression.
+--topic <TOPIC>                           Name of the topic. Except with --create, a regular \
+                       expression.
 --topic-id <ID>                           Id of the topic to describe.
 --config <NAME=VALUE>                     Config of the new topic. Can be repeated.
 --delete-config <NAME>                    Has no effect since Kafka 4.0. Use kafka-configs.
---partitions <COUNT>                      Number of partitions. If it grows, records with the same key can go to \
-                                          another partition than before.
+--partitions <COUNT>                      Number of partitions. If it grows, records with the same \
+                       key can go to another partition than before.
 --replication-factor <COUNT>              Number of replicas of each partition.
---replica-assignment <ID:ID,...>          Brokers of each partition: 1:2,2:3 places two partitions with two replicas \
-                                          each.
+--replica-assignment <ID:ID,...>          Brokers of each partition: 1:2,2:3 places two partitions \
+                       with two replicas each.
 --under-replicated-partitions             Only show partitions with replicas out of sync.
 --unavailable-partitions                  Only show partitions without a live leader.
---under-min-isr-partitions                Only show partitions with fewer replicas in sync than min.insync.replicas.
---at-min-isr-partitions                   Only show partitions with exactly min.insync.replicas replicas in sync.
+--under-min-isr-partitions                Only show partitions with fewer replicas in sync than \
+                       min.insync.replicas.
+--at-min-isr-partitions                   Only show partitions with exactly min.insync.replicas \
+                       replicas in sync.
 --topics-with-overrides                   Only show topics with configs of their own.
 --if-exists                               Succeed if the topic does not exist.
 --if-not-exists                           Succeed if the topic exists.
@@ -66,7 +69,8 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let options = Options::parse(about, &[SERVER, OPTIONS], arguments)?;
     let action = check(&options)?;
     let result = block_on(async {
-        // Parse the topic options before connecting, so that invalid arguments are reported even if no broker is reachable.
+        // Parse the topic options before connecting, so that invalid arguments are reported even if
+        // no broker is reachable.
         let new = matches!(action, "create" | "alter")
             .then(|| new_topic(&options))
             .transpose()?;
@@ -89,8 +93,9 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
 fn check(options: &Options) -> Result<&'static str, Stop> {
     let mut actions = ACTIONS.iter().filter(|action| options.has(action));
     let (Some(action), None) = (actions.next(), actions.next()) else {
-        return Err(options
-            .usage("Exactly one action is required: --list, --describe, --create, --alter or --delete."));
+        return Err(options.usage(
+            "Exactly one action is required: --list, --describe, --create, --alter or --delete.",
+        ));
     };
     options.required(BOOTSTRAP_SERVER)?;
     if matches!(*action, "create" | "alter" | "delete") {
@@ -102,10 +107,12 @@ fn check(options: &Options) -> Result<&'static str, Stop> {
     }
     if *action == "describe" && options.has("if-exists") {
         match (options.has("topic"), options.has("topic-id")) {
-            (false, false) => return Err(options.usage("--if-exists requires --topic or --topic-id.")),
+            (false, false) => {
+                return Err(options.usage("--if-exists requires --topic or --topic-id."));
+            }
             (true, true) => println!(
-                "Only topic id will be used when both --topic and --topic-id are specified and topicId is not \
-                 Uuid.ZERO_UUID"
+                "Only topic id will be used when both --topic and --topic-id are specified and \
+                 topicId is not Uuid.ZERO_UUID"
             ),
             _ => {}
         }
@@ -122,22 +129,29 @@ fn check(options: &Options) -> Result<&'static str, Stop> {
     Ok(action)
 }
 
-/// Returns the topics that match `--topic`. If there are none, the tool fails unless `--if-exists` is given.
+/// Returns the topics that match `--topic`. If there are none, the tool fails unless `--if-exists`
+/// is given.
 async fn selected(client: &Client, options: &Options) -> Result<Vec<Topic>, Stop> {
     let pattern = options.value("topic");
     let topics = client.all_topics().await?;
     let topics = TopicFilter::select(topics, pattern, options.has("exclude-internal"))?;
     match pattern {
-        Some(pattern) if topics.is_empty() && !pattern.is_empty() && !options.has("if-exists") => Err(
-            Stop::failed(format!("Topic '{pattern}' does not exist as expected")),
-        ),
+        Some(pattern) if topics.is_empty() && !pattern.is_empty() && !options.has("if-exists") => {
+            Err(Stop::failed(format!(
+                "Topic '{pattern}' does not exist as expected"
+            )))
+        }
         _ => Ok(topics),
     }
 }
 
 async fn list(client: &Client, options: &Options) -> Result<(), Stop> {
     let topics = client.all_topics().await?;
-    let topics = TopicFilter::select(topics, options.value("topic"), options.has("exclude-internal"))?;
+    let topics = TopicFilter::select(
+        topics,
+        options.value("topic"),
+        options.has("exclude-internal"),
+    )?;
     println!("{}", join(topics.iter().map(|topic| &topic.name), "\n"));
     Ok(())
 }
@@ -145,14 +159,16 @@ async fn list(client: &Client, options: &Options) -> Result<(), Stop> {
 async fn create(client: &Client, options: &Options, topic: NewTopic) -> Result<(), Stop> {
     if topic.name.contains(['.', '_']) {
         println!(
-            "WARNING: Due to limitations in metric names, topics with a period ('.') or underscore ('_') could \
-             collide. To avoid issues it is best to use either, but not both."
+            "WARNING: Due to limitations in metric names, topics with a period ('.') or \
+             underscore ('_') could collide. To avoid issues it is best to use either, but not \
+             both."
         );
     }
     match client.create_topic(&topic, false).await {
         Ok(()) => println!("Created topic {}.", topic.name),
-        Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) && options.has("if-not-exists") => {
-        }
+        Err(error)
+            if error.code() == Some(ErrorCode::TopicAlreadyExists)
+                && options.has("if-not-exists") => {}
         Err(error) => return Err(error.into()),
     }
     Ok(())
@@ -200,7 +216,10 @@ fn new_topic(options: &Options) -> Result<NewTopic, Stop> {
         name: options.required("topic")?.to_owned(),
         partitions: options.number("partitions")?,
         replication_factor: None,
-        assignment: assignment.map(parse_assignment).transpose()?.unwrap_or_default(),
+        assignment: assignment
+            .map(parse_assignment)
+            .transpose()?
+            .unwrap_or_default(),
         configs: options
             .values("config")
             .map(parse_config)
@@ -230,16 +249,19 @@ fn parse_config(config: &str) -> Result<(String, String), Stop> {
     let parts: Vec<&str> = config.split('=').map(str::trim).collect();
     let &[name, value] = parts.as_slice() else {
         bail!(
-            "requirement failed: Invalid topic config: all configs to be added must be in the format \"key=val\"."
+            "requirement failed: Invalid topic config: all configs to be added must be in the \
+             format \"key=val\"."
         );
     };
     let definition = find(Scope::Topic, name);
-    let definition = definition.ok_or_else(|| Stop::failed(format!("Unknown topic config name: {name}")))?;
+    let definition =
+        definition.ok_or_else(|| Stop::failed(format!("Unknown topic config name: {name}")))?;
     parse_value(definition, value).map_err(|error| Stop::failed(error.message))?;
     Ok((name.to_owned(), value.to_owned()))
 }
 
-/// Parses the brokers of partitions, such as `1:2,2:3`. All partitions must have the same number of replicas.
+/// Parses the brokers of partitions, such as `1:2,2:3`. All partitions must have the same number of
+/// replicas.
 fn parse_assignment(text: &str) -> Result<Vec<Vec<i32>>, Stop> {
     let mut partitions: Vec<Vec<i32>> = Vec::new();
     for (index, partition) in text.split(',').enumerate() {
@@ -250,7 +272,10 @@ fn parse_assignment(text: &str) -> Result<Vec<Vec<i32>>, Stop> {
         };
         let replicas: Vec<i32> = partition.split(':').map(id).collect::<Result<_, _>>()?;
         let before = |at: usize, id: &i32| replicas.iter().take(at).any(|other| other == id);
-        let repeated = replicas.iter().enumerate().filter(|(at, id)| before(*at, id));
+        let repeated = replicas
+            .iter()
+            .enumerate()
+            .filter(|(at, id)| before(*at, id));
         let repeated = join(repeated.map(|(_, id)| id), ",");
         if !repeated.is_empty() {
             bail!("Partition replica lists may not contain duplicate entries: {repeated}");

@@ -14,7 +14,8 @@ use super::{Conversion, url_decode};
 use crate::passwords;
 use crate::znodes::parse_deletable;
 
-/// These dynamic configs lack the controller listener, so they are only in the new configuration files.
+/// These dynamic configs lack the controller listener, so they are only in the new configuration
+/// files.
 pub const LISTENER_KEYS: [&str; 3] = [
     "listeners",
     "advertised.listeners",
@@ -47,7 +48,9 @@ impl ConfigZnode {
             .map(|(key, value)| {
                 (
                     key,
-                    value.as_str().map_or_else(|| value.to_string(), str::to_owned),
+                    value
+                        .as_str()
+                        .map_or_else(|| value.to_string(), str::to_owned),
                 )
             })
             .collect()
@@ -62,7 +65,9 @@ impl Conversion<'_> {
                 self.settings(path, ConfigKind::Topic, name, &values()?)
             }
             ["brokers", DEFAULT] => self.settings(path, ConfigKind::Broker, "", &values()?),
-            ["brokers", id] => self.broker(path, id.parse().context("invalid broker id")?, values()?),
+            ["brokers", id] => {
+                self.broker(path, id.parse().context("invalid broker id")?, values()?)
+            }
             ["users", user] => self.quotas(path, &[("user", user)], &values()?),
             ["users", user, "clients", client] => {
                 self.quotas(path, &[("user", user), ("client-id", client)], &values()?)
@@ -75,8 +80,12 @@ impl Conversion<'_> {
     }
 
     fn broker(&mut self, path: &str, id: i32, mut values: Values) -> Result<()> {
-        for (key, value) in Vec::from_iter(values.extract_if(.., |_, value| passwords::is_encoded(value))) {
-            if let Some(password) = passwords::decode(&value, self.secrets).with_context(|| key.clone())? {
+        for (key, value) in
+            Vec::from_iter(values.extract_if(.., |_, value| passwords::is_encoded(value)))
+        {
+            if let Some(password) =
+                passwords::decode(&value, self.secrets).with_context(|| key.clone())?
+            {
                 values.insert(key, password);
             } else {
                 self.undecoded.insert(id);
@@ -85,16 +94,26 @@ impl Conversion<'_> {
         self.settings(path, ConfigKind::Broker, &id.to_string(), &values)
     }
 
-    fn settings(&mut self, path: &str, kind: ConfigKind, name: &str, values: &Values) -> Result<()> {
+    fn settings(
+        &mut self,
+        path: &str,
+        kind: ConfigKind,
+        name: &str,
+        values: &Values,
+    ) -> Result<()> {
         for (key, value) in values
             .iter()
             .filter(|(key, _)| !LISTENER_KEYS.contains(&key.as_str()))
         {
             if key == UNCLEAN_ELECTION && value.trim().eq_ignore_ascii_case("true") {
-                self.findings.problem(format!("/config/{path}: disable {key} until the imported cluster is healthy, because {UNCLEAN_ELECTION_RISK}"));
+                self.findings.problem(format!(
+                    "/config/{path}: disable {key} until the imported cluster is healthy, because \
+                     {UNCLEAN_ELECTION_RISK}"
+                ));
             }
             if let Some(why) = vendors::refusal(key, value) {
-                self.findings.problem(format!("/config/{path}: {key}: {why}"));
+                self.findings
+                    .problem(format!("/config/{path}: {key}: {why}"));
                 continue;
             }
             let definition = find(kind.scope(), key);
@@ -112,8 +131,9 @@ impl Conversion<'_> {
                     continue;
                 }
                 None if kind == ConfigKind::Topic && definition.is_none() => {
-                    self.findings
-                        .note(format!("/config/{path}: {key} is unknown, and is not imported"));
+                    self.findings.note(format!(
+                        "/config/{path}: {key} is unknown, and is not imported"
+                    ));
                     continue;
                 }
                 None => vec![key.as_str()],
@@ -162,8 +182,9 @@ impl Conversion<'_> {
                     remove: false,
                 })?;
             } else {
-                self.findings
-                    .note(format!("/config/{path}: {key} is unknown, and is not imported"));
+                self.findings.note(format!(
+                    "/config/{path}: {key} is unknown, and is not imported"
+                ));
             }
         }
         Ok(())

@@ -1,4 +1,5 @@
-//! Converts znodes to metadata records. The same znodes always give the same records, including the generated ids.
+//! Converts znodes to metadata records. The same znodes always give the same records, including the
+//! generated ids.
 
 mod configs;
 mod security;
@@ -23,7 +24,8 @@ use crate::znodes::{CONSUMERS, Znodes};
 /// 3.9-IV0, so that Apache Kafka 3.9 and 4 can take over.
 pub const VERSION: MetadataVersion = MetadataVersion(21);
 
-/// The leader epochs that partitions would have without `--min-leader-epoch`, by `topic-partition`. Contains only the raised ones.
+/// The leader epochs that partitions would have without `--min-leader-epoch`, by `topic-partition`.
+/// Contains only the raised ones.
 pub type OriginalEpochs = BTreeMap<String, i32>;
 
 pub struct Conversion<'a> {
@@ -39,7 +41,8 @@ pub struct Conversion<'a> {
 }
 
 impl<'a> Conversion<'a> {
-    /// The image is incomplete if a problem was added to `findings`. `secrets` are values of `password.encoder.secret`.
+    /// The image is incomplete if a problem was added to `findings`. `secrets` are values of
+    /// `password.encoder.secret`.
     pub fn run(
         znodes: &'a Znodes,
         secrets: &'a [String],
@@ -74,14 +77,20 @@ impl<'a> Conversion<'a> {
     fn check_state(&mut self) {
         if self.znodes.get("/migration").is_some() {
             self.findings.problem(
-                "/migration: a live migration to KRaft has started. Finalize it, or roll it back and delete this znode",
+                "/migration: a live migration to KRaft has started. Finalize it, or roll it back \
+                 and delete this znode",
             );
         }
         self.check_reassignment();
-        let groups: Vec<_> = self.znodes.below(CONSUMERS).map(|(group, _)| group).collect();
+        let groups: Vec<_> = self
+            .znodes
+            .below(CONSUMERS)
+            .map(|(group, _)| group)
+            .collect();
         if !groups.is_empty() {
             self.findings.note(format!(
-                "these groups use ZooKeeper directly and stop working; their offsets are not imported: {}",
+                "these groups use ZooKeeper directly and stop working; their offsets are not \
+                 imported: {}",
                 groups.join(", ")
             ));
         }
@@ -110,8 +119,10 @@ impl<'a> Conversion<'a> {
             .collect();
         if !moves.is_empty() {
             self.findings.problem(format!(
-                "{PATH}: a reassignment with --zookeeper is moving {}. It completes only if all these brokers run. Otherwise, delete this \
-                 znode with zookeeper-shell.sh, and cancel the started moves with kafka-reassign-partitions.sh --cancel, also after the import",
+                "{PATH}: a reassignment with --zookeeper is moving {}. It completes only if all \
+                 these brokers run. Otherwise, delete this znode with zookeeper-shell.sh, and \
+                 cancel the started moves with kafka-reassign-partitions.sh --cancel, also after \
+                 the import",
                 abbreviated(&moves)
             ));
         }
@@ -135,9 +146,13 @@ impl<'a> Conversion<'a> {
         Ok(self.image.apply(&record, 0, &mut Delta::default())?)
     }
 
-    /// Nodes that import different exports of one cluster must agree on the ids. A topic that is created again gets another one.
+    /// Nodes that import different exports of one cluster must agree on the ids. A topic that is
+    /// created again gets another one.
     fn derive_id(&self, name: &str, znode: &Znode) -> Uuid {
-        let mut hash = Sha256::digest(format!("{} {} {name}", self.cluster_id, znode.creation_zxid));
+        let mut hash = Sha256::digest(format!(
+            "{} {} {name}",
+            self.cluster_id, znode.creation_zxid
+        ));
         id_without_dash(|| {
             hash = Sha256::digest(hash);
             Uuid::from_bytes(std::array::from_fn(|index| hash[index]))
@@ -164,7 +179,10 @@ impl<'a> Conversion<'a> {
 
 /// Returns the ids of the brokers that have a replica.
 pub fn brokers_with_replicas(image: &Image) -> BTreeSet<i32> {
-    let partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
+    let partitions = image
+        .topics
+        .iter()
+        .flat_map(|topic| topic.partitions.values());
     partitions
         .flat_map(|partition| partition.replicas.iter().copied())
         .collect()

@@ -1,11 +1,14 @@
-//! ACLs, SCRAM credentials and delegation tokens. Anything that is not understood is an error, because it could deny access.
+//! ACLs, SCRAM credentials and delegation tokens. Anything that is not understood is an error,
+//! because it could deny access.
 
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use base64::{Engine as _, alphabet};
-use ottla_metadata::records::{AccessControlEntryRecord, DelegationTokenRecord, UserScramCredentialRecord};
+use ottla_metadata::records::{
+    AccessControlEntryRecord, DelegationTokenRecord, UserScramCredentialRecord,
+};
 use ottla_peers::zookeeper::Znode;
 use serde::Deserialize;
 
@@ -91,15 +94,17 @@ struct TokenZnode {
     expiry_timestamp: i64,
 }
 
-/// Releases before 1.0.1 did not escape the backslashes in a principal. The supported releases ignore all ACLs of such a znode, so
-/// importing them would change the permissions.
+/// Releases before 1.0.1 did not escape the backslashes in a principal. The supported releases
+/// ignore all ACLs of such a znode, so importing them would change the permissions.
 fn parse_acls(znode: &Znode) -> Result<AclsZnode> {
     parse_deletable(znode).map_err(|error| {
         let escaped = String::from_utf8_lossy(&znode.data).replace('\\', "\\\\");
         match serde_json::from_str::<AclsZnode>(&escaped) {
             Ok(_) => anyhow!(
-                "an old release has written a backslash without an escape. Apache Kafka 2.4 and later ignore all ACLs in this znode, and \
-                 kafka-acls.sh cannot remove them. With zookeeper-shell.sh, delete the znode, or apply its ACLs by setting it to {escaped}"
+                "an old release has written a backslash without an escape. Apache Kafka 2.4 and \
+                 later ignore all ACLs in this znode, and kafka-acls.sh cannot remove them. With \
+                 zookeeper-shell.sh, delete the znode, or apply its ACLs by setting it to \
+                 {escaped}"
             ),
             Err(_) => error,
         }

@@ -62,17 +62,20 @@ impl Conversion<'_> {
         );
         let topic: TopicZnode = parse(znode)?;
         if topic.partitions.is_empty() {
-            self.findings
-                .note(format!("topic {name} has no partitions, and is not imported"));
+            self.findings.note(format!(
+                "topic {name} has no partitions, and is not imported"
+            ));
             return Ok(());
         }
         ensure!(
             topic.observers.values().all(Vec::is_empty),
-            "Ottla does not support the observers of Confluent Server. Reassign the topic without them"
+            "Ottla does not support the observers of Confluent Server. Reassign the topic without \
+             them"
         );
         ensure!(
             topic.confluent_cluster_link.is_none(),
-            "Ottla does not support the mirror topics of Confluent Server. Copy the topic with MirrorMaker 2, and delete it"
+            "Ottla does not support the mirror topics of Confluent Server. Copy the topic with \
+             MirrorMaker 2, and delete it"
         );
 
         let topic_id = match &topic.topic_id {
@@ -127,11 +130,9 @@ impl Conversion<'_> {
     fn partition(&mut self, name: &str, mut record: PartitionRecord) -> Result<()> {
         let partition_id = record.partition_id;
         // A partition that has never had a leader has no state.
-        if let Some(znode) = self
-            .znodes
-            .all
-            .get(&format!("/brokers/topics/{name}/partitions/{partition_id}/state"))
-        {
+        if let Some(znode) = self.znodes.all.get(&format!(
+            "/brokers/topics/{name}/partitions/{partition_id}/state"
+        )) {
             let state: StateZnode =
                 parse(znode).with_context(|| format!("state of partition {partition_id}"))?;
             let mut seen = BTreeSet::new();
@@ -153,7 +154,8 @@ impl Conversion<'_> {
 
         if record.isr.is_empty() {
             self.findings.problem(format!(
-                "{name}-{partition_id} has no in-sync replica. Run an unclean election, or delete the topic"
+                "{name}-{partition_id} has no in-sync replica. Run an unclean election, or delete \
+                 the topic"
             ));
         }
         self.add(record)

@@ -36,14 +36,18 @@ async fn connector_with_failed_task_is_failed_and_shows_root_cause_first() {
 #[tokio::test]
 async fn only_sinks_have_a_group_and_new_connectors_have_no_status() {
     for (kind, group) in [("sink", Some("own")), ("source", None), ("other", None)] {
-        let info = json!({"type": kind, "config": {"consumer.override.group.id": "own", "unset": null}});
+        let info =
+            json!({"type": kind, "config": {"consumer.override.group.id": "own", "unset": null}});
         let worker = Worker::start(move |request| match request {
             "GET /connectors/new" => (200, info.clone()),
             _ => cluster(request),
         });
         let connector = worker.await.connect.connector("new").await.unwrap();
         assert_eq!(connector.consumer_group.as_deref(), group);
-        assert_eq!((connector.status, connector.dead_letter_topic), (None, None));
+        assert_eq!(
+            (connector.status, connector.dead_letter_topic),
+            (None, None)
+        );
     }
 }
 
@@ -53,12 +57,18 @@ async fn actions_use_their_paths() {
         (Action::Pause, "PUT /connectors/db/pause"),
         (Action::Resume, "PUT /connectors/db/resume"),
         (Action::Stop, "PUT /connectors/db/stop"),
-        (Action::Restart, "POST /connectors/db/restart?includeTasks=true"),
+        (
+            Action::Restart,
+            "POST /connectors/db/restart?includeTasks=true",
+        ),
         (
             Action::RestartFailed,
             "POST /connectors/db/restart?includeTasks=true&onlyFailed=true",
         ),
-        (Action::RestartTask(1), "POST /connectors/db/tasks/1/restart"),
+        (
+            Action::RestartTask(1),
+            "POST /connectors/db/tasks/1/restart",
+        ),
         (Action::ResetOffsets, "DELETE /connectors/db/offsets"),
         (Action::Delete, "DELETE /connectors/db"),
     ] {
@@ -103,7 +113,11 @@ async fn names_reach_only_their_own_path() {
         }
     }
     assert_eq!(worker.requests(), []);
-    for (name, encoded) in [("a?b", "a%3Fb"), ("a#b", "a%23b"), ("ä +.", "%C3%A4%20%2B.")] {
+    for (name, encoded) in [
+        ("a?b", "a%3Fb"),
+        ("a#b", "a%23b"),
+        ("ä +.", "%C3%A4%20%2B."),
+    ] {
         connect.topics(name).await.unwrap_err();
         assert_eq!(
             worker.requests().pop().unwrap().0,
@@ -137,10 +151,16 @@ async fn only_rebalances_are_retried_and_redirects_are_not_followed() {
 async fn responses_are_limited_in_size_and_time() {
     let worker = Worker::start(|_| (200, json!("x".repeat(RESPONSE_BYTES_MAX)))).await;
     let error = worker.connect.plugins().await.unwrap_err();
-    assert!(matches!(error, ConnectError::Unavailable(HttpError::Invalid(_))));
+    assert!(matches!(
+        error,
+        ConnectError::Unavailable(HttpError::Invalid(_))
+    ));
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let error = open(&silent, 10).connectors().await.unwrap_err();
-    assert!(matches!(error, ConnectError::Unavailable(HttpError::TimedOut(_))));
+    assert!(matches!(
+        error,
+        ConnectError::Unavailable(HttpError::TimedOut(_))
+    ));
 }
 
 #[tokio::test]

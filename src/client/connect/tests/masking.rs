@@ -145,13 +145,19 @@ fn references_and_other_settings_are_not_masked() {
 #[test]
 fn encoded_short_and_numerous_secrets_are_masked() {
     let secrets = secrets_of("password", "a\"b c/d");
-    assert_eq!(secrets.mask(r#"a%22b%20c%2Fd, a\"b c/d"#), "********, ********");
+    assert_eq!(
+        secrets.mask(r#"a%22b%20c%2Fd, a\"b c/d"#),
+        "********, ********"
+    );
     assert_eq!(
         secrets_of("password", "on").mask("connect 'on'"),
         "connect '********'"
     );
     let many: Vec<String> = (0..1000).map(|i| format!("pwd=secret{i}")).collect();
-    assert_eq!(secrets_of("url", &many.join(";")).mask("bad secret999"), MASK);
+    assert_eq!(
+        secrets_of("url", &many.join(";")).mask("bad secret999"),
+        MASK
+    );
 }
 
 #[tokio::test]
@@ -163,7 +169,10 @@ async fn results_contain_no_secrets() {
     assert_masked(connect.create("db", &stored_settings()).await.unwrap());
     let request = json!({"name": "db", "config": stored_settings()});
     assert_eq!(worker.writes(), [("POST /connectors".to_owned(), request)]);
-    assert_eq!(connect.definitions("Jdbc").await.unwrap()[0].default_value, None);
+    assert_eq!(
+        connect.definitions("Jdbc").await.unwrap()[0].default_value,
+        None
+    );
     let shown = connect.connector("db").await.unwrap().settings;
     assert_eq!(shown["batch.size"], "10");
     assert_eq!(shown["db.password"], "${file:/secrets:db}");
@@ -231,9 +240,11 @@ async fn update_sends_only_changed_keys() {
     assert_eq!(worker.connect.update("db", &form).await.unwrap(), []);
     form.insert("batch.size".to_owned(), None);
     form.insert("login".to_owned(), Some("new-MARKER".to_owned()));
-    let changes =
-        json!([{"key": "batch.size", "old": "10", "new": null}, {"key": "login", "old": MASK, "new": MASK}]);
-    assert_eq!(json!(worker.connect.update("db", &form).await.unwrap()), changes);
+    let changes = json!([{"key": "batch.size", "old": "10", "new": null}, {"key": "login", "old": MASK, "new": MASK}]);
+    assert_eq!(
+        json!(worker.connect.update("db", &form).await.unwrap()),
+        changes
+    );
     let request = json!({"batch.size": null, "login": "new-MARKER"});
     assert_eq!(
         worker.writes(),
@@ -253,7 +264,10 @@ async fn masks_are_never_saved() {
         connect.update("db", &other_host).await.err(),
         connect.alter_offsets("db", &offsets).await.err(),
     ] {
-        assert!(matches!(error, Some(ConnectError::ContainsMask(_))), "{error:?}");
+        assert!(
+            matches!(error, Some(ConnectError::ContainsMask(_))),
+            "{error:?}"
+        );
     }
     assert_eq!(worker.writes(), []);
 }

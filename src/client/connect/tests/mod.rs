@@ -1,4 +1,5 @@
-//! Tests against a stand-in for a Connect worker. Its responses have the shapes of Apache Kafka 4.4.
+//! Tests against a stand-in for a Connect worker. Its responses have the shapes of Apache Kafka
+//! 4.4.
 
 mod calls;
 mod masking;
@@ -15,13 +16,11 @@ use crate::{Connect, Settings};
 
 /// Part of every secret in the tests.
 const MARKER: &str = "MARKER";
-const TRACE: &str = "org.apache.kafka.connect.errors.ConnectException: task failed\n\
-    \tat a.Task.start(Task.java:74)\n\
-    \tSuppressed: java.io.IOException: close with typed-MARKER\n\
-    \t\tat a.Task.close(Task.java:9)\n\
-    Caused by: java.sql.SQLException: login with typed-MARKER failed\nfor url-MARKER\n\
-    \tat a.Driver.login(Driver.java:92)\n\
-    \t... 10 more\n";
+const TRACE: &str = "org.apache.kafka.connect.errors.ConnectException: task failed\n\tat \
+                     a.Task.start(Task.java:74)\n\tSuppressed: java.io.IOException: close with \
+                     typed-MARKER\n\t\tat a.Task.close(Task.java:9)\nCaused by: \
+                     java.sql.SQLException: login with typed-MARKER failed\nfor url-MARKER\n\tat \
+                     a.Driver.login(Driver.java:92)\n\t... 10 more\n";
 
 struct Worker {
     connect: Connect,
@@ -45,7 +44,8 @@ impl Worker {
                 let body = body.to_string();
                 let length = body.len();
                 let response = format!(
-                    "HTTP/1.1 {status} \r\nLocation: /trap\r\nContent-Length: {length}\r\n\r\n{body}"
+                    "HTTP/1.1 {status} \r\nLocation: /trap\r\nContent-Length: \
+                     {length}\r\n\r\n{body}"
                 );
                 // The client closes the connection if the response is too large.
                 stream.write_all(response.as_bytes()).await.ok();
@@ -131,7 +131,9 @@ fn cluster(request: &str) -> (u16, Value) {
     let password =
         |name: &str| json!([{"name": name, "type": "PASSWORD", "default_value": "default-MARKER"}]);
     let body = match request {
-        "GET /connectors?expand=status&expand=info" => json!({"db": {"info": info, "status": status}}),
+        "GET /connectors?expand=status&expand=info" => {
+            json!({"db": {"info": info, "status": status}})
+        }
         "GET /connectors/db" => info,
         "GET /connectors/db/status" => status,
         "GET /connectors/db/topics" => json!({"db": {"topics": ["b", "a"]}}),

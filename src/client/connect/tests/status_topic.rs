@@ -5,7 +5,8 @@ use crate::{State, StatusRecordError, StatusTopic};
 
 fn write(topic: &mut StatusTopic, key: &str, state: &str, worker: &str, generation: i32) {
     let trace = (state == "FAILED").then_some(TRACE);
-    let value = json!({"state": state, "trace": trace, "worker_id": worker, "generation": generation});
+    let value =
+        json!({"state": state, "trace": trace, "worker_id": worker, "generation": generation});
     topic
         .apply(key.as_bytes(), Some(value.to_string().as_bytes()))
         .unwrap();
@@ -35,7 +36,12 @@ fn latest_records_give_states_and_topics() {
         ("a-1", State::Failed)
     );
     assert_eq!(connector.topics, ["t-1"]);
-    let states: Vec<State> = connector.status.tasks.values().map(|task| task.state).collect();
+    let states: Vec<State> = connector
+        .status
+        .tasks
+        .values()
+        .map(|task| task.state)
+        .collect();
     assert_eq!(states, [State::Failed, State::Running, State::Unassigned]);
     let root = &connector.status.tasks[&0].causes[0];
     assert_eq!(root.exception.as_deref(), Some("java.sql.SQLException"));

@@ -1,4 +1,5 @@
-//! Single Fetch requests, for callers that choose the offsets of each request and need the outcome of transactions.
+//! Single Fetch requests, for callers that choose the offsets of each request and need the outcome
+//! of transactions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +25,8 @@ pub enum TransactionOutcome {
     Committed,
     Aborted,
     Open,
-    /// The batch is after the last stable offset, and the response ends before its marker and before the high watermark.
+    /// The batch is after the last stable offset, and the response ends before its marker and
+    /// before the high watermark.
     Unknown,
 }
 
@@ -50,7 +52,8 @@ impl FetchedBatch {
 /// Response of a leader for one partition.
 #[derive(Clone, Debug)]
 pub struct FetchedBatches {
-    /// Includes aborted batches, but no control batches. The first batch can begin before the fetch offset.
+    /// Includes aborted batches, but no control batches. The first batch can begin before the fetch
+    /// offset.
     pub batches: Vec<FetchedBatch>,
     /// Offset at which the next fetch continues.
     pub next_offset: i64,
@@ -81,7 +84,9 @@ impl FetchedBatches {
                     continue;
                 }
                 _ if !is_allowed => Some(TransactionOutcome::Aborted),
-                AnyBatch::Current(batch) if batch.is_transactional() => Some(TransactionOutcome::Committed),
+                AnyBatch::Current(batch) if batch.is_transactional() => {
+                    Some(TransactionOutcome::Committed)
+                }
                 _ => None,
             };
             fetched.batches.push(FetchedBatch {
@@ -96,23 +101,29 @@ impl FetchedBatches {
         Ok(fetched)
     }
 
-    /// Sets the outcomes for `read_uncommitted`, whose responses do not list the aborted transactions. The keys of
-    /// `markers` are the producer id and the offset.
+    /// Sets the outcomes for `read_uncommitted`, whose responses do not list the aborted
+    /// transactions. The keys of `markers` are the producer id and the offset.
     fn read_outcomes_from(&mut self, markers: &BTreeMap<(i64, i64), EndTxn>) {
-        let (is_at_end, last_stable_offset) =
-            (self.next_offset >= self.high_watermark, self.last_stable_offset);
+        let (is_at_end, last_stable_offset) = (
+            self.next_offset >= self.high_watermark,
+            self.last_stable_offset,
+        );
         let outcome = |batch: &BatchHeader| {
-            let mut later =
-                markers.range((batch.producer_id, batch.base_offset)..=(batch.producer_id, i64::MAX));
+            let mut later = markers
+                .range((batch.producer_id, batch.base_offset)..=(batch.producer_id, i64::MAX));
             match later.next() {
                 Some((_, EndTxn::Commit)) => TransactionOutcome::Committed,
                 Some((_, EndTxn::Abort)) => TransactionOutcome::Aborted,
-                None if is_at_end || batch.base_offset == last_stable_offset => TransactionOutcome::Open,
+                None if is_at_end || batch.base_offset == last_stable_offset => {
+                    TransactionOutcome::Open
+                }
                 None => TransactionOutcome::Unknown,
             }
         };
         for batch in &mut self.batches {
-            if let (AnyBatch::Current(header), Some(transaction)) = (&batch.header, &mut batch.transaction) {
+            if let (AnyBatch::Current(header), Some(transaction)) =
+                (&batch.header, &mut batch.transaction)
+            {
                 *transaction = outcome(header);
             }
         }
@@ -120,10 +131,12 @@ impl FetchedBatches {
 }
 
 impl Client {
-    /// Sends one Fetch request for partitions of one topic, with the fetch offset for each partition index. The leader
-    /// fills the response in this order. `limit` is the request timeout.
+    /// Sends one Fetch request for partitions of one topic, with the fetch offset for each
+    /// partition index. The leader fills the response in this order. `limit` is the request
+    /// timeout.
     ///
-    /// If the leader returns no partitions because it throttles the client, waits for the throttle time.
+    /// If the leader returns no partitions because it throttles the client, waits for the throttle
+    /// time.
     pub async fn fetch_batches(
         &self,
         leader: i32,
@@ -151,7 +164,11 @@ impl Client {
         }
         let offsets: BTreeMap<i32, i64> = offsets.iter().copied().collect();
         let mut results = BTreeMap::new();
-        for data in response.responses.into_iter().flat_map(|topic| topic.partitions) {
+        for data in response
+            .responses
+            .into_iter()
+            .flat_map(|topic| topic.partitions)
+        {
             let index = data.partition_index;
             let Some(&offset) = offsets.get(&index) else {
                 continue;

@@ -21,7 +21,8 @@ const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
 /// First version that identifies topics by id.
 const TOPIC_IDS_SINCE: i16 = 13;
 
-/// A Fetch request outside of a fetch session. Topics have both name and id; the version decides which one is sent.
+/// A Fetch request outside of a fetch session. Topics have both name and id; the version decides
+/// which one is sent.
 pub(super) struct Fetch(FetchRequest);
 
 impl Fetch {
@@ -44,19 +45,27 @@ impl Fetch {
             return;
         }
         let topic = FetchTopic::default().with_topic(TopicName(text(&*of.topic)));
-        topics.push(topic.with_topic_id(topic_id).with_partitions(vec![partition]));
+        topics.push(
+            topic
+                .with_topic_id(topic_id)
+                .with_partitions(vec![partition]),
+        );
     }
 
     /// Sends the request to the leader of its partitions.
     pub async fn send(&self, leader: &Peer, limit: Duration) -> Result<FetchResponse, PeerError> {
         let response = leader.call_up_to(self.version_max(), self, limit).await?;
-        let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+        let partitions = response
+            .responses
+            .iter()
+            .flat_map(|topic| &topic.partitions);
         let errors = partitions.filter_map(|partition| ErrorCode::from_code(partition.error_code));
         leader.reconnect_if_misrouted(errors);
         Ok(response)
     }
 
-    /// Returns the highest usable Fetch version. If a topic has no id, the version must identify topics by name.
+    /// Returns the highest usable Fetch version. If a topic has no id, the version must identify
+    /// topics by name.
     fn version_max(&self) -> i16 {
         if self.0.topics.iter().any(|topic| topic.topic_id.is_nil()) {
             TOPIC_IDS_SINCE - 1
@@ -147,11 +156,13 @@ impl FetchedRecords {
         self.batches.len()
     }
 
-    /// Returns the offset after the last complete batch, where the next fetch continues, and the leader epoch of that batch.
+    /// Returns the offset after the last complete batch, where the next fetch continues, and the
+    /// leader epoch of that batch.
     pub fn next_fetch_offset(&self) -> Result<OffsetAndEpoch, BatchError> {
         let (mut rest, mut next) = (&self.batches[..], self.consumed());
         while let Some(header) = complete_batch(rest)? {
-            next = OffsetAndEpoch::new(next.offset.max(header.next_offset()), header.leader_epoch());
+            next =
+                OffsetAndEpoch::new(next.offset.max(header.next_offset()), header.leader_epoch());
             rest = rest.get(header.size_bytes()..).unwrap_or_default();
         }
         Ok(next)
@@ -305,8 +316,17 @@ mod tests {
             }
             (values, fetched.position)
         };
-        assert_eq!(read(Isolation::ReadCommitted, 0, None), ("cdef".to_owned(), 8));
-        assert_eq!(read(Isolation::ReadUncommitted, 1, None), ("bcdef".to_owned(), 8));
-        assert_eq!(read(Isolation::ReadCommitted, 0, Some(5)), ("cd".to_owned(), 5));
+        assert_eq!(
+            read(Isolation::ReadCommitted, 0, None),
+            ("cdef".to_owned(), 8)
+        );
+        assert_eq!(
+            read(Isolation::ReadUncommitted, 1, None),
+            ("bcdef".to_owned(), 8)
+        );
+        assert_eq!(
+            read(Isolation::ReadCommitted, 0, Some(5)),
+            ("cd".to_owned(), 5)
+        );
     }
 }

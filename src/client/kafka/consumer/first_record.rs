@@ -13,7 +13,8 @@ use ottla_wire::{PeerRequest, WireError};
 use super::fetch::{TransactionFilter, complete_batch};
 use crate::{ApiError, Client, ClientError, Isolation, check, text};
 
-/// Size limit of each Fetch request. The first batch usually has the record, and brokers return it even if it is larger.
+/// Size limit of each Fetch request. The first batch usually has the record, and brokers return it
+/// even if it is larger.
 const FETCH_SIZES_BYTES: [i32; 6] = [4 << 10, 64 << 10, 1 << 20, 1 << 20, 1 << 20, 1 << 20];
 /// Limit for the decompressed part of a batch up to the record.
 const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
@@ -30,11 +31,12 @@ pub enum FirstRecord {
 }
 
 impl Client {
-    /// Returns the first record in `offsets` that a consumer with this isolation level receives. Skips transaction
-    /// markers, and aborted records with [`Isolation::ReadCommitted`].
+    /// Returns the first record in `offsets` that a consumer with this isolation level receives.
+    /// Skips transaction markers, and aborted records with [`Isolation::ReadCommitted`].
     ///
-    /// Reads at most about 4 MiB, or six batches if they are larger. Sends no request for an empty range, and does not retry.
-    /// Decompresses on the calling thread, so that the caller can limit the memory and the threads of concurrent searches.
+    /// Reads at most about 4 MiB, or six batches if they are larger. Sends no request for an empty
+    /// range, and does not retry. Decompresses on the calling thread, so that the caller can limit
+    /// the memory and the threads of concurrent searches.
     pub async fn first_record(
         &self,
         leader: i32,
@@ -60,7 +62,9 @@ impl Client {
                 decided => return Ok(decided),
             }
         }
-        Ok(FirstRecord::Undecided { next_offset: offset })
+        Ok(FirstRecord::Undecided {
+            next_offset: offset,
+        })
     }
 }
 
@@ -87,16 +91,22 @@ fn scan(data: PartitionData, mut offset: i64, end: i64) -> Result<FirstRecord, B
         }
         let is_wanted = move |found: i64, _: i64| (offset..end).contains(&found);
         if filter.allows(&header, &batch)?
-            && let Some((offset, timestamp_ms)) = find_record(&batch, DECOMPRESSED_BYTES_MAX, is_wanted)?
+            && let Some((offset, timestamp_ms)) =
+                find_record(&batch, DECOMPRESSED_BYTES_MAX, is_wanted)?
         {
-            return Ok(FirstRecord::At { offset, timestamp_ms });
+            return Ok(FirstRecord::At {
+                offset,
+                timestamp_ms,
+            });
         }
         offset = offset.max(header.next_offset());
         if offset >= end {
             return Ok(FirstRecord::Absent);
         }
     }
-    Ok(FirstRecord::Undecided { next_offset: offset })
+    Ok(FirstRecord::Undecided {
+        next_offset: offset,
+    })
 }
 
 /// Fetch request for one partition. It does not wait for records.

@@ -34,7 +34,8 @@ pub struct GroupConsumer {
 }
 
 impl GroupConsumer {
-    /// Creates a consumer. If `group` is `None`, it reads all partitions, starting at `auto.offset.reset`.
+    /// Creates a consumer. If `group` is `None`, it reads all partitions, starting at
+    /// `auto.offset.reset`.
     pub fn new(
         client: Arc<Client>,
         settings: ConsumerSettings,
@@ -48,7 +49,11 @@ impl GroupConsumer {
             .map_err(StartError::from)?;
         let interval = Duration::from_millis(number("auto.commit.interval.ms", 5_000)?);
         let membership = match group {
-            Some(id) => Membership::join(client.clone(), GroupSettings::new(id, config)?, subscription),
+            Some(id) => Membership::join(
+                client.clone(),
+                GroupSettings::new(id, config)?,
+                subscription,
+            ),
             None => {
                 let age = Duration::from_millis(number("metadata.max.age.ms", 300_000)?);
                 Membership::standalone(client.clone(), age, subscription)
@@ -73,8 +78,8 @@ impl GroupConsumer {
         }
     }
 
-    /// Like [`Self::next`], but returns `None` once the positions have reached the offsets in `ends`. An empty `ends`
-    /// sets no limit.
+    /// Like [`Self::next`], but returns `None` once the positions have reached the offsets in
+    /// `ends`. An empty `ends` sets no limit.
     pub async fn next_until(
         &mut self,
         ends: &BTreeMap<TopicPartition, i64>,
@@ -98,9 +103,9 @@ impl GroupConsumer {
         }
     }
 
-    /// Returns the next record if it has already been fetched. Returns `None` while an assignment change is pending, so
-    /// that the caller handles the change first: other members wait for the revoked partitions, and a slow caller could
-    /// take hours to process the fetched records.
+    /// Returns the next record if it has already been fetched. Returns `None` while an assignment
+    /// change is pending, so that the caller handles the change first: other members wait for the
+    /// revoked partitions, and a slow caller could take hours to process the fetched records.
     pub fn next_ready(&mut self) -> Result<Option<ConsumedRecord>, ClientError> {
         if self.membership.has_change() {
             return Ok(None);
@@ -108,7 +113,8 @@ impl GroupConsumer {
         self.consumer.next_ready()
     }
 
-    /// Returns a receiver that holds a partition whose leader does not respond, or `None` while all leaders respond.
+    /// Returns a receiver that holds a partition whose leader does not respond, or `None` while all
+    /// leaders respond.
     pub fn outage(&self) -> watch::Receiver<Option<TopicPartition>> {
         self.consumer.outage()
     }
@@ -118,9 +124,11 @@ impl GroupConsumer {
         self.consumer.positions()
     }
 
-    /// Moves the position in an assigned partition, for example back to a record that the caller could not process.
+    /// Moves the position in an assigned partition, for example back to a record that the caller
+    /// could not process.
     pub fn seek(&mut self, partition: TopicPartition, offset: i64) {
-        self.consumer.assign(partition, Position::Offset(offset), None);
+        self.consumer
+            .assign(partition, Position::Offset(offset), None);
     }
 
     /// Waits until the group is stable and has assigned no partitions to this member.
@@ -132,10 +140,12 @@ impl GroupConsumer {
         match change {
             Change::Assigned(partitions) => {
                 for (partition, committed) in &partitions {
-                    let position = committed.map(Position::Offset).or(self.consumer.settings().reset);
+                    let position = committed
+                        .map(Position::Offset)
+                        .or(self.consumer.settings().reset);
                     let none = "there is no committed offset, and auto.offset.reset is none";
-                    let position =
-                        position.ok_or_else(|| ApiError::new(ErrorCode::OffsetOutOfRange, Some(none)))?;
+                    let position = position
+                        .ok_or_else(|| ApiError::new(ErrorCode::OffsetOutOfRange, Some(none)))?;
                     self.consumer.assign(partition.clone(), position, None);
                     let committed = committed.map(|offset| OffsetAndEpoch::new(offset, -1));
                     self.committed
@@ -143,9 +153,14 @@ impl GroupConsumer {
                 }
                 Ok(ConsumerEvent::Assigned(partitions.into_keys().collect()))
             }
-            Change::Revoked { partitions, release } => {
+            Change::Revoked {
+                partitions,
+                release,
+            } => {
                 let mut offsets = self.uncommitted();
-                offsets.retain(|partition, _| partitions.contains(partition) && self.auto_commit.is_some());
+                offsets.retain(|partition, _| {
+                    partitions.contains(partition) && self.auto_commit.is_some()
+                });
                 let _ = release.send(offsets);
                 Ok(self.forget(partitions))
             }
@@ -178,8 +193,8 @@ impl GroupConsumer {
         if Instant::now() < self.commit_at {
             return;
         }
-        // An auto-commit is not retried, because the caller is waiting for records. If it fails, for example during a
-        // rebalance, the next commit includes these offsets.
+        // An auto-commit is not retried, because the caller is waiting for records. If it fails,
+        // for example during a rebalance, the next commit includes these offsets.
         if let Err(error) = self.commit_within(Duration::ZERO, self.uncommitted()).await {
             tracing::debug!(%error, "failed to commit offsets");
         }
@@ -192,13 +207,18 @@ impl GroupConsumer {
     }
 
     /// Commits offsets. Retries after retriable errors for at most `limit`.
-    async fn commit_within(&mut self, limit: Duration, offsets: CommittedOffsets) -> Result<(), ClientError> {
+    async fn commit_within(
+        &mut self,
+        limit: Duration,
+        offsets: CommittedOffsets,
+    ) -> Result<(), ClientError> {
         self.membership.commit(&offsets, limit).await?;
         self.committed.extend(offsets);
         Ok(())
     }
 
-    /// Commits the positions if `enable.auto.commit` is set. Then leaves the group, even if the commit failed.
+    /// Commits the positions if `enable.auto.commit` is set. Then leaves the group, even if the
+    /// commit failed.
     pub async fn close(mut self) -> Result<(), ClientError> {
         let result = match self.auto_commit {
             Some(_) => self.commit(self.uncommitted()).await,
@@ -208,7 +228,8 @@ impl GroupConsumer {
         result
     }
 
-    /// Leaves the group without committing offsets. For callers that have not processed all returned records.
+    /// Leaves the group without committing offsets. For callers that have not processed all
+    /// returned records.
     pub async fn leave(self) {
         self.membership.leave().await;
     }

@@ -1,4 +1,5 @@
-//! Consumer: reads records from partitions. The caller sets the partitions and positions, or a [`GroupConsumer`] does.
+//! Consumer: reads records from partitions. The caller sets the partitions and positions, or a
+//! [`GroupConsumer`] does.
 //!
 //! ```text
 //! assign -> find_leaders -> start_fetches: one Fetch request per leader, with all its partitions
@@ -7,11 +8,13 @@
 //!                 next() <- current <- ready <- accept
 //! ```
 //!
-//! While the caller reads, the next requests are in flight, until `READ_AHEAD_BYTES` are waiting. The consumer has its
-//! own connections, because a broker answers in request order and a long poll would delay other requests.
+//! While the caller reads, the next requests are in flight, until `READ_AHEAD_BYTES` are waiting.
+//! The consumer has its own connections, because a broker answers in request order and a long poll
+//! would delay other requests.
 //!
-//! `membership` joins a consumer group, and `group` reads the partitions that it is assigned. [`share`] is the
-//! consumer for share groups. `batches` sends single Fetch requests without a consumer.
+//! `membership` joins a consumer group, and `group` reads the partitions that it is assigned.
+//! [`share`] is the consumer for share groups. `batches` sends single Fetch requests without a
+//! consumer.
 
 mod batches;
 mod fetch;
@@ -61,7 +64,8 @@ fn read_failure(code: ErrorCode, partition: &TopicPartition, offset: i64, leader
     } else {
         "cannot be read"
     };
-    let why = format!("{partition} {state} at offset {offset}; see the server log of broker {leader}");
+    let why =
+        format!("{partition} {state} at offset {offset}; see the server log of broker {leader}");
     ApiError::new(code, Some(&why))
 }
 
@@ -89,7 +93,8 @@ struct Assigned {
     seek: Option<Position>,
     /// Next offset to fetch. Earlier records may still be buffered.
     fetch_offset: i64,
-    /// Leader epoch of the batch before `fetch_offset`, or -1. The leader uses it to detect a truncation (KIP-320).
+    /// Leader epoch of the batch before `fetch_offset`, or -1. The leader uses it to detect a
+    /// truncation (KIP-320).
     last_fetched_epoch: i32,
     /// Offset after the last record that the caller has read.
     position: OffsetAndEpoch,
@@ -97,18 +102,19 @@ struct Assigned {
     stop: Option<i64>,
     topic_id: Uuid,
     leader: Option<(i32, i32)>,
-    /// Sequence number of the in-flight Fetch request. A response with another number predates a reassignment or seek and
-    /// is ignored.
+    /// Sequence number of the in-flight Fetch request. A response with another number predates a
+    /// reassignment or seek and is ignored.
     in_flight: Option<u64>,
-    /// Number of the last request that returned records. The size of a response is limited and the leader fills it in
-    /// request order, so partitions that have waited longest come first.
+    /// Number of the last request that returned records. The size of a response is limited and the
+    /// leader fills it in request order, so partitions that have waited longest come first.
     last_data: u64,
     /// Whether the last request failed, or there is no leader.
     is_unavailable: bool,
 }
 
 impl Assigned {
-    /// Returns whether the leader or the offset must be looked up before the partition can be fetched.
+    /// Returns whether the leader or the offset must be looked up before the partition can be
+    /// fetched.
     fn needs_search(&self) -> bool {
         self.leader.is_none() || self.seek.is_some()
     }
@@ -117,8 +123,9 @@ impl Assigned {
         self.seek.is_none() && self.stop.is_some_and(|stop| self.fetch_offset >= stop)
     }
 
-    /// Sets the topic id. A changed id means that the topic was recreated and the offsets are invalid, so the consumer
-    /// restarts at the earliest offset. Fails instead if the partition has a stop offset that it has not reached.
+    /// Sets the topic id. A changed id means that the topic was recreated and the offsets are
+    /// invalid, so the consumer restarts at the earliest offset. Fails instead if the partition has
+    /// a stop offset that it has not reached.
     fn set_topic_id(&mut self, name: &str, id: Uuid) -> Result<(), ApiError> {
         let is_recreated = !self.topic_id.is_nil() && !id.is_nil() && self.topic_id != id;
         if is_recreated && !self.is_at_stop() {
@@ -134,7 +141,8 @@ impl Assigned {
 
     fn continue_at(&mut self, position: OffsetAndEpoch) {
         (self.seek, self.position) = (None, position);
-        (self.fetch_offset, self.last_fetched_epoch) = (position.offset, position.leader_epoch.unwrap_or(-1));
+        (self.fetch_offset, self.last_fetched_epoch) =
+            (position.offset, position.leader_epoch.unwrap_or(-1));
     }
 
     /// Forgets the leader after a failed request, so that it is looked up again.
@@ -159,7 +167,8 @@ pub struct Consumer {
     fetches: JoinSet<Fetched>,
     busy_leaders: BTreeSet<i32>,
     requests: u64,
-    /// Whether `start_fetches` may have work to do, because a response has arrived or a leader lookup has finished.
+    /// Whether `start_fetches` may have work to do, because a response has arrived or a leader
+    /// lookup has finished.
     is_fetch_due: bool,
     ready: VecDeque<FetchedRecords>,
     current: Option<FetchedRecords>,
@@ -193,15 +202,16 @@ impl Consumer {
         &self.settings
     }
 
-    /// Returns a receiver that holds a partition whose leader does not respond, or `None` while all leaders respond. The
-    /// consumer keeps retrying during an outage.
+    /// Returns a receiver that holds a partition whose leader does not respond, or `None` while all
+    /// leaders respond. The consumer keeps retrying during an outage.
     pub fn outage(&self) -> watch::Receiver<Option<TopicPartition>> {
         self.outage.subscribe()
     }
 
     fn update_outage(&self) {
         let mut partitions = self.partitions.iter();
-        let found = partitions.find(|(_, assigned)| assigned.is_unavailable && !assigned.is_at_stop());
+        let found =
+            partitions.find(|(_, assigned)| assigned.is_unavailable && !assigned.is_at_stop());
         let found = found.map(|(partition, _)| partition);
         self.outage.send_if_modified(|known| {
             let has_changed = known.as_ref() != found;
@@ -212,7 +222,8 @@ impl Consumer {
         });
     }
 
-    /// Adds a partition, or changes its position. The consumer does not return records from offset `stop` on.
+    /// Adds a partition, or changes its position. The consumer does not return records from offset
+    /// `stop` on.
     pub fn assign(&mut self, partition: TopicPartition, position: Position, stop: Option<i64>) {
         self.unassign(&partition);
         let offset = match position {
@@ -259,13 +270,15 @@ impl Consumer {
         positions
     }
 
-    /// Returns the next record, or `None` if all partitions have reached their stop offsets. This method is cancel safe.
+    /// Returns the next record, or `None` if all partitions have reached their stop offsets. This
+    /// method is cancel safe.
     pub async fn next(&mut self) -> Result<Option<ConsumedRecord>, ClientError> {
         self.next_until(&BTreeMap::new()).await
     }
 
-    /// Like [`Self::next`], but also returns `None` when no fetched record is left and all positions have reached `ends`.
-    /// A position can advance without a record, for example over a transaction marker.
+    /// Like [`Self::next`], but also returns `None` when no fetched record is left and all
+    /// positions have reached `ends`. A position can advance without a record, for example over a
+    /// transaction marker.
     async fn next_until(
         &mut self,
         ends: &BTreeMap<TopicPartition, i64>,
@@ -276,7 +289,9 @@ impl Consumer {
             }
             let is_reached = |(partition, end): (&TopicPartition, &i64)| {
                 let assigned = self.partitions.get(partition);
-                assigned.is_some_and(|assigned| assigned.seek.is_none() && assigned.position.offset >= *end)
+                assigned.is_some_and(|assigned| {
+                    assigned.seek.is_none() && assigned.position.offset >= *end
+                })
             };
             let is_at_end = !ends.is_empty() && ends.iter().all(is_reached);
             let is_at_stop =
@@ -319,7 +334,8 @@ impl Consumer {
     /// Waits for a Fetch response, or looks up the leaders if a lookup is due.
     async fn wait(&mut self) -> Result<(), ClientError> {
         let mut partitions = self.partitions.values();
-        let is_search_due = partitions.any(|assigned| assigned.needs_search() && !assigned.is_at_stop());
+        let is_search_due =
+            partitions.any(|assigned| assigned.needs_search() && !assigned.is_at_stop());
         if is_search_due && self.search_at <= Instant::now() {
             return self.find_leaders().await;
         }
@@ -330,8 +346,8 @@ impl Consumer {
                 Err(_) => Ok(()),
             },
             () = sleep_until(search_at), if is_search_due => Ok(()),
-            // Keeps `select!` from panicking if no partition is assigned. A group consumer cancels this wait when its
-            // assignment arrives.
+            // Keeps `select!` from panicking if no partition is assigned. A group consumer cancels
+            // this wait when its assignment arrives.
             () = std::future::pending() => Ok(()),
         }
     }
@@ -383,9 +399,13 @@ impl Consumer {
             .partitions
             .iter()
             .filter(|(_, assigned)| assigned.leader.is_some());
-        let seeks = seeks.filter_map(|(partition, assigned)| Some((partition.clone(), assigned.seek?)));
+        let seeks =
+            seeks.filter_map(|(partition, assigned)| Some((partition.clone(), assigned.seek?)));
         let seeks: BTreeMap<TopicPartition, Position> = seeks.collect();
-        let offsets = self.client.find_positions(&seeks, self.settings.isolation).await;
+        let offsets = self
+            .client
+            .find_positions(&seeks, self.settings.isolation)
+            .await;
         match offsets {
             Ok(offsets) => {
                 for (partition, offset) in offsets {
@@ -404,7 +424,12 @@ impl Consumer {
 
     /// Sends a request to each leader that has none in flight.
     fn start_fetches(&mut self) {
-        let waiting = || self.ready.iter().map(FetchedRecords::size_bytes).sum::<usize>();
+        let waiting = || {
+            self.ready
+                .iter()
+                .map(FetchedRecords::size_bytes)
+                .sum::<usize>()
+        };
         if !self.is_fetch_due || waiting() >= READ_AHEAD_BYTES {
             return;
         }
@@ -416,7 +441,10 @@ impl Consumer {
                 && !self.busy_leaders.contains(&leader)
                 && !assigned.is_at_stop()
             {
-                leaders.entry(leader).or_default().push((partition, assigned));
+                leaders
+                    .entry(leader)
+                    .or_default()
+                    .push((partition, assigned));
             }
         }
         let nodes = self.client.cluster();
@@ -463,7 +491,8 @@ impl Consumer {
             Ok(response) => response,
             Err(error) if error.is_temporary() => {
                 tracing::debug!(%error, "fetch failed; searching for the leader");
-                let of_leader = |assigned: &&mut Assigned| assigned.in_flight == Some(fetched.request);
+                let of_leader =
+                    |assigned: &&mut Assigned| assigned.in_flight == Some(fetched.request);
                 self.partitions
                     .values_mut()
                     .filter(of_leader)
@@ -526,7 +555,8 @@ impl Consumer {
                 data.diverging_epoch.epoch,
             );
             if self.settings.reset.is_none() {
-                let why = format!("an unclean leader election has truncated {partition} to offset {end}");
+                let why =
+                    format!("an unclean leader election has truncated {partition} to offset {end}");
                 return Err(ApiError::new(ErrorCode::OffsetOutOfRange, Some(&why)).into());
             }
             tracing::warn!(%partition, from = offset, to = end, "log was truncated; resetting the position");

@@ -9,8 +9,8 @@ use crate::{ClientError, Isolation, Position};
 pub struct ConsumerSettings {
     /// `isolation.level`
     pub isolation: Isolation,
-    /// Start position if there is no committed offset or the offset is out of range. With `None`, the consumer fails
-    /// instead. `auto.offset.reset`
+    /// Start position if there is no committed offset or the offset is out of range. With `None`,
+    /// the consumer fails instead. `auto.offset.reset`
     pub reset: Option<Position>,
     /// `fetch.max.wait.ms`
     pub max_wait_ms: i32,
@@ -33,11 +33,16 @@ impl ConsumerSettings {
             None | Some("read_uncommitted") => Isolation::ReadUncommitted,
             Some("read_committed") => Isolation::ReadCommitted,
             Some(_) => {
-                return Err(invalid("isolation.level", "expected read_uncommitted or read_committed").into());
+                return Err(invalid(
+                    "isolation.level",
+                    "expected read_uncommitted or read_committed",
+                )
+                .into());
             }
         };
         let strategy = config.get("auto.offset.reset").map_or("latest", str::trim);
-        // Reuse the parser for share groups, which have the same strategies except for `none` (KIP-1106).
+        // Reuse the parser for share groups, which have the same strategies except for `none`
+        // (KIP-1106).
         let reset = match ShareOffsetReset::parse(strategy) {
             Some(ShareOffsetReset::Earliest) => Some(Position::Earliest),
             Some(ShareOffsetReset::Latest) => Some(Position::Latest),

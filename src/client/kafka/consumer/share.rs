@@ -1,8 +1,9 @@
-//! Consumer for share groups (KIP-932): the broker delivers ranges of records, and the consumer acknowledges each
-//! record.
+//! Consumer for share groups (KIP-932): the broker delivers ranges of records, and the consumer
+//! acknowledges each record.
 //!
-//! A response to ShareFetch must not be lost, because the broker counts the delivery of its records. Therefore, nothing
-//! here may be cancelled; [`ShareConsumer::poll`] takes a time limit instead.
+//! A response to ShareFetch must not be lost, because the broker counts the delivery of its
+//! records. Therefore, nothing here may be cancelled; [`ShareConsumer::poll`] takes a time limit
+//! instead.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -32,7 +33,8 @@ use crate::{ApiError, Client, ClientError, Isolation, check, millis, text};
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// Maximum number of records in a response.
 const RECORDS_MAX: i32 = 500;
-/// Member epochs that join and leave the group. As share session epochs, they open and close the session.
+/// Member epochs that join and leave the group. As share session epochs, they open and close the
+/// session.
 const JOIN: i32 = 0;
 const LEAVE: i32 = -1;
 
@@ -111,7 +113,8 @@ impl ShareConsumer {
         self.response_bytes = bytes;
     }
 
-    /// Returns the next record, or `None` if the broker has none within `wait`. This method is not cancel safe.
+    /// Returns the next record, or `None` if the broker has none within `wait`. This method is not
+    /// cancel safe.
     pub async fn poll(&mut self, wait: Duration) -> Result<Option<SharedRecord>, ClientError> {
         if self.ready.is_empty() {
             let polled = async {
@@ -140,11 +143,15 @@ impl ShareConsumer {
 
     /// Queues an acknowledgement, which is sent with the next request.
     pub fn acknowledge(&mut self, record: &SharedRecord, how: Acknowledgement) {
-        let (partition, offset) = (record.record.partition.partition, record.record.record.offset);
+        let (partition, offset) = (
+            record.record.partition.partition,
+            record.record.record.offset,
+        );
         self.add(partition, offset, offset, how);
     }
 
-    /// Drops the acknowledgements since the last request, so that the broker delivers these records again.
+    /// Drops the acknowledgements since the last request, so that the broker delivers these records
+    /// again.
     pub fn discard_acknowledgements(&mut self) {
         self.acknowledged.clear();
     }
@@ -156,25 +163,30 @@ impl ShareConsumer {
             .push((first, last, how));
     }
 
-    /// Returns the partitions whose acknowledgements have failed since the last call, for example because the acquisition
-    /// lock had expired. The broker may deliver their records again.
+    /// Returns the partitions whose acknowledgements have failed since the last call, for example
+    /// because the acquisition lock had expired. The broker may deliver their records again.
     pub fn take_acknowledgement_errors(&mut self) -> BTreeMap<i32, ApiError> {
         std::mem::take(&mut self.acknowledgement_errors)
     }
 
     fn fail_acknowledgements(&mut self, partition: i32, error: ApiError) {
-        self.acknowledgement_errors.entry(partition).or_insert(error);
+        self.acknowledgement_errors
+            .entry(partition)
+            .or_insert(error);
     }
 
-    /// Sends the last acknowledgements and leaves the group. Records without an acknowledgement are released. Also fails
-    /// if there are errors that [`Self::take_acknowledgement_errors`] has not returned yet.
+    /// Sends the last acknowledgements and leaves the group. Records without an acknowledgement are
+    /// released. Also fails if there are errors that [`Self::take_acknowledgement_errors`] has not
+    /// returned yet.
     pub async fn close(mut self) -> Result<(), ClientError> {
         let mut result = Ok(());
         for leader in std::mem::take(&mut self.sessions).into_keys() {
             result = result.and(self.close_session(leader).await);
         }
         if !self.acknowledged.is_empty() {
-            result = result.and(Err(ApiError::new(ErrorCode::ShareSessionNotFound, None).into()));
+            result = result.and(Err(
+                ApiError::new(ErrorCode::ShareSessionNotFound, None).into()
+            ));
         }
         self.member_epoch = LEAVE;
         result.and(self.send_heartbeat().await)?;
@@ -209,7 +221,11 @@ impl ShareConsumer {
             .with_topics(topics);
         let response = self.client.broker(leader, &request).await?;
         check(response.error_code, response.error_message.as_ref())?;
-        for data in response.responses.iter().flat_map(|topic| &topic.partitions) {
+        for data in response
+            .responses
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+        {
             check(data.error_code, data.error_message.as_ref())?;
         }
         Ok(())
@@ -225,7 +241,8 @@ impl ShareConsumer {
         let response = self.client.group_coordinator(&self.group, &request).await?;
         match check(response.error_code, response.error_message.as_ref()) {
             Err(error)
-                if [ErrorCode::UnknownMemberId, ErrorCode::FencedMemberEpoch].contains(&error.code) =>
+                if [ErrorCode::UnknownMemberId, ErrorCode::FencedMemberEpoch]
+                    .contains(&error.code) =>
             {
                 self.member_epoch = JOIN;
                 self.assigned.clear();
@@ -250,7 +267,8 @@ impl ShareConsumer {
         Ok(())
     }
 
-    /// Looks up the leaders of the assigned partitions. Heartbeat responses do not report leader changes.
+    /// Looks up the leaders of the assigned partitions. Heartbeat responses do not report leader
+    /// changes.
     async fn find_leaders(&mut self) -> Result<(), ClientError> {
         let mut current = BTreeMap::new();
         if !self.assigned.is_empty() {
@@ -262,7 +280,8 @@ impl ShareConsumer {
                 .filter_map(|partition| Some((partition.index, partition.leader?)))
                 .collect();
         }
-        // No later request can carry the acknowledgements of a partition that was revoked or has another leader.
+        // No later request can carry the acknowledgements of a partition that was revoked or has
+        // another leader.
         for (index, leader) in self.partitions.clone() {
             if current.get(&index) != Some(&leader) && self.acknowledged.contains_key(&index) {
                 self.sessions.remove(&leader);
@@ -286,9 +305,10 @@ impl ShareConsumer {
 
     fn take_acknowledged(&mut self, leader: i32) -> BTreeMap<i32, Acknowledged> {
         let is_led = |partition: &i32| self.partitions.get(partition) == Some(&leader);
-        let (mut taken, left): (BTreeMap<i32, Acknowledged>, _) = std::mem::take(&mut self.acknowledged)
-            .into_iter()
-            .partition(|(partition, _)| is_led(partition));
+        let (mut taken, left): (BTreeMap<i32, Acknowledged>, _) =
+            std::mem::take(&mut self.acknowledged)
+                .into_iter()
+                .partition(|(partition, _)| is_led(partition));
         self.acknowledged = left;
         taken.values_mut().for_each(sort_and_merge);
         taken
@@ -312,7 +332,8 @@ impl ShareConsumer {
             calls.push(client.broker_within(*leader, request, limit));
         }
         let responses = join_all(calls).await;
-        // Process all responses even if one has an error, because the brokers have already acquired their records.
+        // Process all responses even if one has an error, because the brokers have already acquired
+        // their records.
         let mut result = Ok(());
         for (&(leader, ref request), response) in requests.iter().zip(responses) {
             let checked = response.and_then(|response| {
@@ -322,7 +343,11 @@ impl ShareConsumer {
             match checked {
                 Ok(response) => {
                     self.sessions.entry(leader).or_default().epoch += 1;
-                    for data in response.responses.into_iter().flat_map(|topic| topic.partitions) {
+                    for data in response
+                        .responses
+                        .into_iter()
+                        .flat_map(|topic| topic.partitions)
+                    {
                         result = result.and(self.accept_partition(leader, data));
                     }
                 }
@@ -330,7 +355,9 @@ impl ShareConsumer {
                 Err(error) => {
                     self.sessions.remove(&leader);
                     let sent = request.topics.iter().flat_map(|topic| &topic.partitions);
-                    for partition in sent.filter(|partition| !partition.acknowledgement_batches.is_empty()) {
+                    for partition in
+                        sent.filter(|partition| !partition.acknowledgement_batches.is_empty())
+                    {
                         self.fail_acknowledgements(partition.partition_index, api_error(&error));
                     }
                     let is_session = matches!(
@@ -357,7 +384,10 @@ impl ShareConsumer {
         // A new session cannot acknowledge records of an earlier one.
         if epoch == JOIN {
             for index in std::mem::take(&mut acknowledged).into_keys() {
-                self.fail_acknowledgements(index, ApiError::new(ErrorCode::ShareSessionNotFound, None));
+                self.fail_acknowledgements(
+                    index,
+                    ApiError::new(ErrorCode::ShareSessionNotFound, None),
+                );
             }
         }
         let partitions = led.iter().map(|index| {
@@ -392,8 +422,9 @@ impl ShareConsumer {
             .with_forgotten_topics_data(forgotten.into_iter().collect())
     }
 
-    /// Queues the acquired records of a partition; the batches may also contain records that were not acquired. Acquired
-    /// offsets without a record, such as transaction markers, are acknowledged as gaps.
+    /// Queues the acquired records of a partition; the batches may also contain records that were
+    /// not acquired. Acquired offsets without a record, such as transaction markers, are
+    /// acknowledged as gaps.
     fn accept_partition(&mut self, leader: i32, data: PartitionData) -> Result<(), ClientError> {
         if let Err(error) = check(
             data.acknowledge_error_code,
@@ -416,11 +447,17 @@ impl ShareConsumer {
             Isolation::ReadUncommitted,
             batches,
         );
-        let mut next_record = || fetched.next_record().map_err(|source| fetched.invalid(source));
+        let mut next_record = || {
+            fetched
+                .next_record()
+                .map_err(|source| fetched.invalid(source))
+        };
         let mut next = next_record()?;
         for range in acquired {
             let mut expected = range.first_offset;
-            while let Some((record, batch)) = next.take_if(|(record, _)| record.offset <= range.last_offset) {
+            while let Some((record, batch)) =
+                next.take_if(|(record, _)| record.offset <= range.last_offset)
+            {
                 if record.offset >= expected {
                     self.add_gap(index, expected, record.offset - 1);
                     expected = record.offset + 1;
@@ -448,8 +485,8 @@ impl ShareConsumer {
     }
 }
 
-/// Sorts ranges by offset, as brokers require, and merges those that touch or overlap. If a record was acknowledged twice,
-/// the first acknowledgement applies.
+/// Sorts ranges by offset, as brokers require, and merges those that touch or overlap. If a record
+/// was acknowledged twice, the first acknowledgement applies.
 fn sort_and_merge(ranges: &mut Acknowledged) {
     ranges.sort_by_key(|(first, _, _)| *first);
     ranges.dedup_by(|(first, last, how), (_, end, previous)| {
@@ -470,7 +507,8 @@ mod tests {
     use crate::ClientSettings;
 
     fn consumer() -> ShareConsumer {
-        let settings = ClientSettings::new("localhost:1", &ClientConfig::default()).expect("settings");
+        let settings =
+            ClientSettings::new("localhost:1", &ClientConfig::default()).expect("settings");
         ShareConsumer::new(Arc::new(Client::new(settings)), "g", "t")
     }
 
@@ -490,7 +528,8 @@ mod tests {
     #[test]
     fn acknowledgement_errors_reach_the_caller() {
         let mut consumer = consumer();
-        let data = PartitionData::default().with_acknowledge_error_code(ErrorCode::InvalidRecordState.code());
+        let data = PartitionData::default()
+            .with_acknowledge_error_code(ErrorCode::InvalidRecordState.code());
         consumer
             .accept_partition(1, data)
             .expect("the fetch has succeeded");

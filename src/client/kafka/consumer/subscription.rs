@@ -9,7 +9,8 @@ use crate::{Client, ClientError, Topic};
 pub enum Subscription {
     Topics {
         names: Vec<String>,
-        /// Lets the brokers create missing topics if they are configured to. `allow.auto.create.topics`
+        /// Lets the brokers create missing topics if they are configured to.
+        /// `allow.auto.create.topics`
         create: bool,
     },
     /// All non-internal topics whose whole name matches the pattern.
@@ -44,7 +45,8 @@ impl Subscription {
                 Ok(topic) => topics.push(topic),
                 Err(error) if error.code == ErrorCode::UnknownTopicOrPartition => {
                     if create {
-                        // Only triggers the auto-creation. The response is an error, because the new topic has no leaders yet.
+                        // Only triggers the auto-creation. The response is an error, because the
+                        // new topic has no leaders yet.
                         let _ = client.topic_or_create(&name).await;
                     }
                 }

@@ -30,7 +30,8 @@ async fn a_recreated_topic_is_read_from_its_start() {
     assert!(seek_after([7, 8], Some(9)).is_err());
 }
 
-/// `find_leaders` can be cancelled after it has found the leaders but before it has resolved the offsets.
+/// `find_leaders` can be cancelled after it has found the leaders but before it has resolved the
+/// offsets.
 #[tokio::test]
 async fn partitions_are_not_fetched_before_their_offset_is_known() {
     let mut consumer = consumer();

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use kafka_protocol::messages::ListGroupsRequest;
 use ottla_base::ErrorCode;
 
-use super::{CommittedOffsets, Group, GroupKind, GroupResults, ListedGroup, ShareOffset, listed_group};
+use super::{
+    CommittedOffsets, Group, GroupKind, GroupResults, ListedGroup, ShareOffset, listed_group,
+};
 use crate::{ApiError, Client, ClientError, Node, PartitionResults, check};
 
 /// Position of a group in its partitions.
@@ -19,7 +21,8 @@ pub enum GroupOffsets {
 #[derive(Clone, Debug)]
 pub struct CoordinatedGroup {
     pub listed: ListedGroup,
-    /// An error if the user may list the group but not describe it, or if the group has just been deleted.
+    /// An error if the user may list the group but not describe it, or if the group has just been
+    /// deleted.
     pub details: Result<(Group, GroupOffsets), ApiError>,
 }
 
@@ -31,7 +34,8 @@ impl Client {
         Ok(response.groups.into_iter().map(listed_group).collect())
     }
 
-    /// Returns the groups of all types that a broker coordinates and whose id `is_wanted`, with their members and offsets.
+    /// Returns the groups of all types that a broker coordinates and whose id `is_wanted`, with
+    /// their members and offsets.
     ///
     /// Retries while the coordinator is loading, but not if the broker is unreachable.
     pub async fn groups_of_coordinator(
@@ -56,7 +60,8 @@ impl Client {
         let mut listed = self.list_groups_on(node.id).await?;
         listed.retain(|group| is_wanted(&group.id));
         let mut described = self.describe_listed_groups(node, &listed).await?;
-        // Only groups that the user may describe are requested, because one denied group fails the whole OffsetFetch call.
+        // Only groups that the user may describe are requested, because one denied group fails the
+        // whole OffsetFetch call.
         let (mut share_ids, mut other_ids) = (Vec::new(), Vec::new());
         for group in described.values().flatten() {
             match group.kind {

@@ -1,7 +1,8 @@
 //! Lists, describes and deletes groups of all types, and removes their members.
 //!
-//! `offsets` reads and writes committed offsets, and `reset` computes new offsets for `--reset-offsets`. `share` and
-//! [`streams`] contain the requests for share groups and streams groups. `coordinator` reads all groups of a broker.
+//! `offsets` reads and writes committed offsets, and `reset` computes new offsets for
+//! `--reset-offsets`. `share` and [`streams`] contain the requests for share groups and streams
+//! groups. `coordinator` reads all groups of a broker.
 
 mod coordinator;
 mod offsets;
@@ -14,8 +15,8 @@ use std::collections::BTreeMap;
 use futures::future::try_join_all;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::{
-    ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, GroupId, LeaveGroupRequest,
-    ListGroupsRequest, list_groups_response,
+    ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, GroupId,
+    LeaveGroupRequest, ListGroupsRequest, list_groups_response,
 };
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_peers::PeerError;
@@ -90,7 +91,8 @@ pub struct GroupMember {
     pub host: String,
     pub epoch: Option<i32>,
     pub assignment: Vec<TopicPartition>,
-    /// Partitions that the member will have after the rebalance. `None` for classic groups and share groups.
+    /// Partitions that the member will have after the rebalance. `None` for classic groups and
+    /// share groups.
     pub target: Option<Vec<TopicPartition>>,
     /// Whether the member uses the consumer protocol, if the broker reports it.
     pub is_upgraded: Option<bool>,
@@ -153,8 +155,10 @@ impl Client {
         self.retry(|| async {
             let cluster = self.refresh().await?;
             let request = ListGroupsRequest::default();
-            let responses = try_join_all(cluster.nodes.keys().map(|id| self.broker(*id, &request))).await?;
-            // Deduplicate by id: two brokers can list the same group if its coordinator has just changed.
+            let responses =
+                try_join_all(cluster.nodes.keys().map(|id| self.broker(*id, &request))).await?;
+            // Deduplicate by id: two brokers can list the same group if its coordinator has just
+            // changed.
             let mut groups = BTreeMap::new();
             for response in responses {
                 check(response.error_code, None)?;
@@ -167,7 +171,8 @@ impl Client {
         .await
     }
 
-    /// Describes classic groups and consumer groups, or returns an error for each group that cannot be described.
+    /// Describes classic groups and consumer groups, or returns an error for each group that cannot
+    /// be described.
     pub async fn describe_groups(&self, ids: &[&str]) -> Result<GroupResults<Group>, ClientError> {
         self.retry(|| async {
             let mut groups = BTreeMap::new();
@@ -175,11 +180,13 @@ impl Client {
                 let mut described = self.describe_consumer_groups(&node, &ids).await?;
                 let is_found = |id: &String| {
                     let result = described.get(id);
-                    result.is_some_and(|group| group.as_ref().err().is_none_or(|e| !is_other_type(e)))
+                    result
+                        .is_some_and(|group| group.as_ref().err().is_none_or(|e| !is_other_type(e)))
                 };
                 let (_, rest): (Vec<String>, Vec<String>) = ids.iter().cloned().partition(is_found);
                 for (id, group) in self.describe_classic_groups(&node, &rest).await? {
-                    // If neither API finds the group, keep the error of ConsumerGroupDescribe, which is more specific.
+                    // If neither API finds the group, keep the error of ConsumerGroupDescribe,
+                    // which is more specific.
                     let is_missing = group.as_ref().is_err_and(is_other_type);
                     if !(is_missing && described.contains_key(&id)) {
                         described.insert(id, group);
@@ -199,7 +206,9 @@ impl Client {
     ) -> Result<GroupResults<Group>, ClientError> {
         let request = ConsumerGroupDescribeRequest::default().with_group_ids(group_ids(ids));
         let response = match self.broker(node.id, &request).await {
-            Err(ClientError::Peer(PeerError::UnsupportedVersion { .. })) => return Ok(BTreeMap::new()),
+            Err(ClientError::Peer(PeerError::UnsupportedVersion { .. })) => {
+                return Ok(BTreeMap::new());
+            }
             response => response?,
         };
         let mut groups = BTreeMap::new();
@@ -248,7 +257,11 @@ impl Client {
     }
 
     /// Removes members from a classic group or a consumer group.
-    pub async fn remove_members(&self, group: &str, members: &[&GroupMember]) -> Result<(), ClientError> {
+    pub async fn remove_members(
+        &self,
+        group: &str,
+        members: &[&GroupMember],
+    ) -> Result<(), ClientError> {
         let members = members.iter().map(|member| {
             // Static members are identified by their instance id.
             let instance_id = member.instance_id.as_deref().map(text);
@@ -291,7 +304,9 @@ impl Client {
 
     /// Returns the coordinators of the groups, each with its groups.
     async fn coordinators(&self, ids: &[&str]) -> Result<Vec<(Node, Vec<String>)>, ClientError> {
-        let found = ids.iter().map(|id| self.coordinator(CoordinatorKind::Group, id));
+        let found = ids
+            .iter()
+            .map(|id| self.coordinator(CoordinatorKind::Group, id));
         let found = try_join_all(found).await?;
         let mut coordinators: BTreeMap<i32, Vec<String>> = BTreeMap::new();
         for (coordinator, id) in found.into_iter().zip(ids) {
@@ -318,7 +333,8 @@ fn listed_group(group: list_groups_response::ListedGroup) -> ListedGroup {
     }
 }
 
-/// Returns whether the error means that the group is missing or has another type than the API describes.
+/// Returns whether the error means that the group is missing or has another type than the API
+/// describes.
 fn is_other_type(error: &ApiError) -> bool {
     matches!(
         error.code,
@@ -326,8 +342,8 @@ fn is_other_type(error: &ApiError) -> bool {
     )
 }
 
-/// Separates the errors of one group: a retriable error becomes the outer error, so that the request is retried. Any
-/// other error remains the result of the group.
+/// Separates the errors of one group: a retriable error becomes the outer error, so that the
+/// request is retried. Any other error remains the result of the group.
 fn keep_permanent<T>(result: Result<T, ApiError>) -> Result<Result<T, ApiError>, ClientError> {
     match result {
         Err(error) if ClientError::from(error.clone()).is_temporary() => Err(error.into()),
@@ -341,12 +357,15 @@ fn group_ids(ids: &[String]) -> Vec<GroupId> {
 
 /// Converts ConsumerGroupDescribe responses (KIP-848).
 mod consumer {
-    use kafka_protocol::messages::consumer_group_describe_response::{Assignment, DescribedGroup, Member};
+    use kafka_protocol::messages::consumer_group_describe_response::{
+        Assignment, DescribedGroup, Member,
+    };
 
     use super::{Group, GroupKind, GroupMember, GroupState, Node, TopicPartition};
     use crate::partitions::topic_partitions;
 
-    /// `member_type` of members that use the consumer protocol. The field is -1 if the broker is too old to send it.
+    /// `member_type` of members that use the consumer protocol. The field is -1 if the broker is
+    /// too old to send it.
     const CONSUMER_MEMBER: i8 = 1;
 
     pub fn group(group: DescribedGroup, node: &Node) -> Group {
@@ -378,15 +397,19 @@ mod consumer {
 
     fn partitions(assignment: Assignment) -> Vec<TopicPartition> {
         let topics = assignment.topic_partitions.iter();
-        let partitions = topics.flat_map(|topic| topic_partitions(&topic.topic_name, &topic.partitions));
+        let partitions =
+            topics.flat_map(|topic| topic_partitions(&topic.topic_name, &topic.partitions));
         partitions.collect()
     }
 }
 
-/// Converts DescribeGroups responses. Assignments are opaque bytes to the coordinator, so the client decodes them.
+/// Converts DescribeGroups responses. Assignments are opaque bytes to the coordinator, so the
+/// client decodes them.
 mod classic {
     use bytes::Bytes;
-    use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
+    use kafka_protocol::messages::describe_groups_response::{
+        DescribedGroup, DescribedGroupMember,
+    };
     use ottla_base::record_schema;
     use ottla_base::schema::{Reader, Schema, SchemaError};
 
@@ -441,7 +464,8 @@ mod classic {
         let version = reader.i16()?.min(Assignment::VERSION_MAX);
         let assignment = Assignment::decode(&mut reader, version)?;
         let topics = assignment.assigned_partitions.iter();
-        let partitions = topics.flat_map(|assigned| topic_partitions(&assigned.topic, &assigned.partitions));
+        let partitions =
+            topics.flat_map(|assigned| topic_partitions(&assigned.topic, &assigned.partitions));
         Ok(partitions.collect())
     }
 }

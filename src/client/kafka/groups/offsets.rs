@@ -28,7 +28,8 @@ const GROUPS_SINCE: i16 = 8;
 /// First version of OffsetFetch that carries the member id and epoch.
 const MEMBERS_SINCE: i16 = 9;
 
-/// Offset of the next record to read, with the leader epoch of the record before it if it is known (KIP-320).
+/// Offset of the next record to read, with the leader epoch of the record before it if it is known
+/// (KIP-320).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffsetAndEpoch {
     pub offset: i64,
@@ -39,7 +40,10 @@ impl OffsetAndEpoch {
     /// A negative `leader_epoch` means that the epoch is unknown.
     pub fn new(offset: i64, leader_epoch: i32) -> Self {
         let leader_epoch = Some(leader_epoch).filter(|epoch| *epoch >= 0);
-        Self { offset, leader_epoch }
+        Self {
+            offset,
+            leader_epoch,
+        }
     }
 }
 
@@ -127,7 +131,8 @@ impl Client {
         partitions: &[TopicPartition],
     ) -> Result<PartitionResults<()>, ClientError> {
         let topics = by_topic(partitions.iter().map(|partition| {
-            let deleted = OffsetDeleteRequestPartition::default().with_partition_index(partition.partition);
+            let deleted =
+                OffsetDeleteRequestPartition::default().with_partition_index(partition.partition);
             (partition, deleted)
         }));
         let topics = topics.map(|(name, partitions)| {
@@ -202,7 +207,8 @@ impl PeerRequest for FetchOffsets<'_> {
     fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
         let groups = group_ids(self.groups);
         let topics = self.partitions.map(indexes_by_topic);
-        // A consumer requires stable offsets: it must wait for pending transactional offset commits (KIP-447).
+        // A consumer requires stable offsets: it must wait for pending transactional offset commits
+        // (KIP-447).
         let request = OffsetFetchRequest::default().with_require_stable(topics.is_some());
         if version < GROUPS_SINCE {
             let [group] = &groups[..] else {
@@ -224,21 +230,26 @@ impl PeerRequest for FetchOffsets<'_> {
                 .with_name(name)
                 .with_partition_indexes(partitions)
         };
-        let mut fetched =
-            OffsetFetchRequestGroup::default().with_topics(topics.map(|topics| topics.map(topic).collect()));
+        let mut fetched = OffsetFetchRequestGroup::default()
+            .with_topics(topics.map(|topics| topics.map(topic).collect()));
         if let Some((id, epoch)) = self.member.as_ref().filter(|_| version >= MEMBERS_SINCE) {
             fetched.member_id = Some(text(id));
             fetched.member_epoch = *epoch;
         }
-        let groups = groups.into_iter().map(|id| fetched.clone().with_group_id(id));
-        request.with_groups(groups.collect()).write_body(version, frame)
+        let groups = groups
+            .into_iter()
+            .map(|id| fetched.clone().with_group_id(id));
+        request
+            .with_groups(groups.collect())
+            .write_body(version, frame)
     }
 }
 
 /// Offsets of a group; `None` for partitions without a committed offset.
 type FetchedOffsets = PartitionResults<Option<OffsetAndEpoch>>;
 
-/// Converts an OffsetFetch response. `groups` supplies the group id, which responses before version 8 do not contain.
+/// Converts an OffsetFetch response. `groups` supplies the group id, which responses before version
+/// 8 do not contain.
 pub(crate) fn fetched_offsets(
     response: OffsetFetchResponse,
     groups: &[String],

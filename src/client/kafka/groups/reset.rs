@@ -40,8 +40,8 @@ pub enum Adjustment {
 pub type NewOffsets = BTreeMap<TopicPartition, NewOffset>;
 
 impl Client {
-    /// Resolves a position to an offset in each partition. With [`GroupPosition::ShiftBy`], the result does not contain
-    /// partitions without a committed offset.
+    /// Resolves a position to an offset in each partition. With [`GroupPosition::ShiftBy`], the
+    /// result does not contain partitions without a committed offset.
     pub async fn group_position(
         &self,
         position: GroupPosition,
@@ -63,9 +63,12 @@ impl Client {
             GroupPosition::Current => each(&current),
             GroupPosition::Time(time_ms) => {
                 adjustment = Some(Adjustment::NoLaterRecord);
-                self.log_offsets(partitions, OffsetSpec::at_time(time_ms)).await?
+                self.log_offsets(partitions, OffsetSpec::at_time(time_ms))
+                    .await?
             }
-            GroupPosition::Offset(offset) => return self.within_log(&each(&|_| Some(offset))).await,
+            GroupPosition::Offset(offset) => {
+                return self.within_log(&each(&|_| Some(offset))).await;
+            }
             GroupPosition::ShiftBy(count) => {
                 let shifted = |partition: &_| Some(current(partition)?.saturating_add(count));
                 return self.within_log(&each(&shifted)).await;
@@ -77,7 +80,9 @@ impl Client {
         let others: Vec<TopicPartition> = others.cloned().collect();
         let ends = self.log_offsets(&others, OffsetSpec::Latest).await?;
         let new = |adjustment| {
-            move |(partition, offset): (TopicPartition, i64)| (partition, NewOffset { offset, adjustment })
+            move |(partition, offset): (TopicPartition, i64)| {
+                (partition, NewOffset { offset, adjustment })
+            }
         };
         let found = found.into_iter().map(new(None));
         Ok(found.chain(ends.into_iter().map(new(adjustment))).collect())
@@ -120,11 +125,13 @@ impl Client {
             Some(Ok(topic)) => topic.leader(partition.partition).is_ok(),
             _ => false,
         };
-        let partitions: Vec<TopicPartition> = partitions.iter().filter(has_leader).cloned().collect();
+        let partitions: Vec<TopicPartition> =
+            partitions.iter().filter(has_leader).cloned().collect();
         self.log_offsets(&partitions, OffsetSpec::Latest).await
     }
 
-    /// Looks up one offset for each partition. Partitions in which no record matches `spec` are omitted.
+    /// Looks up one offset for each partition. Partitions in which no record matches `spec` are
+    /// omitted.
     async fn log_offsets(
         &self,
         partitions: &[TopicPartition],

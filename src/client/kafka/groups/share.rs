@@ -10,8 +10,8 @@ use kafka_protocol::messages::delete_share_group_offsets_request::DeleteShareGro
 use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use kafka_protocol::messages::share_group_describe_response::{Assignment, DescribedGroup, Member};
 use kafka_protocol::messages::{
-    AlterShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest, GroupId,
-    ShareGroupDescribeRequest, TopicName,
+    AlterShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsRequest, GroupId, ShareGroupDescribeRequest, TopicName,
 };
 use ottla_base::TopicPartition;
 use ottla_wire::messages::describe_share_group_offsets::DescribeShareGroupOffsetsResponse;
@@ -19,7 +19,9 @@ use ottla_wire::{PeerRequest, WireError};
 
 use super::{Group, GroupKind, GroupMember, GroupResults, GroupState, group_ids, keep_permanent};
 use crate::partitions::{by_topic, in_topic, topic_partitions};
-use crate::{Client, ClientError, CoordinatorKind, Node, PartitionResults, TopicResults, check, text};
+use crate::{
+    Client, ClientError, CoordinatorKind, Node, PartitionResults, TopicResults, check, text,
+};
 
 /// Position of a share group in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +35,10 @@ pub struct ShareOffset {
 
 impl Client {
     /// Describes share groups, or returns an error for each group that cannot be described.
-    pub async fn describe_share_groups(&self, ids: &[&str]) -> Result<GroupResults<Group>, ClientError> {
+    pub async fn describe_share_groups(
+        &self,
+        ids: &[&str],
+    ) -> Result<GroupResults<Group>, ClientError> {
         self.retry(|| async {
             let mut groups = BTreeMap::new();
             for (node, ids) in self.coordinators(ids).await? {
@@ -60,7 +65,10 @@ impl Client {
     }
 
     /// Returns the positions of a share group in all its partitions.
-    pub async fn share_offsets(&self, group: &str) -> Result<PartitionResults<ShareOffset>, ClientError> {
+    pub async fn share_offsets(
+        &self,
+        group: &str,
+    ) -> Result<PartitionResults<ShareOffset>, ClientError> {
         let ids = [group.to_owned()];
         self.retry(|| async {
             let coordinator = self.coordinator(CoordinatorKind::Group, group).await?;
@@ -91,7 +99,10 @@ impl Client {
                         leader_epoch: Some(partition.leader_epoch).filter(|epoch| *epoch >= 0),
                         lag: Some(partition.lag).filter(|lag| *lag >= 0),
                     };
-                    let outcome = check(partition.error_code, partition.error_message.map(text).as_ref());
+                    let outcome = check(
+                        partition.error_code,
+                        partition.error_message.map(text).as_ref(),
+                    );
                     (partition.partition_index, outcome.map(|()| offset))
                 }));
             }
@@ -123,7 +134,11 @@ impl Client {
         self.retry(|| async {
             let response = self.group_coordinator(group, &request).await?;
             check(response.error_code, response.error_message.as_ref())?;
-            for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
+            for partition in response
+                .responses
+                .iter()
+                .flat_map(|topic| &topic.partitions)
+            {
                 check(partition.error_code, partition.error_message.as_ref())?;
             }
             Ok(())
@@ -183,7 +198,8 @@ fn member(member: Member) -> GroupMember {
 
 fn partitions(assignment: Assignment) -> Vec<TopicPartition> {
     let topics = assignment.topic_partitions.iter();
-    let partitions = topics.flat_map(|topic| topic_partitions(&topic.topic_name, &topic.partitions));
+    let partitions =
+        topics.flat_map(|topic| topic_partitions(&topic.topic_name, &topic.partitions));
     partitions.collect()
 }
 

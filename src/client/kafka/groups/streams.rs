@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use ottla_base::{ErrorCode, TopicPartition};
 pub use ottla_wire::messages::streams_group_describe::{
-    Assignment, Member, TopologyDescription, TopologyDescriptionGlobalStore, TopologyDescriptionNode,
-    TopologyDescriptionSubtopology,
+    Assignment, Member, TopologyDescription, TopologyDescriptionGlobalStore,
+    TopologyDescriptionNode, TopologyDescriptionSubtopology,
 };
 use ottla_wire::messages::streams_group_describe::{
     DescribedGroup, StreamsGroupDescribeRequest, Subtopology,
@@ -46,7 +46,9 @@ impl Client {
         let group = self.streams_group(id, true).await?.description;
         Ok(match group.topology_description {
             Some(topology) => StoredTopology::Available(topology),
-            None if group.topology_description_status == TOPOLOGY_ERROR => StoredTopology::PluginFailed,
+            None if group.topology_description_status == TOPOLOGY_ERROR => {
+                StoredTopology::PluginFailed
+            }
             None => StoredTopology::NotStored,
         })
     }
@@ -74,7 +76,11 @@ impl Client {
         Ok(groups)
     }
 
-    async fn streams_group(&self, id: &str, with_topology: bool) -> Result<StreamsGroup, ClientError> {
+    async fn streams_group(
+        &self,
+        id: &str,
+        with_topology: bool,
+    ) -> Result<StreamsGroup, ClientError> {
         let request = AtLeast {
             version: i16::from(with_topology),
             request: StreamsGroupDescribeRequest {
@@ -121,7 +127,8 @@ impl StreamsGroup {
         topics.map(String::as_str).collect()
     }
 
-    /// Topics that the application creates: for repartitioning, and as changelogs of its state stores.
+    /// Topics that the application creates: for repartitioning, and as changelogs of its state
+    /// stores.
     pub fn internal_topics(&self) -> BTreeSet<&str> {
         let topics = self.subtopologies().iter().flat_map(|subtopology| {
             subtopology
@@ -140,7 +147,9 @@ impl StreamsGroup {
                 .subtopologies()
                 .iter()
                 .find(|one| one.subtopology_id == tasks.subtopology_id);
-            let Some(subtopology) = subtopology else { continue };
+            let Some(subtopology) = subtopology else {
+                continue;
+            };
             let repartitioned = subtopology
                 .repartition_source_topics
                 .iter()
@@ -152,7 +161,8 @@ impl StreamsGroup {
         partitions
     }
 
-    /// Converts the streams group to a generic [`Group`], in which members are assigned partitions instead of tasks.
+    /// Converts the streams group to a generic [`Group`], in which members are assigned partitions
+    /// instead of tasks.
     pub fn as_group(&self) -> Group {
         let group = &self.description;
         let member = |member: &Member| GroupMember {

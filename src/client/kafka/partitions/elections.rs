@@ -16,8 +16,8 @@ pub enum Election {
 }
 
 impl Client {
-    /// Triggers leader elections for `partitions`, or for all partitions if it is `None`. In the latter case, the result
-    /// omits partitions that need no election.
+    /// Triggers leader elections for `partitions`, or for all partitions if it is `None`. In the
+    /// latter case, the result omits partitions that need no election.
     pub async fn elect_leaders(
         &self,
         election: Election,

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::BytesMut;
 use futures::future::try_join_all;
-use kafka_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
+use kafka_protocol::messages::alter_replica_log_dirs_request::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic,
+};
 use kafka_protocol::messages::{AlterReplicaLogDirsRequest, DescribeLogDirsRequest};
 use ottla_base::TopicPartition;
 use ottla_wire::messages::describe_log_dirs::DescribeLogDirsResponse;
@@ -23,7 +25,8 @@ pub struct ReplicaDirs {
 }
 
 impl Client {
-    /// Returns the log directories of a broker with all replicas. A directory that failed has an error code.
+    /// Returns the log directories of a broker with all replicas. A directory that failed has an
+    /// error code.
     pub async fn log_dirs(&self, broker: i32) -> Result<Vec<DescribeLogDirsResult>, ClientError> {
         self.retry(|| async {
             let response = self.broker(broker, &AllLogDirs).await?;
@@ -85,8 +88,12 @@ impl Client {
             let response = self.retry(|| self.broker(broker, &request)).await?;
             for topic in response.results {
                 for result in topic.partitions {
-                    let partition = TopicPartition::new(&**topic.topic_name, result.partition_index);
-                    results.insert(Replica { broker, partition }, check(result.error_code, None));
+                    let partition =
+                        TopicPartition::new(&**topic.topic_name, result.partition_index);
+                    results.insert(
+                        Replica { broker, partition },
+                        check(result.error_code, None),
+                    );
                 }
             }
         }

@@ -28,7 +28,10 @@ pub(crate) fn by_topic<'a, T>(
 ) -> impl Iterator<Item = (TopicName, Vec<T>)> {
     let mut topics: BTreeMap<Arc<str>, Vec<T>> = BTreeMap::new();
     for (partition, value) in partitions {
-        topics.entry(partition.topic.clone()).or_default().push(value);
+        topics
+            .entry(partition.topic.clone())
+            .or_default()
+            .push(value);
     }
     topics
         .into_iter()
@@ -46,7 +49,8 @@ pub(crate) fn indexes_by_topic<'a>(
     )
 }
 
-/// Flattens one topic of a response into (partition, value) pairs. `entry` extracts the partition index and the value.
+/// Flattens one topic of a response into (partition, value) pairs. `entry` extracts the partition
+/// index and the value.
 pub(crate) fn in_topic<P, T>(
     topic: &str,
     partitions: Vec<P>,
@@ -77,9 +81,9 @@ pub fn topic_names<'a>(partitions: impl IntoIterator<Item = &'a TopicPartition>)
 }
 
 impl Client {
-    /// Sends a request to the leader of each partition. Retries partitions with a retriable error, such as a leader
-    /// change, until the API timeout expires. `results` extracts the error code and the value of each partition from a
-    /// response.
+    /// Sends a request to the leader of each partition. Retries partitions with a retriable error,
+    /// such as a leader change, until the API timeout expires. `results` extracts the error code
+    /// and the value of each partition from a response.
     pub async fn send_to_leaders<R: PeerRequest, T>(
         &self,
         partitions: impl IntoIterator<Item = TopicPartition>,
@@ -94,7 +98,9 @@ impl Client {
         let mut retries = Retries::new(self.settings().api_timeout);
         let error = loop {
             let mut temporary = None;
-            let round = self.send_to_leaders_once(&pending, &request, &results).await;
+            let round = self
+                .send_to_leaders_once(&pending, &request, &results)
+                .await;
             match round {
                 Ok(round) => {
                     for (partition, result) in round {
@@ -135,7 +141,9 @@ impl Client {
             match self.broker(leader, &request(&partitions)).await {
                 Ok(response) => results(response)
                     .into_iter()
-                    .map(|(partition, (code, value))| (partition, check_leader(code).map(|()| value)))
+                    .map(|(partition, (code, value))| {
+                        (partition, check_leader(code).map(|()| value))
+                    })
                     .collect::<Vec<_>>(),
                 Err(error) => {
                     let error = api_error(&error);
@@ -154,7 +162,8 @@ impl Client {
         Ok(all)
     }
 
-    /// Groups the partitions by leader. Partitions without a leader are returned separately, each with its error.
+    /// Groups the partitions by leader. Partitions without a leader are returned separately, each
+    /// with its error.
     async fn leaders(
         &self,
         partitions: &BTreeSet<TopicPartition>,
@@ -184,8 +193,8 @@ impl Client {
     }
 }
 
-/// Converts an error code from a leader. UNKNOWN_TOPIC_OR_PARTITION becomes the retriable NOT_LEADER_OR_FOLLOWER, because
-/// a newly elected leader may not have created the partition yet.
+/// Converts an error code from a leader. UNKNOWN_TOPIC_OR_PARTITION becomes the retriable
+/// NOT_LEADER_OR_FOLLOWER, because a newly elected leader may not have created the partition yet.
 fn check_leader(code: i16) -> Result<(), ApiError> {
     check(code, None).map_err(|error| match error.code {
         ErrorCode::UnknownTopicOrPartition => ApiError::new(ErrorCode::NotLeaderOrFollower, None),
@@ -193,17 +202,22 @@ fn check_leader(code: i16) -> Result<(), ApiError> {
     })
 }
 
-/// Returns whether the error is retriable. A topic that is missing from the metadata is treated as a permanent error.
+/// Returns whether the error is retriable. A topic that is missing from the metadata is treated as
+/// a permanent error.
 fn is_temporary(error: &ApiError) -> bool {
-    error.code != ErrorCode::UnknownTopicOrPartition && ClientError::from(error.clone()).is_temporary()
+    error.code != ErrorCode::UnknownTopicOrPartition
+        && ClientError::from(error.clone()).is_temporary()
 }
 
-/// Converts the error of a whole request to an error that can be reported for each of its partitions.
+/// Converts the error of a whole request to an error that can be reported for each of its
+/// partitions.
 pub(crate) fn api_error(error: &ClientError) -> ApiError {
     match error {
         ClientError::Api(error) => error.clone(),
         ClientError::TimedOut { last, .. } => api_error(last),
-        error if error.is_temporary() => ApiError::new(ErrorCode::NetworkException, Some(&error.to_string())),
+        error if error.is_temporary() => {
+            ApiError::new(ErrorCode::NetworkException, Some(&error.to_string()))
+        }
         error => {
             let code = error.code().unwrap_or(ErrorCode::UnknownServerError);
             ApiError::new(code, Some(&error.to_string()))

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{
     BrokerId, DeleteRecordsRequest, DeleteRecordsResponse, ListOffsetsRequest, ListOffsetsResponse,
@@ -42,7 +44,8 @@ pub enum Position {
     Offset(i64),
     Earliest,
     Latest,
-    /// First record whose timestamp is at least this value, in milliseconds since the epoch, or the end offset if there is none.
+    /// First record whose timestamp is at least this value, in milliseconds since the epoch, or the
+    /// end offset if there is none.
     Time(i64),
     /// Like [`Self::Time`], for the time this many milliseconds before the lookup.
     Age(i64),
@@ -62,8 +65,8 @@ impl OffsetSpec {
         }
     }
 
-    /// Selects the first record at or after a time. A time before 1970 selects the earliest offset, because negative
-    /// timestamps have special meanings in ListOffsets.
+    /// Selects the first record at or after a time. A time before 1970 selects the earliest offset,
+    /// because negative timestamps have special meanings in ListOffsets.
     pub fn at_time(time_ms: i64) -> Self {
         if time_ms < 0 {
             Self::Earliest
@@ -84,7 +87,8 @@ impl OffsetSpec {
         }
     }
 
-    /// Returns the first ListOffsets version that supports this spec. Older versions would treat it as an ordinary timestamp.
+    /// Returns the first ListOffsets version that supports this spec. Older versions would treat it
+    /// as an ordinary timestamp.
     fn version_min(self) -> i16 {
         match self {
             Self::Earliest | Self::Latest | Self::Timestamp(_) => 1,
@@ -132,7 +136,8 @@ impl Client {
             .await
     }
 
-    /// Looks up the same offset for partitions that have the same leader, with one request. Does not retry.
+    /// Looks up the same offset for partitions that have the same leader, with one request. Does
+    /// not retry.
     pub async fn lookup_offsets_on(
         &self,
         leader: i32,
@@ -140,7 +145,10 @@ impl Client {
         spec: OffsetSpec,
         isolation: Isolation,
     ) -> Result<PartitionResults<FoundOffset>, ClientError> {
-        let specs = partitions.iter().map(|partition| (partition, spec)).collect();
+        let specs = partitions
+            .iter()
+            .map(|partition| (partition, spec))
+            .collect();
         let request = self.list_offsets_request(specs, isolation);
         let response = self.broker(leader, &request).await?;
         let results = found_offsets(response).into_iter();
@@ -149,7 +157,8 @@ impl Client {
             .collect())
     }
 
-    /// Returns the log start offset, the local start offset or the log end offset of the replica on a broker, which may be a follower. Does not retry.
+    /// Returns the log start offset, the local start offset or the log end offset of the replica on
+    /// a broker, which may be a follower. Does not retry.
     pub async fn replica_offset(
         &self,
         broker: i32,
@@ -229,9 +238,12 @@ impl Client {
         Ok(offsets)
     }
 
-    /// Deletes the records before an offset of each partition; -1 stands for the high watermark. Returns the new log
-    /// start offsets.
-    pub async fn delete_records(&self, offsets: &BTreeMap<TopicPartition, i64>) -> PartitionResults<i64> {
+    /// Deletes the records before an offset of each partition; -1 stands for the high watermark.
+    /// Returns the new log start offsets.
+    pub async fn delete_records(
+        &self,
+        offsets: &BTreeMap<TopicPartition, i64>,
+    ) -> PartitionResults<i64> {
         let request = |partitions: &[TopicPartition]| {
             let offsets = partitions
                 .iter()
@@ -254,7 +266,10 @@ impl Client {
         let results = |response: DeleteRecordsResponse| {
             let topics = response.topics.into_iter().flat_map(|topic| {
                 in_topic(&topic.name, topic.partitions, |result| {
-                    (result.partition_index, (result.error_code, result.low_watermark))
+                    (
+                        result.partition_index,
+                        (result.error_code, result.low_watermark),
+                    )
                 })
             });
             topics.collect()

@@ -28,7 +28,8 @@ pub struct Assignment {
     pub log_dirs: Vec<String>,
 }
 
-/// One replica of a partition. Sorts by broker and then by partition, like the output of Kafka's tools.
+/// One replica of a partition. Sorts by broker and then by partition, like the output of Kafka's
+/// tools.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Replica {
     pub broker: i32,
@@ -42,7 +43,8 @@ impl Assignment {
 }
 
 impl Plan {
-    /// Creates a plan with sorted partitions. `log_dirs` are the directories that replicas have to be in.
+    /// Creates a plan with sorted partitions. `log_dirs` are the directories that replicas have to
+    /// be in.
     pub fn new(
         partitions: &BTreeMap<TopicPartition, Vec<i32>>,
         log_dirs: &BTreeMap<Replica, String>,
@@ -69,13 +71,17 @@ impl Plan {
         }
     }
 
-    /// Assigns the partitions of the topics to the brokers. Leaders are assigned round-robin, and the replicas of a
-    /// partition span as many racks as possible. Returns `None` if there are fewer brokers than replicas.
+    /// Assigns the partitions of the topics to the brokers. Leaders are assigned round-robin, and
+    /// the replicas of a partition span as many racks as possible. Returns `None` if there are
+    /// fewer brokers than replicas.
     pub fn spread(topics: &[Topic], brokers: &[Node]) -> Option<Self> {
         let ring = alternate_racks(brokers);
         let mut assignment = BTreeMap::new();
-        for (turn, (partition, state)) in topics.iter().flat_map(Topic::named_partitions).enumerate() {
-            // The partitions of a topic can differ, for example after a cancelled change of the replication factor.
+        for (turn, (partition, state)) in
+            topics.iter().flat_map(Topic::named_partitions).enumerate()
+        {
+            // The partitions of a topic can differ, for example after a cancelled change of the
+            // replication factor.
             let factor = state.replicas.len();
             if ring.len() < factor {
                 return None;
@@ -161,8 +167,9 @@ fn alternate_racks(brokers: &[Node]) -> Vec<&Node> {
     ordered.into_iter().map(|(_, broker)| broker).collect()
 }
 
-/// Chooses the replicas of the `turn`-th partition. After each full pass over `ring`, the followers shift by one broker
-/// relative to the leader, so that the partitions of a failed broker fail over to different brokers.
+/// Chooses the replicas of the `turn`-th partition. After each full pass over `ring`, the followers
+/// shift by one broker relative to the leader, so that the partitions of a failed broker fail over
+/// to different brokers.
 fn place(ring: &[&Node], turn: usize, factor: usize) -> Vec<i32> {
     let mut rest: Vec<&Node> = ring.to_vec();
     rest.rotate_left(turn % ring.len().max(1));
@@ -174,8 +181,16 @@ fn place(ring: &[&Node], turn: usize, factor: usize) -> Vec<i32> {
     }
     let mut chosen: Vec<&Node> = Vec::with_capacity(factor);
     while chosen.len() < factor && !rest.is_empty() {
-        let in_rack = |node: &Node| chosen.iter().filter(|other| other.rack == node.rack).count();
-        let next = rest.iter().enumerate().min_by_key(|(_, node)| in_rack(node));
+        let in_rack = |node: &Node| {
+            chosen
+                .iter()
+                .filter(|other| other.rack == node.rack)
+                .count()
+        };
+        let next = rest
+            .iter()
+            .enumerate()
+            .min_by_key(|(_, node)| in_rack(node));
         let next = next.map_or(0, |(at, _)| at);
         chosen.push(rest.remove(next));
     }
@@ -232,7 +247,12 @@ mod tests {
             authorized_operations: i32::MIN,
         };
         let plan = Plan::spread(&[topic], &[1, 2, 3].map(|id| node(id, None))).unwrap();
-        assert!(plan.partitions.iter().map(|one| one.replicas.len()).eq([1, 3]));
+        assert!(
+            plan.partitions
+                .iter()
+                .map(|one| one.replicas.len())
+                .eq([1, 3])
+        );
     }
 
     #[test]

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest};
+use kafka_protocol::messages::{
+    AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest,
+};
 use ottla_base::TopicPartition;
 use ottla_wire::private_fields::{TAG, encode_replicas};
 
@@ -34,7 +36,9 @@ fn reassignable(partition: &TopicPartition, replicas: Option<&[i32]>) -> Reassig
 
 impl Client {
     /// Returns all reassignments in progress.
-    pub async fn reassignments(&self) -> Result<BTreeMap<TopicPartition, Reassignment>, ClientError> {
+    pub async fn reassignments(
+        &self,
+    ) -> Result<BTreeMap<TopicPartition, Reassignment>, ClientError> {
         let request = ListPartitionReassignmentsRequest::default()
             .with_topics(None)
             .with_timeout_ms(self.request_timeout_ms());
@@ -56,7 +60,8 @@ impl Client {
         Ok(reassignments.collect())
     }
 
-    /// Starts reassignments to the given replicas. A target of `None` cancels the reassignment of that partition.
+    /// Starts reassignments to the given replicas. A target of `None` cancels the reassignment of
+    /// that partition.
     pub async fn reassign(
         &self,
         targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
@@ -69,11 +74,12 @@ impl Client {
             .await
     }
 
-    /// Like [`Self::reassign`], for changes of the form `(partition, expected replicas, target)`. The replication factor may change.
+    /// Like [`Self::reassign`], for changes of the form `(partition, expected replicas, target)`.
+    /// The replication factor may change.
     ///
-    /// Ottla's controller rejects a partition with INVALID_UPDATE_VERSION if its replicas or their order differ from the expected
-    /// ones, and with REASSIGNMENT_IN_PROGRESS if a target would replace a running reassignment. Apache Kafka's controller makes
-    /// the change regardless.
+    /// Ottla's controller rejects a partition with INVALID_UPDATE_VERSION if its replicas or their
+    /// order differ from the expected ones, and with REASSIGNMENT_IN_PROGRESS if a target would
+    /// replace a running reassignment. Apache Kafka's controller makes the change regardless.
     pub async fn reassign_if(
         &self,
         changes: &[ConditionalReassignment],

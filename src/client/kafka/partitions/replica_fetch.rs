@@ -14,7 +14,8 @@ use crate::{ApiError, Client, ClientError, Topic, check, millis};
 
 /// Replica id of tools that read from any replica.
 pub(super) const DEBUGGING: BrokerId = BrokerId(-2);
-/// First Fetch version that identifies topics by id, and first version that carries the replica id in `ReplicaState`.
+/// First Fetch version that identifies topics by id, and first version that carries the replica id
+/// in `ReplicaState`.
 const TOPIC_IDS_SINCE: i16 = 13;
 const REPLICA_STATE_SINCE: i16 = 15;
 
@@ -73,7 +74,8 @@ impl Client {
             .into_values()
             .next();
         // The response is empty if a quota is exceeded.
-        Ok(result.unwrap_or_else(|| Err(ApiError::new(ErrorCode::ThrottlingQuotaExceeded, None)))?)
+        Ok(result
+            .unwrap_or_else(|| Err(ApiError::new(ErrorCode::ThrottlingQuotaExceeded, None)))?)
     }
 
     async fn try_fetch_replicas(
@@ -111,7 +113,10 @@ impl Client {
                     high_watermark: data.high_watermark,
                     batches: data.records.unwrap_or_default(),
                 });
-                records.insert(TopicPartition::new(name.as_str(), data.partition_index), fetched);
+                records.insert(
+                    TopicPartition::new(name.as_str(), data.partition_index),
+                    fetched,
+                );
             }
         }
         Ok(records)

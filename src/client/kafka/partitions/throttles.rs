@@ -28,8 +28,8 @@ struct Move {
 type Moves = BTreeMap<TopicPartition, Move>;
 
 impl Client {
-    /// Throttles the replication traffic of the reassignments in `targets` and `in_progress`. `current` holds the current
-    /// replicas of the partitions in `targets`.
+    /// Throttles the replication traffic of the reassignments in `targets` and `in_progress`.
+    /// `current` holds the current replicas of the partitions in `targets`.
     pub async fn throttle_reassignment(
         &self,
         in_progress: &BTreeMap<TopicPartition, Reassignment>,
@@ -119,10 +119,18 @@ fn moves(
     let mut moves: Moves = running.collect();
     for (partition, replicas) in targets {
         let change = moves.entry(partition.clone()).or_insert_with(|| Move {
-            sources: current.get(partition).into_iter().flatten().copied().collect(),
+            sources: current
+                .get(partition)
+                .into_iter()
+                .flatten()
+                .copied()
+                .collect(),
             destinations: BTreeSet::new(),
         });
-        let new = replicas.iter().copied().filter(|id| !change.sources.contains(id));
+        let new = replicas
+            .iter()
+            .copied()
+            .filter(|id| !change.sources.contains(id));
         change.destinations = new.collect();
     }
     moves
@@ -130,7 +138,9 @@ fn moves(
 
 /// Formats replicas of a topic as `PARTITION:BROKER,...`.
 fn replicas(moves: &Moves, topic: &str, brokers: impl Fn(&Move) -> &BTreeSet<i32>) -> String {
-    let moves = moves.iter().filter(|(partition, _)| &*partition.topic == topic);
+    let moves = moves
+        .iter()
+        .filter(|(partition, _)| &*partition.topic == topic);
     let replicas = moves.flat_map(|(partition, change)| {
         brokers(change)
             .iter()

@@ -1,8 +1,10 @@
-//! Sends the batches of one partition in order, until each is acknowledged or its delivery timeout expires.
+//! Sends the batches of one partition in order, until each is acknowledged or its delivery timeout
+//! expires.
 //!
-//! The first batch is sent alone, because a leader without state for the producer accepts any sequence number. After
-//! that, the leader rejects sequence gaps, so several batches can be in flight. If one of them fails, the task waits for
-//! the other responses and retries the unacknowledged batches one at a time.
+//! The first batch is sent alone, because a leader without state for the producer accepts any
+//! sequence number. After that, the leader rejects sequence gaps, so several batches can be in
+//! flight. If one of them fails, the task waits for the other responses and retries the
+//! unacknowledged batches one at a time.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -95,13 +97,14 @@ impl<T: Send + 'static> Delivery<T> {
         }
     }
 
-    /// Completes an acknowledged batch, and sends further ones after each acknowledgement until none is in flight.
+    /// Completes an acknowledged batch, and sends further ones after each acknowledgement until
+    /// none is in flight.
     async fn pipeline(&self, mut acknowledged: Built<T>, mut offset: i64, progress: &mut Progress) {
         let mut in_flight = InFlight::new();
         loop {
             progress.advance(acknowledged.contexts.len());
-            // Send before completing: the transaction cannot end while this batch is incomplete, so the next batches are
-            // sure to have the same producer epoch.
+            // Send before completing: the transaction cannot end while this batch is incomplete, so
+            // the next batches are sure to have the same producer epoch.
             self.send_ready(&mut in_flight, *progress).await;
             self.complete(acknowledged.contexts, acknowledged.memory_bytes, Ok(offset));
             let Some((batch, response)) = in_flight.pop_front() else {
@@ -114,16 +117,24 @@ impl<T: Send + 'static> Delivery<T> {
         }
     }
 
-    /// Sends the batches that need not wait for `linger.ms`. `next` has the sequence of the oldest batch in flight.
+    /// Sends the batches that need not wait for `linger.ms`. `next` has the sequence of the oldest
+    /// batch in flight.
     async fn send_ready(&self, in_flight: &mut InFlight<T>, mut next: Progress) {
         let settings = &self.core.settings;
         let may_repeat = settings.is_idempotent && !settings.delivery_timeout.is_zero();
         let Some(leader) = self.partition.leader().filter(|_| may_repeat) else {
             return;
         };
-        next.advance(in_flight.iter().map(|(batch, _)| batch.contexts.len()).sum());
+        next.advance(
+            in_flight
+                .iter()
+                .map(|(batch, _)| batch.contexts.len())
+                .sum(),
+        );
         while in_flight.len() < settings.in_flight_max.min(BATCHES_IN_FLIGHT_MAX)
-            && (settings.linger.is_zero() || self.core.is_flushing() || self.partition.open_since().is_none())
+            && (settings.linger.is_zero()
+                || self.core.is_flushing()
+                || self.partition.open_since().is_none())
         {
             let Some(batch) = self.partition.pop() else {
                 return;
@@ -138,12 +149,13 @@ impl<T: Send + 'static> Delivery<T> {
         }
     }
 
-    /// Retries a failed batch and the later in-flight batches with their original sequence numbers, so that the leader
-    /// can detect duplicates. If one batch has to be rebuilt, all later batches are rebuilt too, to preserve the order.
+    /// Retries a failed batch and the later in-flight batches with their original sequence numbers,
+    /// so that the leader can detect duplicates. If one batch has to be rebuilt, all later batches
+    /// are rebuilt too, to preserve the order.
     ///
-    /// The acknowledgement of a later batch does not prove that an earlier one is written, because a leader without state
-    /// for the producer accepts a gap. As with the Java producer, records may therefore be written twice after
-    /// OUT_OF_ORDER_SEQUENCE_NUMBER.
+    /// The acknowledgement of a later batch does not prove that an earlier one is written, because
+    /// a leader without state for the producer accepts a gap. As with the Java producer, records
+    /// may therefore be written twice after OUT_OF_ORDER_SEQUENCE_NUMBER.
     async fn recover(&self, failed: Built<T>, in_flight: InFlight<T>, progress: &mut Progress) {
         self.partition.set_leader(None);
         let mut batches = vec![(failed, None)];
@@ -172,7 +184,8 @@ impl<T: Send + 'static> Delivery<T> {
         self.partition.push_front(repeated);
     }
 
-    /// Handles a failed batch: rebuilds it into `repeated` if a retry can succeed, and otherwise completes it with the error.
+    /// Handles a failed batch: rebuilds it into `repeated` if a retry can succeed, and otherwise
+    /// completes it with the error.
     fn reject(
         &self,
         batch: Built<T>,
@@ -183,7 +196,8 @@ impl<T: Send + 'static> Delivery<T> {
         let core = &self.core;
         let error = core.transactions.explain(error);
         progress.fail(core.is_transactional());
-        // In a transaction, a sequence gap is only safe to retry if it was caused by splitting an earlier batch.
+        // In a transaction, a sequence gap is only safe to retry if it was caused by splitting an
+        // earlier batch.
         let may_repeat = (!core.is_transactional() || !repeated.is_empty())
             && batch.created.elapsed() < core.settings.delivery_timeout;
         let parts = recovery(error.code(), batch.contexts.len());
@@ -220,7 +234,8 @@ impl<T: Send + 'static> Delivery<T> {
     /// Fails if the batch has expired or its transaction has failed.
     fn check_sendable(&self, created: Instant) -> Result<(), ClientError> {
         let limit = self.core.settings.delivery_timeout;
-        // Without this check, all batches in the queue would wait for an unreachable leader, one after another.
+        // Without this check, all batches in the queue would wait for an unreachable leader, one
+        // after another.
         if !limit.is_zero() && created.elapsed() >= limit {
             let why = "The records were not sent within delivery.timeout.ms.";
             return Err(ApiError::new(ErrorCode::RequestTimedOut, Some(why)).into());
@@ -248,8 +263,11 @@ impl<T: Send + 'static> Delivery<T> {
         let records = if options.codec == Codec::None {
             builder.build()
         } else {
-            // Compress on a blocking thread, so that the other tasks of this worker thread are not delayed.
-            spawn_blocking(move || builder.build()).await.unwrap_or_default()
+            // Compress on a blocking thread, so that the other tasks of this worker thread are not
+            // delayed.
+            spawn_blocking(move || builder.build())
+                .await
+                .unwrap_or_default()
         };
         Built {
             records,
@@ -295,7 +313,8 @@ impl<T: Send + 'static> Delivery<T> {
         let current = if core.is_transactional() {
             core.transactions.identity_for_batch()?
         } else if progress.producer == ProducerIdentity::NONE {
-            // Only this partition gets a new producer id. The other partitions keep their id and sequence numbers.
+            // Only this partition gets a new producer id. The other partitions keep their id and
+            // sequence numbers.
             core.init_producer_id(ProducerIdentity::NONE).await?
         } else {
             progress.producer
@@ -311,9 +330,12 @@ impl<T: Send + 'static> Delivery<T> {
     async fn attempt(&self, records: &Bytes, progress: &mut Progress) -> Result<i64, ClientError> {
         let core = &self.core;
         let transaction = core.transactions.number();
-        if core.is_transactional() && !core.transactions.is_implicit() && progress.transaction != transaction
+        if core.is_transactional()
+            && !core.transactions.is_implicit()
+            && progress.transaction != transaction
         {
-            core.add_partition(&self.topic.name, self.partition.index).await?;
+            core.add_partition(&self.topic.name, self.partition.index)
+                .await?;
             progress.transaction = transaction;
         }
         let leader = match self.partition.leader() {
@@ -332,7 +354,12 @@ impl<T: Send + 'static> Delivery<T> {
         client.refresh().await?;
         let found = client.topic_or_create(&self.topic.name).await?;
         self.topic.update(&self.core, &found);
-        let none = || ApiError::new(ErrorCode::LeaderNotAvailable, Some("the partition has no leader"));
+        let none = || {
+            ApiError::new(
+                ErrorCode::LeaderNotAvailable,
+                Some("the partition has no leader"),
+            )
+        };
         Ok(self.partition.leader().ok_or_else(none)?)
     }
 
@@ -360,7 +387,8 @@ impl<T: Send + 'static> Delivery<T> {
     ) -> Vec<Batch<T>> {
         let mut contexts = contexts.into_iter();
         let chunks = records.chunks(records.len().div_ceil(parts).max(1));
-        // Each part accounts for its share of the buffer memory, so that a flush waits for all parts even if one fails early.
+        // Each part accounts for its share of the buffer memory, so that a flush waits for all
+        // parts even if one fails early.
         let record_bytes = memory_bytes / records.len().max(1);
         let mut batches: Vec<Batch<T>> = chunks
             .map(|chunk| {
@@ -386,7 +414,8 @@ impl<T: Send + 'static> Delivery<T> {
     }
 }
 
-/// Returns the number of batches into which a rejected batch is split for a retry, or `None` if a retry cannot succeed.
+/// Returns the number of batches into which a rejected batch is split for a retry, or `None` if a
+/// retry cannot succeed.
 fn recovery(code: Option<ErrorCode>, records: usize) -> Option<usize> {
     match code? {
         ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge if records > 1 => Some(2),
@@ -414,10 +443,12 @@ mod tests {
 
     type Offsets = Arc<Mutex<Vec<Option<i64>>>>;
 
-    /// Returns the task for a new partition without starting it, and the offsets of its completed batches.
+    /// Returns the task for a new partition without starting it, and the offsets of its completed
+    /// batches.
     async fn delivery(cluster: &Cluster) -> (Delivery<()>, Offsets) {
         let config = ClientConfig::default();
-        let settings = ClientSettings::new(&cluster.bootstrap_servers(), &config).expect("settings");
+        let settings =
+            ClientSettings::new(&cluster.bootstrap_servers(), &config).expect("settings");
         let client = Arc::new(Client::connect(settings).await.expect("connected"));
         let topic = NewTopic {
             name: "t".to_owned(),
@@ -449,7 +480,8 @@ mod tests {
         delivery.build(batch, progress).await
     }
 
-    /// The leader has no state for the producer and has accepted the second batch. The first one has never arrived.
+    /// The leader has no state for the producer and has accepted the second batch. The first one
+    /// has never arrived.
     #[tokio::test]
     async fn a_later_acknowledgement_does_not_complete_a_batch_that_is_out_of_order() {
         let cluster = Cluster::start(1).expect("started");
@@ -459,7 +491,9 @@ mod tests {
         let mut next = progress;
         next.advance(1);
         let second = build(&delivery, 2, next).await;
-        let written = delivery.write(&second.records, second.created, &mut next).await;
+        let written = delivery
+            .write(&second.records, second.created, &mut next)
+            .await;
         written.expect("written");
         let in_flight = InFlight::from([(second, Response::Failed(ClientError::NoBroker(1)))]);
         delivery.recover(first, in_flight, &mut progress).await;
@@ -472,7 +506,8 @@ mod tests {
         assert_eq!(progress.producer, ProducerIdentity::NONE);
     }
 
-    /// A flush returns as soon as no buffer memory is in use, so it would not wait for a part without memory.
+    /// A flush returns as soon as no buffer memory is in use, so it would not wait for a part
+    /// without memory.
     #[tokio::test]
     async fn each_part_of_a_divided_batch_occupies_memory() {
         let cluster = Cluster::start(1).expect("started");
@@ -484,7 +519,8 @@ mod tests {
         assert_eq!(memory, [66, 34]);
     }
 
-    /// With a different sequence number, the leader would reject the batch or treat it as a duplicate.
+    /// With a different sequence number, the leader would reject the batch or treat it as a
+    /// duplicate.
     #[test]
     fn a_transaction_keeps_its_sequence_when_a_batch_is_divided() {
         let producer = ProducerIdentity { id: 7, epoch: 1 };

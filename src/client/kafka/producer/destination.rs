@@ -1,4 +1,5 @@
-//! Partition queues of a topic that a producer writes to, kept up to date with the topic's metadata.
+//! Partition queues of a topic that a producer writes to, kept up to date with the topic's
+//! metadata.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -25,8 +26,8 @@ struct State<T> {
     topic_id: Uuid,
     /// Number of partitions of the topic.
     count: usize,
-    /// Can be longer than `count` if the topic was recreated with fewer partitions. Queues are never removed, because
-    /// they hold the sequence numbers of their partitions.
+    /// Can be longer than `count` if the topic was recreated with fewer partitions. Queues are
+    /// never removed, because they hold the sequence numbers of their partitions.
     queues: Vec<Arc<Partition<T>>>,
 }
 
@@ -50,7 +51,9 @@ impl<T> Destination<T> {
 
     pub fn partition(&self, index: i32) -> Option<Arc<Partition<T>>> {
         let state = self.state.read();
-        let index = usize::try_from(index).ok().filter(|index| *index < state.count)?;
+        let index = usize::try_from(index)
+            .ok()
+            .filter(|index| *index < state.count)?;
         state.queues.get(index).cloned()
     }
 
@@ -59,7 +62,8 @@ impl<T> Destination<T> {
         let progress = Progress::new(core.transactions.identity());
         let mut state = self.state.write();
         let count = topic.partitions.len();
-        // Ignore a lower partition count for the same topic id: topics never shrink, so that metadata is stale.
+        // Ignore a lower partition count for the same topic id: topics never shrink, so that
+        // metadata is stale.
         if count > state.count || (count > 0 && topic.id != state.topic_id) {
             (state.topic_id, state.count) = (topic.id, count);
         }
@@ -86,7 +90,11 @@ impl<T> Destination<T> {
 }
 
 /// Refreshes the metadata every `age`, until the producer or the destination is dropped.
-pub(super) async fn keep_current<T>(core: Weak<Core<T>>, destination: Weak<Destination<T>>, age: Duration) {
+pub(super) async fn keep_current<T>(
+    core: Weak<Core<T>>,
+    destination: Weak<Destination<T>>,
+    age: Duration,
+) {
     let mut pause = age;
     loop {
         sleep(pause.max(REFRESH_INTERVAL_MIN)).await;

@@ -5,14 +5,17 @@
 //!                                              -> task per broker: Produce requests with batches of all partitions
 //! ```
 //!
-//! Records that arrive while a partition waits for a response form its next batches, so batches grow with the load and no
-//! timer delays a record. An idempotent producer has up to five batches of a partition in flight. Other producers have one,
-//! so that retries keep the order. A batch is sent again, with the same sequence, until the leader acknowledges it or
-//! `delivery.timeout.ms` is over.
+//! Records that arrive while a partition waits for a response form its next batches, so batches
+//! grow with the load and no timer delays a record. An idempotent producer has up to five batches
+//! of a partition in flight. Other producers have one, so that retries keep the order. A batch is
+//! sent again, with the same sequence, until the leader acknowledges it or `delivery.timeout.ms` is
+//! over.
 //!
-//! The batches are sent by tasks of the Tokio runtime, so it needs a worker thread if the caller does not wait often.
+//! The batches are sent by tasks of the Tokio runtime, so it needs a worker thread if the caller
+//! does not wait often.
 //!
-//! Reading order: `settings`, `destination`, [`partitioner`], `queue`, `delivery`, `sender`, `transactions`.
+//! Reading order: `settings`, `destination`, [`partitioner`], `queue`, `delivery`, `sender`,
+//! `transactions`.
 
 mod delivery;
 mod destination;
@@ -71,7 +74,8 @@ pub struct Completed<'a, T> {
     pub topic: &'a str,
     /// −1 if the records failed before a partition was chosen.
     pub partition: i32,
-    /// Offset of the first record. The others follow it. −1 if the broker did not return it, as with `acks=0`.
+    /// Offset of the first record. The others follow it. −1 if the broker did not return it, as
+    /// with `acks=0`.
     pub result: Result<i64, &'a ClientError>,
     /// Values that the caller passed with the records, in the same order.
     pub contexts: Vec<T>,
@@ -79,8 +83,8 @@ pub struct Completed<'a, T> {
 
 type OnCompleted<T> = dyn Fn(Completed<'_, T>) + Send + Sync;
 
-/// Writes records. `T` is a context value that the caller passes with each record and gets back when the record is
-/// written or has failed. Use `T = ()` if no context is needed.
+/// Writes records. `T` is a context value that the caller passes with each record and gets back
+/// when the record is written or has failed. Use `T = ()` if no context is needed.
 pub struct Producer<T> {
     core: Arc<Core<T>>,
 }
@@ -104,7 +108,8 @@ struct Core<T> {
     retry_reason: Mutex<Option<ApiError>>,
 }
 
-/// Guard that counts a caller in [`Core::waiting`], so that the count is also decremented if its future is dropped.
+/// Guard that counts a caller in [`Core::waiting`], so that the count is also decremented if its
+/// future is dropped.
 struct Waiting<'a>(&'a AtomicUsize);
 
 impl<'a> Waiting<'a> {
@@ -143,14 +148,19 @@ impl<T: Send + 'static> Producer<T> {
         Ok(Self { core })
     }
 
-    /// Finds the partitions of a topic. Brokers create the topic if `auto.create.topics.enable` is set.
+    /// Finds the partitions of a topic. Brokers create the topic if `auto.create.topics.enable` is
+    /// set.
     pub async fn topic(&self, name: &str) -> Result<TopicWriter<T>, ClientError> {
         let core = &self.core;
         let find = || core.client.topic_or_create(name);
         let found = core.client.retry_for(core.settings.max_block, find).await?;
         let topic = Arc::new(Destination::new(core, &found));
         let age = core.settings.metadata_age;
-        tokio::spawn(keep_current(Arc::downgrade(core), Arc::downgrade(&topic), age));
+        tokio::spawn(keep_current(
+            Arc::downgrade(core),
+            Arc::downgrade(&topic),
+            age,
+        ));
         Ok(TopicWriter {
             core: core.clone(),
             sticky: Mutex::new(StickyPartition::new(found.partitions.len())),
@@ -163,8 +173,8 @@ impl<T: Send + 'static> Producer<T> {
         self.core.flush().await;
     }
 
-    /// Returns the broker's error for the last attempt to write a batch. `None` if that attempt succeeded or got no
-    /// response.
+    /// Returns the broker's error for the last attempt to write a batch. `None` if that attempt
+    /// succeeded or got no response.
     pub fn retry_reason(&self) -> Option<ApiError> {
         self.core.retry_reason.lock().clone()
     }
@@ -194,7 +204,8 @@ impl<T> Core<T> {
         self.waiting.load(Ordering::SeqCst) > 0
     }
 
-    /// Waits until `is_reached` accepts the number of buffered bytes. Meanwhile, batches are sent without lingering.
+    /// Waits until `is_reached` accepts the number of buffered bytes. Meanwhile, batches are sent
+    /// without lingering.
     async fn until_buffered(&self, is_reached: impl Fn(usize) -> bool) {
         let _waiting = Waiting::new(&self.waiting);
         self.woken.notify_waiters();
@@ -209,7 +220,8 @@ impl<T> Core<T> {
 
     fn complete(&self, completed: Completed<'_, T>, memory_bytes: usize) {
         (self.on_completed)(completed);
-        self.buffered_bytes.fetch_sub(memory_bytes, Ordering::SeqCst);
+        self.buffered_bytes
+            .fetch_sub(memory_bytes, Ordering::SeqCst);
         self.freed.notify_waiters();
     }
 
@@ -268,7 +280,11 @@ impl<T: Send + 'static> TopicWriter<T> {
     }
 
     /// Checks the record, waits for memory and chooses the partition.
-    async fn accept(&self, record: &Record<'_>, bytes: usize) -> Result<Arc<Partition<T>>, ApiError> {
+    async fn accept(
+        &self,
+        record: &Record<'_>,
+        bytes: usize,
+    ) -> Result<Arc<Partition<T>>, ApiError> {
         let settings = &self.core.settings;
         if bytes + HEADER_BYTES > settings.record_bytes_max {
             let problem = format!(
@@ -286,8 +302,8 @@ impl<T: Send + 'static> TopicWriter<T> {
         if !has_capacity(self.core.buffered_bytes.load(Ordering::SeqCst)) {
             let waiting = timeout(settings.max_block, self.core.until_buffered(has_capacity));
             let full = |_| {
-                let problem =
-                    "buffer.memory is exhausted, and no batch was acknowledged within max.block.ms.";
+                let problem = "buffer.memory is exhausted, and no batch was acknowledged within \
+                               max.block.ms.";
                 ApiError::new(ErrorCode::RequestTimedOut, Some(problem))
             };
             waiting.await.map_err(full)?;

@@ -4,7 +4,8 @@ use std::hash::{BuildHasher as _, RandomState};
 
 pub use ottla_base::key_hash::partition_of_key;
 
-/// Partition for records without a key. It changes after about a batch of data, so that batches are large.
+/// Partition for records without a key. It changes after about a batch of data, so that batches are
+/// large.
 pub(super) struct StickyPartition {
     current: usize,
     bytes: usize,
@@ -38,7 +39,10 @@ mod tests {
     /// Values from the tests of Kafka's clients.
     #[test]
     fn records_without_a_key_stay_with_a_partition_for_a_batch() {
-        let mut sticky = StickyPartition { current: 1, bytes: 0 };
+        let mut sticky = StickyPartition {
+            current: 1,
+            bytes: 0,
+        };
         let chosen: Vec<usize> = (0..7).map(|_| sticky.next(50, 100, 3)).collect();
         assert_eq!(chosen, [1, 1, 2, 2, 0, 0, 1]);
     }

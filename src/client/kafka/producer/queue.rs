@@ -32,11 +32,11 @@ impl Progress {
         }
     }
 
-    /// Updates the state after a batch has failed. The batch may have been written, so the next sequence number is
-    /// unknown, and the partition needs a new producer id.
+    /// Updates the state after a batch has failed. The batch may have been written, so the next
+    /// sequence number is unknown, and the partition needs a new producer id.
     ///
-    /// A transactional producer keeps its id and sequence number. Its transaction only continues if the leader rejected
-    /// the batch as too large, and the next transaction has a new epoch.
+    /// A transactional producer keeps its id and sequence number. Its transaction only continues if
+    /// the leader rejected the batch as too large, and the next transaction has a new epoch.
     pub fn fail(&mut self, is_transactional: bool) {
         if !is_transactional {
             self.producer = ProducerIdentity::NONE;
@@ -45,7 +45,8 @@ impl Progress {
 
     pub fn advance(&mut self, records: usize) {
         // Sequence numbers wrap around to 0 after `i32::MAX`.
-        self.next_sequence = ((i64::from(self.next_sequence) + records as i64) & 0x7fff_ffff) as i32;
+        self.next_sequence =
+            ((i64::from(self.next_sequence) + records as i64) & 0x7fff_ffff) as i32;
     }
 }
 
@@ -101,10 +102,12 @@ impl<T> Partition<T> {
     }
 
     pub fn set_leader(&self, id: Option<i32>) {
-        self.leader.store(id.unwrap_or(NO_LEADER), Ordering::Relaxed);
+        self.leader
+            .store(id.unwrap_or(NO_LEADER), Ordering::Relaxed);
     }
 
-    /// Appends a record. If no delivery task is running, returns the state with which the caller must start one.
+    /// Appends a record. If no delivery task is running, returns the state with which the caller
+    /// must start one.
     pub fn push(
         &self,
         options: BatchOptions,
@@ -129,7 +132,8 @@ impl<T> Partition<T> {
         queue.idle.take()
     }
 
-    /// Removes the first batch. If the queue is empty, saves `progress` for the next delivery task; the current task must end.
+    /// Removes the first batch. If the queue is empty, saves `progress` for the next delivery task;
+    /// the current task must end.
     pub fn pop_or_idle(&self, progress: Progress) -> Option<(Batch<T>, Progress)> {
         let mut queue = self.queue.lock();
         let batch = queue.batches.pop_front();
@@ -161,7 +165,8 @@ impl<T> Partition<T> {
     pub fn open_since(&self) -> Option<Instant> {
         let queue = self.queue.lock();
         let first = queue.batches.front()?;
-        let is_open = queue.batches.len() == 1 && first.builder.size_bytes() < queue.batch_bytes_max;
+        let is_open =
+            queue.batches.len() == 1 && first.builder.size_bytes() < queue.batch_bytes_max;
         is_open.then_some(first.created)
     }
 }

@@ -23,8 +23,8 @@ use super::{Core, ProducerSettings};
 use crate::partitions::{api_error, by_topic};
 use crate::{ApiError, ClientError, check, millis, text};
 
-/// Highest Produce version that identifies topics by name, and highest version with which the producer adds partitions to
-/// transactions explicitly (before KIP-890).
+/// Highest Produce version that identifies topics by name, and highest version with which the
+/// producer adds partitions to transactions explicitly (before KIP-890).
 const VERSION_MAX: i16 = 12;
 const VERSION_MAX_EXPLICIT: i16 = 11;
 /// Bytes reserved for the encoding overhead of a Produce request, and of each partition in it.
@@ -32,7 +32,8 @@ const REQUEST_BYTES: usize = 512;
 
 const PARTITION_BYTES: usize = 32;
 
-/// Channel to the sender task of each broker, by broker id. The tasks end when the channels are dropped.
+/// Channel to the sender task of each broker, by broker id. The tasks end when the channels are
+/// dropped.
 pub(super) type Senders = Mutex<HashMap<i32, mpsc::UnboundedSender<Submitted>>>;
 
 /// One attempt to write a batch.
@@ -71,7 +72,8 @@ impl Response {
 }
 
 impl<T> Core<T> {
-    /// Queues a batch for the next request to a broker. The batches of a partition are sent in the order of the calls.
+    /// Queues a batch for the next request to a broker. The batches of a partition are sent in the
+    /// order of the calls.
     pub fn submit(
         &self,
         broker: i32,
@@ -130,7 +132,8 @@ impl Sender {
                     None => return,
                 },
             }
-            // Yield, so that the tasks of other partitions can submit their batches in time for the same request.
+            // Yield, so that the tasks of other partitions can submit their batches in time for the
+            // same request.
             yield_now().await;
         }
     }
@@ -145,9 +148,13 @@ impl Sender {
         );
         let request = self.request(&batches);
         let result = if self.settings.acks == 0 {
-            peer.send(self.version_max, &request, limit).await.map(|()| None)
+            peer.send(self.version_max, &request, limit)
+                .await
+                .map(|()| None)
         } else {
-            peer.call_up_to(self.version_max, &request, limit).await.map(Some)
+            peer.call_up_to(self.version_max, &request, limit)
+                .await
+                .map(Some)
         };
         match result.map_err(ClientError::from) {
             Ok(Some(response)) => complete_batches(&peer, batches, &response),
@@ -179,12 +186,15 @@ impl Sender {
             .with_timeout_ms(millis(self.timeout))
             .with_topic_data(topics.collect());
         let size_bytes = REQUEST_BYTES + batches.iter().map(Submitted::size_bytes).sum::<usize>();
-        Produce { request, size_bytes }
+        Produce {
+            request,
+            size_bytes,
+        }
     }
 }
 
-/// Takes the batches for the next request from the queue: the oldest batch of each partition, up to `bytes_max` in total.
-/// The first batch is taken regardless of its size.
+/// Takes the batches for the next request from the queue: the oldest batch of each partition, up to
+/// `bytes_max` in total. The first batch is taken regardless of its size.
 fn next_request(queue: &mut Vec<Submitted>, bytes_max: usize) -> Vec<Submitted> {
     let (mut partitions, mut bytes) = (BTreeSet::new(), 0);
     let taken = queue.extract_if(.., |batch| {
@@ -221,10 +231,14 @@ fn complete_batches(peer: &Peer, batches: Vec<Submitted>, response: &ProduceResp
 fn base_offset(partition: &PartitionProduceResponse) -> Result<i64, ClientError> {
     // DUPLICATE_SEQUENCE_NUMBER counts as success: an earlier attempt has written the batch.
     if partition.error_code != ErrorCode::DuplicateSequenceNumber.code() {
-        // Prefer the message of a record error. The partition's message only gives their number (KIP-467).
+        // Prefer the message of a record error. The partition's message only gives their number
+        // (KIP-467).
         let mut record_errors = partition.record_errors.iter();
         let reason = record_errors.find_map(|error| error.batch_index_error_message.as_ref());
-        check(partition.error_code, reason.or(partition.error_message.as_ref()))?;
+        check(
+            partition.error_code,
+            reason.or(partition.error_message.as_ref()),
+        )?;
     }
     Ok(partition.base_offset)
 }
@@ -241,7 +255,8 @@ fn fail(batches: Vec<Submitted>, error: ClientError) {
     }
 }
 
-/// Clones the error of a request. TLS, SASL and encoding errors cannot be cloned, so only their message is kept.
+/// Clones the error of a request. TLS, SASL and encoding errors cannot be cloned, so only their
+/// message is kept.
 fn copy(error: &ClientError) -> ClientError {
     ClientError::Peer(match error {
         ClientError::Peer(PeerError::Connect { address, source }) => PeerError::Connect {

@@ -7,13 +7,14 @@ use ottla_storage::batch::{Codec, Compression};
 
 use crate::ClientError;
 
-/// Default of `batch.size`. It is larger than Kafka's 16 KiB, because large batches need fewer requests. Batches do not
-/// wait until they are full, so only busy partitions have large ones.
+/// Default of `batch.size`. It is larger than Kafka's 16 KiB, because large batches need fewer
+/// requests. Batches do not wait until they are full, so only busy partitions have large ones.
 const BATCH_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Debug)]
 pub struct ProducerSettings {
-    /// Required acknowledgements: 0 for none, 1 for the leader, or −1 for all in-sync replicas. `acks`
+    /// Required acknowledgements: 0 for none, 1 for the leader, or −1 for all in-sync replicas.
+    /// `acks`
     pub acks: i16,
     pub compression: Compression,
     /// Maximum size of a batch before compression, unless a single record is larger. `batch.size`
@@ -30,7 +31,8 @@ pub struct ProducerSettings {
     pub delivery_timeout: Duration,
     /// Time to wait for metadata or memory. `max.block.ms`
     pub max_block: Duration,
-    /// Maximum age of the metadata before a refresh, which discovers new partitions. `metadata.max.age.ms`
+    /// Maximum age of the metadata before a refresh, which discovers new partitions.
+    /// `metadata.max.age.ms`
     pub metadata_age: Duration,
     /// Whether the broker removes duplicates caused by retries. `enable.idempotence`
     pub is_idempotent: bool,
@@ -58,8 +60,8 @@ impl ProducerSettings {
             }
         };
         let transactional_id = config.get("transactional.id").map(str::to_owned);
-        // `retries=0` turns idempotence off by default. Any other count is ignored, because `delivery.timeout.ms` limits
-        // the retries (KIP-91).
+        // `retries=0` turns idempotence off by default. Any other count is ignored, because
+        // `delivery.timeout.ms` limits the retries (KIP-91).
         let has_retries = config.number("retries", 1u32)? > 0;
         let is_idempotent = config.flag(
             "enable.idempotence",
@@ -144,7 +146,9 @@ mod tests {
         assert_eq!(is_idempotent(&[("acks", "1")]), Ok(false));
         assert_eq!(is_idempotent(&[("retries", "0")]), Ok(false));
         assert!(is_idempotent(&[("acks", "0"), ("enable.idempotence", "true")]).is_err());
-        assert!(is_idempotent(&[("transactional.id", "a"), ("enable.idempotence", "false")]).is_err());
+        assert!(
+            is_idempotent(&[("transactional.id", "a"), ("enable.idempotence", "false")]).is_err()
+        );
     }
 
     #[test]

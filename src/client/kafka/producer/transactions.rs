@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::{
-    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, EndTxnRequest, InitProducerIdRequest, ProducerId,
-    TopicName, TransactionalId,
+    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, EndTxnRequest, InitProducerIdRequest,
+    ProducerId, TopicName, TransactionalId,
 };
 use ottla_base::ErrorCode;
 use ottla_wire::PeerRequest;
@@ -16,8 +16,8 @@ use tokio::time::Instant;
 use super::Core;
 use crate::{ApiError, ClientError, CoordinatorKind, check, text};
 
-/// Feature that selects the transaction protocol. With level 2 (KIP-890), partitions are added to a transaction
-/// implicitly, and each transaction has its own producer epoch.
+/// Feature that selects the transaction protocol. With level 2 (KIP-890), partitions are added to a
+/// transaction implicitly, and each transaction has its own producer epoch.
 const FEATURE: &str = "transaction.version";
 const IMPLICIT_LEVEL: i16 = 2;
 /// Highest AddPartitionsToTxn version for clients. Later versions are only for brokers.
@@ -45,7 +45,8 @@ struct State {
     /// Number of transactions that have begun.
     number: u64,
     is_open: bool,
-    /// Time at which the first batch was sent. While this is `None`, the coordinator has no transaction to end.
+    /// Time at which the first batch was sent. While this is `None`, the coordinator has no
+    /// transaction to end.
     started: Option<Instant>,
     /// First error in the transaction. After an error, the transaction can only be aborted.
     error: Option<ApiError>,
@@ -79,8 +80,8 @@ impl Transactions {
         self.is_implicit.load(Ordering::Relaxed)
     }
 
-    /// Returns the producer id and epoch for a batch in the current transaction. Fails if no transaction is open or it
-    /// has failed.
+    /// Returns the producer id and epoch for a batch in the current transaction. Fails if no
+    /// transaction is open or it has failed.
     pub fn identity_for_batch(&self) -> Result<ProducerIdentity, ApiError> {
         let mut state = self.state.lock();
         if !state.is_open {
@@ -100,25 +101,32 @@ impl Transactions {
         state.error.get_or_insert_with(error);
     }
 
-    /// Returns whether the error means that the coordinator has aborted the transaction because of its timeout.
+    /// Returns whether the error means that the coordinator has aborted the transaction because of
+    /// its timeout.
     fn has_timed_out(&self, error: &ClientError) -> bool {
         let is_fenced = matches!(
             error.code(),
-            Some(ErrorCode::InvalidProducerEpoch | ErrorCode::ProducerFenced | ErrorCode::InvalidTxnState)
+            Some(
+                ErrorCode::InvalidProducerEpoch
+                    | ErrorCode::ProducerFenced
+                    | ErrorCode::InvalidTxnState
+            )
         );
         let timeout = Duration::from_millis(self.timeout_ms.unsigned_abs().into());
         let started = self.state.lock().started;
         is_fenced && started.is_some_and(|started| started.elapsed() >= timeout)
     }
 
-    /// Rewrites the error message if the transaction has timed out, which brokers only report as an invalid epoch or state.
+    /// Rewrites the error message if the transaction has timed out, which brokers only report as an
+    /// invalid epoch or state.
     pub fn explain(&self, error: ClientError) -> ClientError {
         let Some(code) = error.code().filter(|_| self.has_timed_out(&error)) else {
             return error;
         };
         let reason = format!(
             "The broker has aborted the transaction, because it was open for longer than \
-             transaction.timeout.ms={}. Increase this setting, or write fewer records in one transaction.",
+             transaction.timeout.ms={}. Increase this setting, or write fewer records in one \
+             transaction.",
             self.timeout_ms
         );
         ApiError::new(code, Some(&reason)).into()
@@ -146,11 +154,14 @@ impl<T> Core<T> {
         self.settings.transactional_id.is_some()
     }
 
-    /// Obtains the producer id. With a transactional id, this fences the previous producer with the same id.
+    /// Obtains the producer id. With a transactional id, this fences the previous producer with the
+    /// same id.
     pub async fn open(&self) -> Result<(), ClientError> {
         if self.is_transactional() {
             let levels = self.client.features(None).await?.finalized;
-            let is_implicit = levels.get(FEATURE).is_some_and(|level| *level >= IMPLICIT_LEVEL);
+            let is_implicit = levels
+                .get(FEATURE)
+                .is_some_and(|level| *level >= IMPLICIT_LEVEL);
             self.transactions
                 .is_implicit
                 .store(is_implicit, Ordering::Relaxed);
@@ -163,7 +174,10 @@ impl<T> Core<T> {
     }
 
     /// Returns a new producer id, or a new epoch for `current`.
-    pub async fn init_producer_id(&self, current: ProducerIdentity) -> Result<ProducerIdentity, ClientError> {
+    pub async fn init_producer_id(
+        &self,
+        current: ProducerIdentity,
+    ) -> Result<ProducerIdentity, ClientError> {
         let id = self.settings.transactional_id.as_deref();
         let request = InitProducerIdRequest::default()
             .with_transactional_id(id.map(|id| TransactionalId(text(id))))
@@ -203,7 +217,8 @@ impl<T> Core<T> {
             ErrorCode::TransactionAbortable,
             Some("the transaction was aborted"),
         );
-        // Mark the transaction as failed, so that the flush fails the queued batches instead of sending them.
+        // Mark the transaction as failed, so that the flush fails the queued batches instead of
+        // sending them.
         self.transactions.fail(&aborted.into());
         self.flush().await;
         match self.end(false).await {
@@ -236,7 +251,8 @@ impl<T> Core<T> {
                     epoch: response.producer_epoch,
                 };
             } else if !is_commit {
-                // Bump the producer epoch, so that the leaders reject in-flight batches of the aborted transaction.
+                // Bump the producer epoch, so that the leaders reject in-flight batches of the
+                // aborted transaction.
                 next = self.init_producer_id(producer).await?;
             }
         }
@@ -270,12 +286,15 @@ impl<T> Core<T> {
 
     fn transactional_id(&self) -> TransactionalId {
         TransactionalId(text(
-            self.settings.transactional_id.as_deref().unwrap_or_default(),
+            self.settings
+                .transactional_id
+                .as_deref()
+                .unwrap_or_default(),
         ))
     }
 
-    /// Sends a request to the transaction coordinator, or to any broker if the producer is not transactional. Retries
-    /// after retriable errors.
+    /// Sends a request to the transaction coordinator, or to any broker if the producer is not
+    /// transactional. Retries after retriable errors.
     async fn call<R: PeerRequest>(
         &self,
         version_max: i16,
@@ -286,7 +305,10 @@ impl<T> Core<T> {
         let attempt = || async {
             let response = match &self.settings.transactional_id {
                 Some(id) => {
-                    let coordinator = self.client.coordinator(CoordinatorKind::Transaction, id).await?;
+                    let coordinator = self
+                        .client
+                        .coordinator(CoordinatorKind::Transaction, id)
+                        .await?;
                     let peer = self.client.broker_peer(coordinator).await?;
                     let response = peer
                         .call_up_to(version_max, request, settings.request_timeout)
@@ -311,7 +333,9 @@ mod tests {
         let message = |timeout_ms, code| {
             let transactions = Transactions::new(timeout_ms);
             transactions.begin().expect("no transaction is open");
-            transactions.identity_for_batch().expect("a transaction is open");
+            transactions
+                .identity_for_batch()
+                .expect("a transaction is open");
             let error = ApiError::new(code, Some("refused"));
             transactions.explain(error.into()).to_string()
         };

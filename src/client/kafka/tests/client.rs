@@ -8,8 +8,8 @@ use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::consumer::share::ShareConsumer;
 use ottla_client::producer::{Completed, Record};
 use ottla_client::{
-    Client, ClientSettings, ConsumerEvent, ConsumerSettings, GroupConsumer, NewPartitions, NewTopic,
-    OffsetAndEpoch, Producer, ProducerSettings, Subscription,
+    Client, ClientSettings, ConsumerEvent, ConsumerSettings, GroupConsumer, NewPartitions,
+    NewTopic, OffsetAndEpoch, Producer, ProducerSettings, Subscription,
 };
 use ottla_config::ClientConfig;
 use ottla_testing::{Cluster, Fault};
@@ -52,8 +52,8 @@ fn futures_are_send() {
     };
 }
 
-/// Writes many small batches, and calls `disturb` while about half of them are queued or in flight. Each record must
-/// have its number as its offset.
+/// Writes many small batches, and calls `disturb` while about half of them are queued or in flight.
+/// Each record must have its number as its offset.
 async fn assert_ordered(cluster: &Cluster, replicas: i16, transactional: bool, disturb: impl Fn()) {
     let mut config = ClientConfig::default();
     config.set("batch.size", "1");
@@ -77,7 +77,9 @@ async fn assert_ordered(cluster: &Cluster, replicas: i16, transactional: bool, d
             .push((batch.contexts[0], batch.result.map_err(ToString::to_string)));
     };
     let settings = ProducerSettings::new(&config).unwrap();
-    let producer = Producer::open(client, settings, on_completed).await.unwrap();
+    let producer = Producer::open(client, settings, on_completed)
+        .await
+        .unwrap();
     let writer = producer.topic("t").await.unwrap();
     if transactional {
         producer.begin().unwrap();
@@ -145,7 +147,8 @@ async fn an_unreachable_broker_expires_the_known_nodes() {
     assert!(!client.current_cluster().await.nodes.contains_key(&2));
 }
 
-/// A Metadata request to an unresponsive broker could otherwise delay heartbeats beyond the session timeout.
+/// A Metadata request to an unresponsive broker could otherwise delay heartbeats beyond the session
+/// timeout.
 #[tokio::test]
 async fn requests_to_a_known_coordinator_do_not_wait_for_metadata() {
     let cluster = Cluster::start(1).unwrap();
@@ -163,8 +166,12 @@ async fn requests_to_a_known_coordinator_do_not_wait_for_metadata() {
         create: false,
     };
     let settings = ConsumerSettings::new(&config).unwrap();
-    let mut consumer = GroupConsumer::new(client, settings, &config, Some("g"), subscription).unwrap();
-    assert!(matches!(consumer.next().await, Ok(ConsumerEvent::Assigned(_))));
+    let mut consumer =
+        GroupConsumer::new(client, settings, &config, Some("g"), subscription).unwrap();
+    assert!(matches!(
+        consumer.next().await,
+        Ok(ConsumerEvent::Assigned(_))
+    ));
     cluster.inject(Fault::drop_request("Metadata")).unwrap();
     let offsets = BTreeMap::from([(TopicPartition::new("t", 0), OffsetAndEpoch::new(0, -1))]);
     consumer.commit(offsets).await.unwrap();
@@ -190,7 +197,10 @@ async fn a_consumer_keeps_its_partitions_if_the_response_with_an_assignment_is_l
     let settings = ConsumerSettings::new(&config).unwrap();
     let mut consumer =
         GroupConsumer::new(client.clone(), settings, &config, Some("g"), subscription).unwrap();
-    assert!(matches!(consumer.next().await, Ok(ConsumerEvent::Assigned(_))));
+    assert!(matches!(
+        consumer.next().await,
+        Ok(ConsumerEvent::Assigned(_))
+    ));
     let more = NewPartitions {
         topic: "t".to_owned(),
         total: 2,
@@ -200,5 +210,7 @@ async fn a_consumer_keeps_its_partitions_if_the_response_with_an_assignment_is_l
     cluster
         .inject(Fault::drop_response("ConsumerGroupHeartbeat"))
         .unwrap();
-    assert!(matches!(consumer.next().await, Ok(ConsumerEvent::Assigned(added)) if added.len() == 1));
+    assert!(
+        matches!(consumer.next().await, Ok(ConsumerEvent::Assigned(added)) if added.len() == 1)
+    );
 }

@@ -30,7 +30,8 @@ pub struct NewTopic {
     /// `None` for the default of the cluster.
     pub partitions: Option<i32>,
     pub replication_factor: Option<i16>,
-    /// Replicas of each partition, with the preferred leader first. If it is empty, the controller places the replicas.
+    /// Replicas of each partition, with the preferred leader first. If it is empty, the controller
+    /// places the replicas.
     pub assignment: Vec<Vec<i32>>,
     pub configs: BTreeMap<String, String>,
 }
@@ -47,12 +48,20 @@ pub struct NewPartitions {
 
 impl Client {
     /// Creates a topic. With `validate_only`, the controller only validates the request.
-    pub async fn create_topic(&self, topic: &NewTopic, validate_only: bool) -> Result<(), ClientError> {
-        let assignments = topic.assignment.iter().enumerate().map(|(index, replicas)| {
-            CreatableReplicaAssignment::default()
-                .with_partition_index(index as i32)
-                .with_broker_ids(broker_ids(replicas))
-        });
+    pub async fn create_topic(
+        &self,
+        topic: &NewTopic,
+        validate_only: bool,
+    ) -> Result<(), ClientError> {
+        let assignments = topic
+            .assignment
+            .iter()
+            .enumerate()
+            .map(|(index, replicas)| {
+                CreatableReplicaAssignment::default()
+                    .with_partition_index(index as i32)
+                    .with_broker_ids(broker_ids(replicas))
+            });
         let configs = topic.configs.iter().map(|(name, value)| {
             CreatableTopicConfig::default()
                 .with_name(text(name))
@@ -92,14 +101,15 @@ impl Client {
         validate_only: bool,
     ) -> Result<TopicResults<()>, ClientError> {
         let changes = topics.iter().map(|topic| {
-            let assignment = topic
-                .assignment
-                .iter()
-                .map(|replicas| CreatePartitionsAssignment::default().with_broker_ids(broker_ids(replicas)));
+            let assignment = topic.assignment.iter().map(|replicas| {
+                CreatePartitionsAssignment::default().with_broker_ids(broker_ids(replicas))
+            });
             CreatePartitionsTopic::default()
                 .with_name(TopicName(text(&topic.topic)))
                 .with_count(topic.total)
-                .with_assignments(Some(assignment.collect()).filter(|list: &Vec<_>| !list.is_empty()))
+                .with_assignments(
+                    Some(assignment.collect()).filter(|list: &Vec<_>| !list.is_empty()),
+                )
         });
         let request = CreatePartitionsRequest::default()
             .with_topics(changes.collect())
@@ -115,7 +125,8 @@ impl Client {
         let results = results.await?;
         if !validate_only && results.iter().all(|(_, result)| result.is_ok()) {
             for NewPartitions { topic, total, .. } in topics {
-                let has_all = |found: &Topic| found.partitions.len() >= usize::try_from(*total).unwrap_or(0);
+                let has_all =
+                    |found: &Topic| found.partitions.len() >= usize::try_from(*total).unwrap_or(0);
                 self.await_metadata(&[topic], |found| found.as_ref().map_or(true, has_all))
                     .await;
             }
@@ -124,7 +135,8 @@ impl Client {
     }
 
     pub async fn delete_topics(&self, names: &[&str]) -> Result<TopicResults<()>, ClientError> {
-        let topic = |name: &&str| DeleteTopicState::default().with_name(Some(TopicName(text(*name))));
+        let topic =
+            |name: &&str| DeleteTopicState::default().with_name(Some(TopicName(text(*name))));
         let request = DeleteTopicsRequest::default()
             .with_topics(names.iter().map(topic).collect())
             .with_timeout_ms(self.request_timeout_ms());
@@ -144,8 +156,13 @@ impl Client {
         Ok(results)
     }
 
-    /// Waits until the metadata of a broker contains a change, so that the next command of a script finds it.
-    async fn await_metadata(&self, names: &[&str], is_visible: impl Fn(&Result<Topic, ApiError>) -> bool) {
+    /// Waits until the metadata of a broker contains a change, so that the next command of a script
+    /// finds it.
+    async fn await_metadata(
+        &self,
+        names: &[&str],
+        is_visible: impl Fn(&Result<Topic, ApiError>) -> bool,
+    ) {
         let start = Instant::now();
         while !names.is_empty() && start.elapsed() < self.settings().api_timeout {
             match self.topics(names).await {
@@ -157,8 +174,8 @@ impl Client {
         }
     }
 
-    /// Sends a request to the controller. Of the per-topic errors, only NOT_CONTROLLER is retried; all others are
-    /// returned as the result of their topic.
+    /// Sends a request to the controller. Of the per-topic errors, only NOT_CONTROLLER is retried;
+    /// all others are returned as the result of their topic.
     async fn change_topics<R: PeerRequest>(
         &self,
         request: &R,
@@ -166,7 +183,9 @@ impl Client {
     ) -> Result<TopicResults<()>, ClientError> {
         self.retry(|| async {
             let results = results(self.controller(request).await?);
-            let errors = results.iter().filter_map(|(_, result)| result.as_ref().err());
+            let errors = results
+                .iter()
+                .filter_map(|(_, result)| result.as_ref().err());
             let mut moved = errors.filter(|error| error.code == ErrorCode::NotController);
             match moved.next() {
                 Some(error) => Err(error.clone().into()),

@@ -11,8 +11,12 @@ use kafka_protocol::messages::describe_topic_partitions_response::{
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
-use kafka_protocol::messages::{BrokerId, DescribeTopicPartitionsRequest, MetadataRequest, TopicName};
+use kafka_protocol::messages::metadata_response::{
+    MetadataResponsePartition, MetadataResponseTopic,
+};
+use kafka_protocol::messages::{
+    BrokerId, DescribeTopicPartitionsRequest, MetadataRequest, TopicName,
+};
 use ottla_base::{ErrorCode, TopicPartition, Uuid};
 use ottla_peers::PeerError;
 
@@ -29,7 +33,8 @@ pub struct Topic {
     pub id: Uuid,
     pub is_internal: bool,
     pub partitions: Vec<Partition>,
-    /// Operations that the user may perform, as a bit field (KIP-430). `i32::MIN` if they were not requested.
+    /// Operations that the user may perform, as a bit field (KIP-430). `i32::MIN` if they were not
+    /// requested.
     pub authorized_operations: i32,
 }
 
@@ -42,7 +47,8 @@ pub struct Partition {
     pub replicas: Vec<i32>,
     pub isr: Vec<i32>,
     pub offline: Vec<i32>,
-    /// Eligible leader replicas (KIP-966). `None` if they were not requested, or the brokers do not support them.
+    /// Eligible leader replicas (KIP-966). `None` if they were not requested, or the brokers do not
+    /// support them.
     pub elr: Option<Vec<i32>>,
     pub last_known_elr: Option<Vec<i32>>,
 }
@@ -57,20 +63,29 @@ impl Topic {
 
     /// Returns the id of the broker that leads a partition.
     pub fn leader(&self, index: i32) -> Result<i32, ApiError> {
-        let partition = self.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition);
+        let partition = self
+            .partition(index)
+            .ok_or(ErrorCode::UnknownTopicOrPartition);
         let leader = partition.and_then(|found| found.leader.ok_or(ErrorCode::LeaderNotAvailable));
         leader.map_err(|code| ApiError::new(code, None))
     }
 
     pub fn replication_factor(&self) -> usize {
-        self.partitions.first().map_or(0, |first| first.replicas.len())
+        self.partitions
+            .first()
+            .map_or(0, |first| first.replicas.len())
     }
 
     /// Returns each partition together with its [`TopicPartition`].
     pub fn named_partitions(&self) -> impl Iterator<Item = (TopicPartition, &Partition)> {
         let name: Arc<str> = self.name.as_str().into();
         let partitions = self.partitions.iter();
-        partitions.map(move |partition| (TopicPartition::new(name.clone(), partition.index), partition))
+        partitions.map(move |partition| {
+            (
+                TopicPartition::new(name.clone(), partition.index),
+                partition,
+            )
+        })
     }
 
     pub fn topic_partitions(&self) -> impl Iterator<Item = TopicPartition> {
@@ -83,7 +98,10 @@ impl Client {
     pub async fn all_topics(&self) -> Result<Vec<Topic>, ClientError> {
         let topics = self.retry(|| self.metadata(None, false)).await?;
         // Skip topics with an error, such as topics that are being deleted.
-        let mut topics: Vec<Topic> = topics.into_iter().filter_map(|(_, topic)| topic.ok()).collect();
+        let mut topics: Vec<Topic> = topics
+            .into_iter()
+            .filter_map(|(_, topic)| topic.ok())
+            .collect();
         topics.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(topics)
     }
@@ -107,7 +125,9 @@ impl Client {
         let result = self.retry(|| async {
             match self.topics(&[name]).await?.pop() {
                 // Return an unknown topic as the inner error, so that it is not retried.
-                Some((_, Err(error))) if error.code == ErrorCode::UnknownTopicOrPartition => Ok(Err(error)),
+                Some((_, Err(error))) if error.code == ErrorCode::UnknownTopicOrPartition => {
+                    Ok(Err(error))
+                }
                 Some((_, topic)) => Ok(Ok(topic?)),
                 None => Ok(Err(unknown())),
             }
@@ -115,12 +135,14 @@ impl Client {
         Ok(result.await??)
     }
 
-    /// Returns the given topics with their names, or an error for each one that cannot be described.
+    /// Returns the given topics with their names, or an error for each one that cannot be
+    /// described.
     pub async fn topics(&self, names: &[&str]) -> Result<TopicResults<Topic>, ClientError> {
         self.metadata(Some(names), false).await
     }
 
-    /// Like [`Self::topics`], for a topic that is written to. Brokers create it if `auto.create.topics.enable` is set.
+    /// Like [`Self::topics`], for a topic that is written to. Brokers create it if
+    /// `auto.create.topics.enable` is set.
     pub(crate) async fn topic_or_create(&self, name: &str) -> Result<Topic, ClientError> {
         let topics = self.metadata(Some(&[name]), true).await?;
         let topic = topics.into_iter().next().map(|(_, topic)| topic);
@@ -128,8 +150,8 @@ impl Client {
         Ok(topic.unwrap_or_else(unknown)?)
     }
 
-    /// Like [`Self::topics`], but includes the eligible leader replicas if the brokers support them. `partitions_max` is
-    /// the page size of the responses.
+    /// Like [`Self::topics`], but includes the eligible leader replicas if the brokers support
+    /// them. `partitions_max` is the page size of the responses.
     pub async fn topics_with_elr(
         &self,
         names: &[&str],
@@ -169,7 +191,8 @@ impl Client {
         names: Option<&[&str]>,
         create: bool,
     ) -> Result<TopicResults<Topic>, ClientError> {
-        let topic = |name: &&str| MetadataRequestTopic::default().with_name(Some(TopicName(text(*name))));
+        let topic =
+            |name: &&str| MetadataRequestTopic::default().with_name(Some(TopicName(text(*name))));
         let request = MetadataRequest::default()
             .with_topics(names.map(|names| names.iter().map(topic).collect()))
             .with_allow_auto_topic_creation(create);
@@ -179,8 +202,8 @@ impl Client {
     }
 }
 
-/// Converts a topic in a response. Metadata and DescribeTopicPartitions have the same fields; only the latter has the
-/// eligible leader replicas, which `$elr` returns for a partition.
+/// Converts a topic in a response. Metadata and DescribeTopicPartitions have the same fields; only
+/// the latter has the eligible leader replicas, which `$elr` returns for a partition.
 macro_rules! topic {
     ($topic:expr, $elr:expr) => {{
         let name = $topic.name.map(|name| name.to_string()).unwrap_or_default();
@@ -216,11 +239,16 @@ fn topic(topic: MetadataResponseTopic) -> (String, Result<Topic, ApiError>) {
     topic!(topic, |_: &MetadataResponsePartition| (None, None))
 }
 
-fn described_topic(topic: DescribeTopicPartitionsResponseTopic) -> (String, Result<Topic, ApiError>) {
-    topic!(topic, |partition: &DescribeTopicPartitionsResponsePartition| {
-        let elr = partition.eligible_leader_replicas.clone();
-        (elr.map(ids), partition.last_known_elr.clone().map(ids))
-    })
+fn described_topic(
+    topic: DescribeTopicPartitionsResponseTopic,
+) -> (String, Result<Topic, ApiError>) {
+    topic!(
+        topic,
+        |partition: &DescribeTopicPartitionsResponsePartition| {
+            let elr = partition.eligible_leader_replicas.clone();
+            (elr.map(ids), partition.last_known_elr.clone().map(ids))
+        }
+    )
 }
 
 pub(crate) fn ids(ids: Vec<BrokerId>) -> Vec<i32> {

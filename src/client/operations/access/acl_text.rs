@@ -3,7 +3,9 @@
 use std::net::IpAddr;
 
 use ottla_base::address::{AddressRange, java_text};
-use ottla_client::acls::{Acl, CLUSTER, Operation, PatternType, Permission, ResourcePattern, ResourceType};
+use ottla_client::acls::{
+    Acl, CLUSTER, Operation, PatternType, Permission, ResourcePattern, ResourceType,
+};
 use ottla_client::join;
 
 /// The principal that matches all users.
@@ -26,17 +28,20 @@ pub fn principal(user: &str) -> String {
     }
 }
 
-/// Parses the host of a new ACL. Brokers store any text, but only match addresses in Java's notation, ranges and `*`.
+/// Parses the host of a new ACL. Brokers store any text, but only match addresses in Java's
+/// notation, ranges and `*`.
 pub fn parse_host(text: &str) -> Result<String, String> {
     if let Ok(address) = text.parse::<IpAddr>() {
         return Ok(java_text(address.to_canonical()));
     }
     if text.contains('/') {
-        text.parse::<AddressRange>().map_err(|error| error.to_string())?;
+        text.parse::<AddressRange>()
+            .map_err(|error| error.to_string())?;
     } else if text != "*" {
         let range = wildcard_range(text).unwrap_or_else(|| "10.1.0.0/16".to_owned());
         return Err(format!(
-            "host names and wildcards match no client; use an IP address, or a range such as {range}"
+            "host names and wildcards match no client; use an IP address, or a range such as \
+             {range}"
         ));
     }
     Ok(text.to_owned())
@@ -64,7 +69,11 @@ pub fn parse_resource(text: &str) -> Result<ResourcePattern, String> {
         "transactional-id" | "txn" => ResourceType::TransactionalId,
         "token" | "delegation-token" => ResourceType::DelegationToken,
         "user-principal" => ResourceType::User,
-        _ => return Err("expected a resource such as topic:orders, group:billing or cluster".to_owned()),
+        _ => {
+            return Err(
+                "expected a resource such as topic:orders, group:billing or cluster".to_owned(),
+            );
+        }
     };
     let (name, pattern_type) = match name.strip_suffix('*') {
         _ if resource_type == ResourceType::Cluster => (CLUSTER.to_owned(), PatternType::Literal),
@@ -86,7 +95,8 @@ pub fn parse_resource(text: &str) -> Result<ResourcePattern, String> {
     })
 }
 
-/// Parses comma-separated operations. The roles `produce` and `consume` expand to the operations that such clients need.
+/// Parses comma-separated operations. The roles `produce` and `consume` expand to the operations
+/// that such clients need.
 pub fn parse_operations(names: &str, resource: ResourceType) -> Result<Vec<Operation>, String> {
     let mut operations = Vec::new();
     for name in names.split(',') {
@@ -99,7 +109,8 @@ pub fn parse_operations(names: &str, resource: ResourceType) -> Result<Vec<Opera
         match role {
             [] => {
                 let possible = resource.operations();
-                let is_possible = |found: &Operation| *found == Operation::All || possible.contains(found);
+                let is_possible =
+                    |found: &Operation| *found == Operation::All || possible.contains(found);
                 let found = Operation::parse(&plain).filter(is_possible);
                 operations.push(found.ok_or_else(|| impossible(name, resource))?);
             }
@@ -134,7 +145,8 @@ pub fn resource_text(resource: &ResourcePattern) -> String {
     format!("{kind}:{}{suffix}", resource.name)
 }
 
-/// Describes an ACL in words, such as `alice may read topic:orders`. Control characters are not escaped.
+/// Describes an ACL in words, such as `alice may read topic:orders`. Control characters are not
+/// escaped.
 pub fn describe(Acl { resource, entry }: &Acl) -> String {
     let user = match entry.principal.as_str() {
         EVERYONE => "everyone",
@@ -152,7 +164,10 @@ pub fn describe(Acl { resource, entry }: &Acl) -> String {
         ANY_HOST => String::new(),
         host => format!(" from {host}"),
     };
-    format!("{user} {verb} {operation} {}{from}", resource_text(resource))
+    format!(
+        "{user} {verb} {operation} {}{from}",
+        resource_text(resource)
+    )
 }
 
 #[cfg(test)]
@@ -161,17 +176,27 @@ mod tests {
 
     #[test]
     fn resources_have_a_type_and_a_name_or_prefix() {
-        let text = |text| parse_resource(text).map(|resource| resource.to_string()).ok();
+        let text = |text| {
+            parse_resource(text)
+                .map(|resource| resource.to_string())
+                .ok()
+        };
         let pattern = |kind, name, pattern| {
             Some(format!(
                 "ResourcePattern(resourceType={kind}, name={name}, patternType={pattern})"
             ))
         };
         assert_eq!(text("topic:orders"), pattern("TOPIC", "orders", "LITERAL"));
-        assert_eq!(text("topic:orders-*"), pattern("TOPIC", "orders-", "PREFIXED"));
+        assert_eq!(
+            text("topic:orders-*"),
+            pattern("TOPIC", "orders-", "PREFIXED")
+        );
         assert_eq!(text("group/a:b"), pattern("GROUP", "a:b", "LITERAL"));
         assert_eq!(text("topic:*"), pattern("TOPIC", "*", "LITERAL"));
-        assert_eq!(text("cluster"), pattern("CLUSTER", "kafka-cluster", "LITERAL"));
+        assert_eq!(
+            text("cluster"),
+            pattern("CLUSTER", "kafka-cluster", "LITERAL")
+        );
         assert_eq!(text("topic"), None);
         assert_eq!(text("alice"), None);
     }
@@ -197,7 +222,10 @@ mod tests {
     #[test]
     fn roles_stand_for_the_operations_that_clients_need() {
         let parse = |name, resource| parse_operations(name, resource).ok();
-        assert_eq!(parse("consume", ResourceType::Group), Some(vec![Operation::Read]));
+        assert_eq!(
+            parse("consume", ResourceType::Group),
+            Some(vec![Operation::Read])
+        );
         assert_eq!(
             parse("alter-configs", ResourceType::Topic),
             Some(vec![Operation::AlterConfigs])

@@ -1,6 +1,7 @@
 //! Explains the decisions of the authorizer, and predicts the effect of changes to the ACLs.
 //!
-//! This module has no rules of its own. It runs the broker's authorizer, on all ACLs and on single ones.
+//! This module has no rules of its own. It runs the broker's authorizer, on all ACLs and on single
+//! ones.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -53,8 +54,8 @@ impl Question {
         let resource = Resource::EVERY
             .into_iter()
             .find(|known| *known as i8 == resource_type as i8);
-        let resource =
-            resource.ok_or_else(|| format!("{} is not a resource type", label(resource_type.name())))?;
+        let resource = resource
+            .ok_or_else(|| format!("{} is not a resource type", label(resource_type.name())))?;
         let known = OPERATIONS
             .into_iter()
             .find(|known| *known as i8 == operation as i8);
@@ -72,7 +73,8 @@ impl Question {
         })
     }
 
-    /// Like [`Self::new`], for a resource that matches `pattern`. For a prefix or `*`, no narrower pattern matches it.
+    /// Like [`Self::new`], for a resource that matches `pattern`. For a prefix or `*`, no narrower
+    /// pattern matches it.
     pub fn for_pattern(
         principal: String,
         host: Option<IpAddr>,
@@ -98,14 +100,15 @@ impl Question {
 #[derive(Debug)]
 pub struct Answer {
     pub decision: Decision,
-    /// The ACLs that each cause the decision. For [`Decision::NotAllowed`], these are the ACLs of the resource that keep
-    /// `allow.everyone.if.no.acl.found` from applying.
+    /// The ACLs that each cause the decision. For [`Decision::NotAllowed`], these are the ACLs of
+    /// the resource that keep `allow.everyone.if.no.acl.found` from applying.
     pub acls: Vec<Acl>,
     /// The ACLs that would allow or deny the operation if the client had another address.
     pub other_hosts: Vec<Acl>,
 }
 
-/// The ACLs of a cluster with the settings of its authorizer. Building it takes time in proportion to the number of ACLs.
+/// The ACLs of a cluster with the settings of its authorizer. Building it takes time in proportion
+/// to the number of ACLs.
 pub struct Policy {
     settings: Arc<AuthorizerSettings>,
     acls: Vec<Acl>,
@@ -142,7 +145,8 @@ impl Policy {
     }
 
     pub fn explain(&self, question: &Question) -> Answer {
-        let decide = |acls: &[authorizer::Acl<'_>]| question.decide(&Acls::new(self.settings.clone(), acls));
+        let decide =
+            |acls: &[authorizer::Acl<'_>]| question.decide(&Acls::new(self.settings.clone(), acls));
         let applies = |decision| matches!(decision, Decision::AllowedByAcl | Decision::DeniedByAcl);
         let (decision, without_acls) = (self.decide(question), decide(&[]));
         let (mut acls, mut other_hosts) = (Vec::new(), Vec::new());
@@ -167,7 +171,8 @@ impl Policy {
         }
     }
 
-    /// Returns whether `allow.everyone.if.no.acl.found` opens the resources of this pattern to all users.
+    /// Returns whether `allow.everyone.if.no.acl.found` opens the resources of this pattern to all
+    /// users.
     pub fn is_open(&self, pattern: &ResourcePattern) -> bool {
         let question = Question::for_pattern(String::new(), None, Operation::Describe, pattern);
         question.is_ok_and(|question| self.decide(&question) == Decision::AllowedWithoutAcl)
@@ -270,7 +275,10 @@ mod tests {
                 explain(false, "root", "10.1.1.1", read, "orders"),
                 "SuperUser [] []",
             ),
-            (explain(true, "carol", "", write, "ordinals"), "NotAllowed [0] []"),
+            (
+                explain(true, "carol", "", write, "ordinals"),
+                "NotAllowed [0] []",
+            ),
             (
                 explain(true, "carol", "", write, "other"),
                 "AllowedWithoutAcl [] []",
@@ -294,7 +302,8 @@ mod tests {
             "topic:*",
             "cluster",
         ];
-        let open = |policy: &Policy| patterns.map(|text| policy.is_open(&parse_resource(text).unwrap()));
+        let open =
+            |policy: &Policy| patterns.map(|text| policy.is_open(&parse_resource(text).unwrap()));
         let before = policy(true, &acls);
         assert_eq!(open(&before), [false, true, false, false, true, true]);
         let after = before.changed(&[acl("deny bob alter cluster *")], &acls[1..]);

@@ -40,10 +40,14 @@ impl Token {
 
     /// Returns `None` if the token does not exist, or the user may not see it.
     pub async fn find(client: &Client, id: &str) -> Result<Option<Self>, ClientError> {
-        Ok(Self::list(client).await?.into_iter().find(|token| token.id == id))
+        Ok(Self::list(client)
+            .await?
+            .into_iter()
+            .find(|token| token.id == id))
     }
 
-    /// Returns whether a principal may renew and expire the token. ACLs and `super.users` do not affect this.
+    /// Returns whether a principal may renew and expire the token. ACLs and `super.users` do not
+    /// affect this.
     pub fn is_managed_by(&self, principal: &str) -> bool {
         self.owner == principal || self.renewers.iter().any(|renewer| renewer == principal)
     }

@@ -1,6 +1,7 @@
 //! Users that log in with SCRAM.
 //!
-//! Each function sends one request per mechanism, because Kafka accepts only one change per user in a request.
+//! Each function sends one request per mechanism, because Kafka accepts only one change per user in
+//! a request.
 
 use ottla_client::scram::ScramChange;
 use ottla_client::{Client, ClientError};
@@ -29,7 +30,11 @@ pub async fn set_password(
 }
 
 /// Deletes the credentials for each of the mechanisms.
-pub async fn delete(client: &Client, name: &str, mechanisms: &[Mechanism]) -> Result<(), ClientError> {
+pub async fn delete(
+    client: &Client,
+    name: &str,
+    mechanisms: &[Mechanism],
+) -> Result<(), ClientError> {
     for &mechanism in mechanisms {
         client
             .alter_scram_user(name, &[ScramChange::Delete(mechanism)])

@@ -1,4 +1,5 @@
-//! Distinguishes the completion of a request to even out the brokers from its cancellation. Both only delete its directive.
+//! Distinguishes the completion of a request to even out the brokers from its cancellation. Both
+//! only delete its directive.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +31,11 @@ impl Completion {
     /// Like [`Request::stage`], but records the remaining moves.
     pub fn stage(&mut self, progress: &Progress) -> Stage {
         let (cluster, status) = (&progress.observation.cluster, &progress.status);
-        let is_open = self.request.goals.iter().any(|goal| goal.is_requested(cluster));
+        let is_open = self
+            .request
+            .goals
+            .iter()
+            .any(|goal| goal.is_requested(cluster));
         if is_open && status.plan.blocked.is_empty() {
             let running = status.running.iter();
             let running = running.map(|one| (one.topic.clone(), one.partition, one.from.clone()));
@@ -39,16 +44,21 @@ impl Completion {
         self.request.stage(progress)
     }
 
-    /// Call this after [`Stage::Complete`]. Fails if a move that was planned from the beginning to the end is still needed.
-    /// A new plan alone proves nothing, because the load changes, and a request copies each partition at most once.
+    /// Call this after [`Stage::Complete`]. Fails if a move that was planned from the beginning to
+    /// the end is still needed. A new plan alone proves nothing, because the load changes, and a
+    /// request copies each partition at most once.
     pub async fn check(&self, end: &Progress) -> Result<(), OperationError> {
-        let is_balancing = |goal: &Goal| matches!(goal, Goal::Balance | Goal::BalanceLeaders | Goal::Fill(_));
+        let is_balancing =
+            |goal: &Goal| matches!(goal, Goal::Balance | Goal::BalanceLeaders | Goal::Fill(_));
         if !self.request.goals.iter().all(is_balancing) {
             return Ok(());
         }
         let again = self.request.preview(&end.observation.cluster).await?;
-        if origins(&again.plan).any(|one| self.previewed.contains(&one) && self.last_seen.contains(&one)) {
-            let why = "the request was cancelled before its moves were complete. Show the rest with: ottla balance plan";
+        if origins(&again.plan)
+            .any(|one| self.previewed.contains(&one) && self.last_seen.contains(&one))
+        {
+            let why = "the request was cancelled before its moves were complete. Show the rest \
+                       with: ottla balance plan";
             return Err(OperationError::Failed(why.to_owned()));
         }
         Ok(())

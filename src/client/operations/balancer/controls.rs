@@ -31,7 +31,10 @@ pub async fn confirm(client: &Client) -> Result<(), ClientError> {
 }
 
 /// Replaces the kinds of work that start without a command.
-pub async fn set_automation(client: &Client, kinds: &BTreeSet<Automation>) -> Result<(), ClientError> {
+pub async fn set_automation(
+    client: &Client,
+    kinds: &BTreeSet<Automation>,
+) -> Result<(), ClientError> {
     let name = format!("{PREFIX}auto");
     let change = if kinds.is_empty() {
         delete(name)
@@ -41,9 +44,13 @@ pub async fn set_automation(client: &Client, kinds: &BTreeSet<Automation>) -> Re
     alter_defaults(client, &[change]).await
 }
 
-/// Deletes the directives of drains, and cancels the moves off their brokers as far as that is safe. A driver then removes the
-/// cordons. Replicas that have already moved do not return.
-pub async fn cancel_drain(client: &Client, cluster: &Cluster, goals: &[Goal]) -> Result<(), ClientError> {
+/// Deletes the directives of drains, and cancels the moves off their brokers as far as that is
+/// safe. A driver then removes the cordons. Replicas that have already moved do not return.
+pub async fn cancel_drain(
+    client: &Client,
+    cluster: &Cluster,
+    goals: &[Goal],
+) -> Result<(), ClientError> {
     let mut directives = BTreeSet::new();
     for goal in goals {
         directives.extend(goal.directive(cluster));
@@ -57,7 +64,8 @@ pub async fn cancel_drain(client: &Client, cluster: &Cluster, goals: &[Goal]) ->
         _ => None,
     });
     let brokers: Vec<i32> = brokers.collect();
-    // A round that began before the deletion may start more moves. It has ended once the cordons are removed.
+    // A round that began before the deletion may start more moves. It has ended once the cordons
+    // are removed.
     let deadline = Instant::now() + CANCELLATION_WAIT_MAX;
     while !brokers.is_empty() && Instant::now() < deadline {
         let observation = Observation::read(client).await?;
@@ -65,7 +73,9 @@ pub async fn cancel_drain(client: &Client, cluster: &Cluster, goals: &[Goal]) ->
         let action = spawn_blocking(move || ottla_balancer::cancel_moves_off(&cluster, &brokers))
             .await
             .map_err(planner_failed)?;
-        let has_cordon = goals.iter().any(|goal| goal.has_cordon(&observation.cluster));
+        let has_cordon = goals
+            .iter()
+            .any(|goal| goal.has_cordon(&observation.cluster));
         if !action.is_empty() {
             execute(&observation, &[action]).await?;
         } else if !has_cordon || observation.driver().is_none() {
@@ -76,8 +86,12 @@ pub async fn cancel_drain(client: &Client, cluster: &Cluster, goals: &[Goal]) ->
     Ok(())
 }
 
-/// Deletes all cluster-wide settings and directives of the balancer. The balancer must have been stopped,
-/// because its throttles would otherwise lose their owner.
+/// Deletes all cluster-wide settings and directives of the balancer. The balancer must have been
+/// stopped, because its throttles would otherwise lose their owner.
 pub async fn purge(client: &Client, observation: &Observation) -> Result<(), ClientError> {
-    alter_defaults(client, &observation.own_configs().map(delete).collect::<Vec<_>>()).await
+    alter_defaults(
+        client,
+        &observation.own_configs().map(delete).collect::<Vec<_>>(),
+    )
+    .await
 }

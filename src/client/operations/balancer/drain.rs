@@ -15,7 +15,8 @@ pub struct Drain<'a> {
 }
 
 impl<'a> Drain<'a> {
-    /// Removes a trailing slash from the path, because brokers report their directories without one.
+    /// Removes a trailing slash from the path, because brokers report their directories without
+    /// one.
     pub fn new(broker: i32, log_dir: Option<&'a str>) -> Self {
         let trimmed = |path: &'a str| path.strip_suffix('/').filter(|rest| !rest.is_empty());
         let log_dir = log_dir.map(|path| trimmed(path).unwrap_or(path));
@@ -48,7 +49,9 @@ impl<'a> Drain<'a> {
                 Some(format!("Stop broker {}.", self.broker)),
                 (!is_ottla).then(|| uncordon_step(self.broker, quorum)),
                 metadata_step(self.broker, path, quorum),
-                Some(format!("Remove {path} from log.dirs, and start the broker.")),
+                Some(format!(
+                    "Remove {path} from log.dirs, and start the broker."
+                )),
             ];
             return steps.into_iter().flatten().collect();
         }
@@ -63,7 +66,10 @@ impl<'a> Drain<'a> {
                 format!("Stop the broker. Then unregister it: ottla broker decommission {id}")
             }
         });
-        voter_step(self.broker, quorum).into_iter().chain(stop).collect()
+        voter_step(self.broker, quorum)
+            .into_iter()
+            .chain(stop)
+            .collect()
     }
 }
 
@@ -80,19 +86,23 @@ fn uncordon_step(broker: i32, quorum: &Quorum) -> String {
     // The broker may be a controller itself, which is stopped by then.
     let others = quorum.endpoints.iter().filter(|(id, _)| **id != broker);
     let controller = others.flat_map(|(_, endpoints)| endpoints).next();
-    let address = controller.map_or("HOST:PORT".to_owned(), |endpoint| endpoint.address.to_string());
+    let address = controller.map_or("HOST:PORT".to_owned(), |endpoint| {
+        endpoint.address.to_string()
+    });
     format!(
-        "Uncordon the directory: kafka-configs --bootstrap-controller {address} --alter --broker {broker} \
-         --delete-config cordoned.log.dirs"
+        "Uncordon the directory: kafka-configs --bootstrap-controller {address} --alter --broker \
+         {broker} --delete-config cordoned.log.dirs"
     )
 }
 
-/// The Admin API neither lists nor moves the metadata log. A broker can fetch it again, but a voter must keep it.
+/// The Admin API neither lists nor moves the metadata log. A broker can fetch it again, but a voter
+/// must keep it.
 fn metadata_step(node: i32, path: &str, quorum: &Quorum) -> Option<String> {
     quorum.voters.iter().any(|voter| voter.id == node).then(|| {
         format!(
-            "Node {node} is a controller. If {path} contains __cluster_metadata-0, copy that and meta.properties to a new \
-             directory while the node is stopped, and set metadata.log.dir to it."
+            "Node {node} is a controller. If {path} contains __cluster_metadata-0, copy that and \
+             meta.properties to a new directory while the node is stopped, and set \
+             metadata.log.dir to it."
         )
     })
 }
@@ -100,13 +110,18 @@ fn metadata_step(node: i32, path: &str, quorum: &Quorum) -> Option<String> {
 fn voter_step(node: i32, quorum: &Quorum) -> Option<String> {
     let voter = quorum.voters.iter().find(|voter| voter.id == node)?;
     Some(if quorum.voters.len() == 1 {
-        "The node is the only controller. Add another one before you stop it, or keep it with process.roles=controller.".to_owned()
+        "The node is the only controller. Add another one before you stop it, or keep it with \
+         process.roles=controller."
+            .to_owned()
     } else if voter.directory.is_nil() {
-        "The node is a voter of a static quorum (controller.quorum.voters). Keep it with process.roles=controller.".to_owned()
+        "The node is a voter of a static quorum (controller.quorum.voters). Keep it with \
+         process.roles=controller."
+            .to_owned()
     } else {
         format!(
-            "The node is a voter. Remove it from the quorum: kafka-metadata-quorum --bootstrap-server HOST:PORT \
-             remove-controller --controller-id {node} --controller-directory-id {}",
+            "The node is a voter. Remove it from the quorum: kafka-metadata-quorum \
+             --bootstrap-server HOST:PORT remove-controller --controller-id {node} \
+             --controller-directory-id {}",
             uuid_to_string(voter.directory)
         )
     })

@@ -18,7 +18,8 @@ use super::progress::describe_request;
 use super::trust::Enforcement;
 use super::{Observation, Progress, describe_blocked, failure, planner_failed};
 
-/// Minimum time between two changes of broker configs if the cluster has Apache Kafka's brokers, which log about 900 lines for each.
+/// Minimum time between two changes of broker configs if the cluster has Apache Kafka's brokers,
+/// which log about 900 lines for each.
 const JAVA_CONFIG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Determines when a [`Driver`] executes actions.
@@ -34,7 +35,8 @@ pub enum Role {
     Stop,
 }
 
-/// Runs the balancer. Its memory only improves the decisions: a new driver continues the work of the previous one.
+/// Runs the balancer. Its memory only improves the decisions: a new driver continues the work of
+/// the previous one.
 pub struct Driver {
     role: Role,
     /// The directives that the user of a command has seen.
@@ -43,7 +45,8 @@ pub struct Driver {
     start: Instant,
     /// Whether each broker was an Ottla broker when it last responded.
     is_ottla: BTreeMap<i32, bool>,
-    /// The time at which this driver first saw each directive of a move; `None` if it has written the directive.
+    /// The time at which this driver first saw each directive of a move; `None` if it has written
+    /// the directive.
     move_directives: BTreeMap<MoveDirective, Option<Instant>>,
     next_round: Instant,
     logged: BTreeSet<(Cause, Reason)>,
@@ -63,8 +66,8 @@ impl Driver {
         }
     }
 
-    /// Returns the driver of a command whose user has confirmed the requests of `observation` and those of the command. If requests
-    /// may lack authorization, it executes no others.
+    /// Returns the driver of a command whose user has confirmed the requests of `observation` and
+    /// those of the command. If requests may lack authorization, it executes no others.
     pub fn for_command(observation: &Observation, added: &[Directive]) -> Self {
         Self {
             confirmed: observation
@@ -82,9 +85,11 @@ impl Driver {
         self.role
     }
 
-    /// Observes the cluster and, if the role allows it, executes a round. Returns the state before that round.
+    /// Observes the cluster and, if the role allows it, executes a round. Returns the state before
+    /// that round.
     ///
-    /// It does not retry. After an error, or if the future is dropped, the next step completes or reverts the partial changes.
+    /// It does not retry. After an error, or if the future is dropped, the next step completes or
+    /// reverts the partial changes.
     pub async fn step(&mut self, client: &Client) -> Result<Progress, ClientError> {
         let mut observation = Observation::read_once(client).await?;
         self.identify(&mut observation);
@@ -99,9 +104,12 @@ impl Driver {
         }
         if !is_driving && observation.has_no_delays() {
             // The built-in driver has seen the offline brokers for longer than this one.
-            Arc::make_mut(&mut observation.cluster).settings.repair_delay_ms = 0;
+            Arc::make_mut(&mut observation.cluster)
+                .settings
+                .repair_delay_ms = 0;
         }
-        let is_due = !self.is_move_starting(&observation.cluster) && Instant::now() >= self.next_round;
+        let is_due =
+            !self.is_move_starting(&observation.cluster) && Instant::now() >= self.next_round;
         let planning_start = Instant::now();
         let mut round = self.plan(&observation, is_driving && is_due).await?;
         let planning_time = planning_start.elapsed();
@@ -121,7 +129,10 @@ impl Driver {
         let rejected = execute(&observation, &round.actions).await;
         let rejected = rejected.inspect_err(|_| self.balancer.lock().round_failed())?;
         for started in &round.started {
-            if !rejected.contains_key(&TopicPartition::new(started.topic.as_str(), started.partition)) {
+            if !rejected.contains_key(&TopicPartition::new(
+                started.topic.as_str(),
+                started.partition,
+            )) {
                 log_start(started);
             }
         }
@@ -136,7 +147,8 @@ impl Driver {
         self.next_round
     }
 
-    /// Fails if the round might use the principal of this driver for a request of a principal without the permission.
+    /// Fails if the round might use the principal of this driver for a request of a principal
+    /// without the permission.
     fn check_authorization(&self, observation: &mut Observation) -> Result<(), ClientError> {
         if matches!(self.role, Role::Observer | Role::Stop) {
             return Ok(());
@@ -161,13 +173,23 @@ impl Driver {
         cluster.settings.auto.clear();
         let mut added = cluster.directives.difference(&self.confirmed);
         match added.find_map(|directive| describe_request(cluster, directive)) {
-            Some(request) => refuse(&format!("the new request \"{request}\" needs a confirmation")),
+            Some(request) => refuse(&format!(
+                "the new request \"{request}\" needs a confirmation"
+            )),
             None => Ok(()),
         }
     }
 
-    async fn plan(&mut self, observation: &Observation, is_round: bool) -> Result<Round, ClientError> {
-        let (balancer, cluster, role) = (self.balancer.clone(), observation.cluster.clone(), self.role);
+    async fn plan(
+        &mut self,
+        observation: &Observation,
+        is_round: bool,
+    ) -> Result<Round, ClientError> {
+        let (balancer, cluster, role) = (
+            self.balancer.clone(),
+            observation.cluster.clone(),
+            self.role,
+        );
         let now_ms = u64::try_from(self.start.elapsed().as_millis()).unwrap_or(u64::MAX);
         spawn_blocking(move || match (is_round, role) {
             (true, Role::Stop) => balancer.lock().stop(&cluster, now_ms),
@@ -198,13 +220,17 @@ impl Driver {
         }
     }
 
-    /// Returns whether another process, such as the previous driver, may be between the directive of a move and its reassignment.
-    /// A round would then delete the directive, and the move would have neither an owner nor a throttle.
+    /// Returns whether another process, such as the previous driver, may be between the directive
+    /// of a move and its reassignment. A round would then delete the directive, and the move would
+    /// have neither an owner nor a throttle.
     fn is_move_starting(&mut self, cluster: &Cluster) -> bool {
-        let directives = cluster.directives.iter().filter_map(|directive| match directive {
-            Directive::Move(directive) => Some(directive),
-            _ => None,
-        });
+        let directives = cluster
+            .directives
+            .iter()
+            .filter_map(|directive| match directive {
+                Directive::Move(directive) => Some(directive),
+                _ => None,
+            });
         let first_seen = |directive| {
             self.move_directives
                 .get(directive)
@@ -214,12 +240,16 @@ impl Driver {
         self.move_directives = directives
             .map(|directive| (directive.clone(), first_seen(directive)))
             .collect();
-        let topics: BTreeMap<_, _> = cluster.topics.iter().map(|topic| (topic.id, topic)).collect();
+        let topics: BTreeMap<_, _> = cluster
+            .topics
+            .iter()
+            .map(|topic| (topic.id, topic))
+            .collect();
         let mut is_starting = false;
         for (directive, first_seen) in &mut self.move_directives {
             let index = usize::try_from(directive.partition.partition).unwrap_or(0);
-            let partition =
-                (topics.get(&directive.partition.topic_id)).and_then(|topic| topic.partitions.get(index));
+            let partition = (topics.get(&directive.partition.topic_id))
+                .and_then(|topic| topic.partitions.get(index));
             let has_started =
                 partition.is_none_or(|partition| partition.target_replicas() == directive.target);
             *first_seen = first_seen.filter(|time| !has_started && time.elapsed() < START_WAIT_MAX);
@@ -230,7 +260,8 @@ impl Driver {
 
     /// Records the effects of actions before they are executed, because they may fail halfway.
     fn prepare(&mut self, cluster: &Cluster, actions: &[Action]) {
-        let is_java = |id: &i32| (cluster.brokers.get(id)).is_some_and(|one| !one.is_ottla && !one.is_fenced);
+        let is_java =
+            |id: &i32| (cluster.brokers.get(id)).is_some_and(|one| !one.is_ottla && !one.is_fenced);
         for action in actions {
             let affects_java = match action {
                 Action::AlterDefaults(changes) => {
@@ -262,9 +293,11 @@ impl Driver {
     }
 }
 
-/// Reduces an action to cancellations and the deletion of requests, and returns whether anything is left.
+/// Reduces an action to cancellations and the deletion of requests, and returns whether anything is
+/// left.
 ///
-/// A working built-in driver does the cleanup itself. Otherwise it could restore throttled replicas whose directive is already deleted.
+/// A working built-in driver does the cleanup itself. Otherwise it could restore throttled replicas
+/// whose directive is already deleted.
 fn without_cleanup(action: &mut Action) -> bool {
     match action {
         Action::Reassign(_) | Action::MoveToDirs(_) => true,

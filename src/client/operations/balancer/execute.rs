@@ -28,7 +28,8 @@ pub(super) const START_WAIT_MAX: Duration =
 /// The controller writes at most 10,000 records for a request.
 const CHANGES_PER_REQUEST_MAX: usize = 2000;
 
-/// Executes actions in order, without retries. Returns the partitions whose change was rejected, with the errors.
+/// Executes actions in order, without retries. Returns the partitions whose change was rejected,
+/// with the errors.
 pub(super) async fn execute(
     observation: &Observation,
     actions: &[Action],
@@ -68,7 +69,8 @@ struct Times {
 }
 
 impl Times {
-    /// Fails if it is too late for the action. Another driver may have deleted the directives of moves that have not started.
+    /// Fails if it is too late for the action. Another driver may have deleted the directives of
+    /// moves that have not started.
     fn begin(&mut self, action: &Action, now_ms: i64) -> Result<(), ClientError> {
         let needs_directives = matches!(
             action,
@@ -81,8 +83,9 @@ impl Times {
             let why = "the round was abandoned, because it has taken too long";
             return Err(failure(ErrorCode::RequestTimedOut, why));
         }
-        let is_marking =
-            |change: &ConfigChange| change.operation != ConfigOperation::Delete && is_about_move(change);
+        let is_marking = |change: &ConfigChange| {
+            change.operation != ConfigOperation::Delete && is_about_move(change)
+        };
         if matches!(action, Action::AlterDefaults(changes) if changes.iter().any(is_marking)) {
             self.marked_ms.get_or_insert(now_ms);
         }
@@ -116,7 +119,9 @@ async fn execute_one(client: &Client, action: &Action) -> Result<Rejections, Cli
             check_visible(client, &[UNUSED_TOPIC]).await?;
             match client.unregister_broker(*id).await {
                 // The broker is fenced because it is starting.
-                Err(error) if error.code() == Some(ErrorCode::PolicyViolation) => return Ok(Vec::new()),
+                Err(error) if error.code() == Some(ErrorCode::PolicyViolation) => {
+                    return Ok(Vec::new());
+                }
                 result => result?,
             }
             info!(broker = id, "balancer unregistered a drained broker");
@@ -140,7 +145,10 @@ async fn alter_broker(
     Ok(())
 }
 
-async fn alter_topics(client: &Client, topics: &[(String, Vec<ConfigChange>)]) -> Result<(), ClientError> {
+async fn alter_topics(
+    client: &Client,
+    topics: &[(String, Vec<ConfigChange>)],
+) -> Result<(), ClientError> {
     for batch in topics.chunks(CHANGES_PER_REQUEST_MAX) {
         let mut resources = Vec::new();
         for (name, changes) in batch {
@@ -172,15 +180,21 @@ fn alterations(changes: &[ConfigChange]) -> Vec<Alteration<'_>> {
     alterations.collect()
 }
 
-/// Waits until a broker shows the last of `changes`. Apache Kafka's brokers apply broker configs later than the other metadata.
-/// Gives up after a while, because another client may have reverted the change.
+/// Waits until a broker shows the last of `changes`. Apache Kafka's brokers apply broker configs
+/// later than the other metadata. Gives up after a while, because another client may have reverted
+/// the change.
 async fn wait_until_shown(client: &Client, broker: Option<i32>, changes: &[ConfigChange]) {
-    let expected = changes.iter().rev().find_map(|change| match &change.operation {
-        ConfigOperation::Set(value) => Some((&change.name, Some(value))),
-        ConfigOperation::Delete => Some((&change.name, None)),
-        ConfigOperation::Append(_) | ConfigOperation::Subtract(_) => None,
-    });
-    let Some((name, value)) = expected else { return };
+    let expected = changes
+        .iter()
+        .rev()
+        .find_map(|change| match &change.operation {
+            ConfigOperation::Set(value) => Some((&change.name, Some(value))),
+            ConfigOperation::Delete => Some((&change.name, None)),
+            ConfigOperation::Append(_) | ConfigOperation::Subtract(_) => None,
+        });
+    let Some((name, value)) = expected else {
+        return;
+    };
     let deadline = Instant::now() + RESPONSE_WAIT_MAX;
     while let Ok(configs) = probe::dynamic_configs(client, broker).await {
         let shown = configs.get(name);
@@ -203,7 +217,10 @@ async fn move_to_dirs(client: &Client, changes: &[DirChange]) -> Result<Rejectio
     Ok(rejections(results, ErrorCode::ReplicaNotAvailable))
 }
 
-async fn reassign(client: &Client, reassignments: &[Reassignment]) -> Result<Rejections, ClientError> {
+async fn reassign(
+    client: &Client,
+    reassignments: &[Reassignment],
+) -> Result<Rejections, ClientError> {
     let mut rejected = Vec::new();
     for batch in reassignments.chunks(CHANGES_PER_REQUEST_MAX) {
         let changes = batch
@@ -220,12 +237,17 @@ fn rejections(
     results: impl IntoIterator<Item = (TopicPartition, Result<(), ApiError>)>,
     harmless: ErrorCode,
 ) -> Rejections {
-    let errors = (results.into_iter()).filter_map(|(partition, result)| Some((partition, result.err()?)));
+    let errors =
+        (results.into_iter()).filter_map(|(partition, result)| Some((partition, result.err()?)));
     errors.filter(|(_, error)| error.code != harmless).collect()
 }
 
-/// Changes the cluster-wide defaults for a command. Unlike the actions of a round, this does not depend on an observation.
-pub(super) async fn alter_defaults(client: &Client, changes: &[ConfigChange]) -> Result<(), ClientError> {
+/// Changes the cluster-wide defaults for a command. Unlike the actions of a round, this does not
+/// depend on an observation.
+pub(super) async fn alter_defaults(
+    client: &Client,
+    changes: &[ConfigChange],
+) -> Result<(), ClientError> {
     client.retry(|| alter_broker(client, None, changes)).await?;
     wait_until_shown(client, None, changes).await;
     Ok(())

@@ -1,5 +1,5 @@
-//! Throttled moves to replicas that the operator has chosen. They get the directives of the balancer's own moves, so any driver
-//! maintains their throttles and removes them afterwards.
+//! Throttled moves to replicas that the operator has chosen. They get the directives of the
+//! balancer's own moves, so any driver maintains their throttles and removes them afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,8 @@ use crate::OperationError;
 /// The new replicas of partitions.
 pub type Targets = BTreeMap<TopicPartition, Vec<i32>>;
 
-/// Starts moves at no more than `rate_bytes_per_s` for each broker. Fails if another move of a partition is running.
+/// Starts moves at no more than `rate_bytes_per_s` for each broker. Fails if another move of a
+/// partition is running.
 ///
 /// After a failure, some moves may have started, and directives may be left for a driver to delete.
 pub async fn start_throttled(
@@ -44,7 +45,8 @@ pub async fn start_throttled(
     }
 }
 
-/// Returns the warnings to show before [`start_throttled`]. Each of `moves` has the replicas before and after it.
+/// Returns the warnings to show before [`start_throttled`]. Each of `moves` has the replicas before
+/// and after it.
 pub fn throttle_warnings<'a>(
     observation: &Observation,
     moves: impl Iterator<Item = (&'a [i32], &'a [i32])>,
@@ -55,10 +57,13 @@ pub fn throttle_warnings<'a>(
     warnings
 }
 
-/// Returns the stage of the moves of [`start_throttled`]. It is complete when they have ended, even if they were cancelled.
+/// Returns the stage of the moves of [`start_throttled`]. It is complete when they have ended, even
+/// if they were cancelled.
 pub fn throttled_stage(targets: &Targets, progress: &Progress) -> Stage {
     let mut running = progress.status.running.iter().filter(|one| one.is_own);
-    if running.any(|one| targets.contains_key(&TopicPartition::new(one.topic.as_str(), one.partition))) {
+    if running
+        .any(|one| targets.contains_key(&TopicPartition::new(one.topic.as_str(), one.partition)))
+    {
         return Stage::Running;
     }
     Request::default().stage(progress)
@@ -87,18 +92,25 @@ pub fn check_moved(targets: &Targets, cluster: &Cluster) -> Result<(), Operation
     }
 }
 
-/// Returns the actions in the order of a round: directives, lists of throttled replicas, rates, reassignments.
+/// Returns the actions in the order of a round: directives, lists of throttled replicas, rates,
+/// reassignments.
 fn actions(
     mut cluster: Cluster,
     targets: &Targets,
     rate_bytes_per_s: u64,
 ) -> Result<Vec<Action>, OperationError> {
-    let (mut directives, mut lists, mut reassignments) =
-        (vec![Directive::Limit(rate_bytes_per_s)], Vec::new(), Vec::new());
-    let owned = cluster.directives.iter().filter_map(|directive| match directive {
-        Directive::Move(directive) => Some((directive.partition, &directive.target)),
-        _ => None,
-    });
+    let (mut directives, mut lists, mut reassignments) = (
+        vec![Directive::Limit(rate_bytes_per_s)],
+        Vec::new(),
+        Vec::new(),
+    );
+    let owned = cluster
+        .directives
+        .iter()
+        .filter_map(|directive| match directive {
+            Directive::Move(directive) => Some((directive.partition, &directive.target)),
+            _ => None,
+        });
     let owned: BTreeSet<_> = owned.collect();
     for topic in &mut cluster.topics {
         let mut leaders = ThrottledReplicas::new(&topic.throttled_leaders);
@@ -159,14 +171,16 @@ fn actions(
     Ok(actions)
 }
 
-/// Returns the actions that write the directives, the lists and the rates. In `cluster`, the moves are already running.
+/// Returns the actions that write the directives, the lists and the rates. In `cluster`, the moves
+/// are already running.
 fn prepare(
     mut cluster: Cluster,
     directives: Vec<Directive>,
     lists: Vec<(String, Vec<ConfigChange>)>,
 ) -> Vec<Action> {
-    let is_old_limit =
-        |directive: &Directive| matches!(directive, Directive::Limit(_)) && !directives.contains(directive);
+    let is_old_limit = |directive: &Directive| {
+        matches!(directive, Directive::Limit(_)) && !directives.contains(directive)
+    };
     let mut defaults: Vec<_> = cluster
         .directives
         .extract_if(.., is_old_limit)

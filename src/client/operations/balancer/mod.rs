@@ -1,4 +1,5 @@
-//! Drives the state machine of [`ottla_balancer`] through the Admin API of any Kafka cluster (decision 30).
+//! Drives the state machine of [`ottla_balancer`] through the Admin API of any Kafka cluster
+//! (decision 30).
 //!
 //! ```text
 //! Request::preview -> Preview::submit -> directives in the broker configs
@@ -6,8 +7,8 @@
 //!                    Driver::step:  observe -> Balancer::round -> execute -> Progress
 //! ```
 //!
-//! The unfenced Ottla broker with the lowest id runs the driver. A command runs it in a cluster without one, and while the
-//! stored requests cannot be trusted.
+//! The unfenced Ottla broker with the lowest id runs the driver. A command runs it in a cluster
+//! without one, and while the stored requests cannot be trusted.
 
 mod completion;
 mod controls;
@@ -29,7 +30,8 @@ pub use driver::{Driver, Role};
 pub use given_moves::{Targets, check_moved, start_throttled, throttle_warnings, throttled_stage};
 pub use observe::{Observation, directives, read_directives};
 pub use ottla_balancer::{
-    Blocked, BrokerBalance, BrokerState, Cause, Cluster, Load, Move, Plan, Reason, RunningMove, Status,
+    Blocked, BrokerBalance, BrokerState, Cause, Cluster, Load, Move, Plan, Reason, RunningMove,
+    Status,
 };
 pub use ottla_config::balancer::{Automation, Directive};
 pub use progress::{Progress, describe_blocked};
@@ -42,7 +44,8 @@ use ottla_client::{ApiError, ClientError};
 use tokio::task::JoinError;
 
 /// The ACLs that a driver needs, in the terms of `ottla acl`.
-pub const PERMISSIONS: &str = "alter and alter-configs on cluster; describe and alter-configs on all topics";
+pub const PERMISSIONS: &str =
+    "alter and alter-configs on cluster; describe and alter-configs on all topics";
 
 fn planner_failed(error: JoinError) -> ClientError {
     failure(

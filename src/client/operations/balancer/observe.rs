@@ -33,7 +33,8 @@ pub(super) const UNUSED_TOPIC: &str = "permission-check-of-the-balancer";
 
 type Reassignments = BTreeMap<TopicPartition, Reassignment>;
 
-/// The state of a cluster. It includes all changes that the controller had committed when the observation began.
+/// The state of a cluster. It includes all changes that the controller had committed when the
+/// observation began.
 pub struct Observation {
     pub cluster: Arc<Cluster>,
     /// Unfenced brokers whose figures are missing, with the error.
@@ -69,14 +70,18 @@ impl Observation {
     /// Observes the whole cluster, and retries until the API timeout expires.
     ///
     /// # Errors
-    /// Fails without an active controller, and if the principal may not describe the cluster, all topics or their configs.
+    /// Fails without an active controller, and if the principal may not describe the cluster, all
+    /// topics or their configs.
     pub async fn read(client: &Client) -> Result<Self, ClientError> {
         client.retry(|| Self::read_once(client)).await
     }
 
-    /// Like [`Self::read`], but omits the topics and the configs that the principal may not describe. A driver must not use it.
+    /// Like [`Self::read`], but omits the topics and the configs that the principal may not
+    /// describe. A driver must not use it.
     pub async fn read_permitted(client: &Client) -> Result<Self, ClientError> {
-        client.retry(|| Self::read_in(client, Scope::Permitted)).await
+        client
+            .retry(|| Self::read_in(client, Scope::Permitted))
+            .await
     }
 
     pub(super) async fn read_once(client: &Client) -> Result<Self, ClientError> {
@@ -132,7 +137,8 @@ impl Observation {
             unresponsive.extend(probes.unresponsive.remove_entry(&node.id));
             unidentified.extend((!probes.by_broker.contains_key(&node.id)).then_some(node.id));
         }
-        let activity = (probes.by_broker.values()).find_map(|probe| probe.report.as_ref()?.balancer.clone());
+        let activity =
+            (probes.by_broker.values()).find_map(|probe| probe.report.as_ref()?.balancer.clone());
         let remote_waits = probes.remote_waits(&cluster.topics);
         let cluster = spawn_blocking(move || {
             probes.add_figures(&mut cluster);
@@ -150,10 +156,11 @@ impl Observation {
         })
     }
 
-    /// Returns the broker that runs the built-in driver whenever there is work: the unfenced Ottla broker with the lowest id.
-    /// There is none while the requests may lack authorization.
+    /// Returns the broker that runs the built-in driver whenever there is work: the unfenced Ottla
+    /// broker with the lowest id. There is none while the requests may lack authorization.
     pub fn driver(&self) -> Option<i32> {
-        self.first_ottla_broker().filter(|_| self.distrust().is_none())
+        self.first_ottla_broker()
+            .filter(|_| self.distrust().is_none())
     }
 
     /// Returns the reason why [`Self::driver`] is `None`, as a clause.
@@ -162,7 +169,8 @@ impl Observation {
         distrust.unwrap_or("no Ottla broker is running").to_owned()
     }
 
-    /// Names the open requests if they may lack authorization. A command shows this before it executes them with its principal.
+    /// Names the open requests if they may lack authorization. A command shows this before it
+    /// executes them with its principal.
     pub fn request_warning(&self) -> Option<String> {
         let (why, directives) = (self.distrust()?, self.cluster.directives.iter());
         let requests = join(
@@ -170,7 +178,9 @@ impl Observation {
             "; ",
         );
         (!requests.is_empty()).then(|| {
-            format!("This command also executes these requests: {requests}. Check them, because {why}.")
+            format!(
+                "This command also executes these requests: {requests}. Check them, because {why}."
+            )
         })
     }
 
@@ -189,10 +199,15 @@ impl Observation {
         activity.is_some_and(|activity| activity.error.is_none() && activity.waiting.is_empty())
     }
 
-    /// Returns the names of the settings that are set but have no effect, because Apache Kafka's brokers hide their values.
+    /// Returns the names of the settings that are set but have no effect, because Apache Kafka's
+    /// brokers hide their values.
     pub fn hidden_settings(&self) -> Vec<&str> {
-        let settings = self.own_configs().filter(|name| Directive::parse(name).is_none());
-        settings.filter(|_| self.first_ottla_broker().is_none()).collect()
+        let settings = self
+            .own_configs()
+            .filter(|name| Directive::parse(name).is_none());
+        settings
+            .filter(|_| self.first_ottla_broker().is_none())
+            .collect()
     }
 
     /// Returns the names of the balancer's cluster-wide settings and directives.
@@ -214,7 +229,8 @@ impl Probes {
         visible.flat_map(|report| report.waits.clone()).collect()
     }
 
-    /// Finds out which brokers respond, and which of them are Ottla brokers. Returns a client that is pinned to the best one.
+    /// Finds out which brokers respond, and which of them are Ottla brokers. Returns a client that
+    /// is pinned to the best one.
     async fn identify(client: &Client) -> Result<(Client, Self), ClientError> {
         let patient = client.without_retries(SLOW_RESPONSE_WAIT_MAX);
         let client = client.without_retries(RESPONSE_WAIT_MAX);
@@ -229,7 +245,8 @@ impl Probes {
                     .for_each(|id| probe::keep_connecting(&client, *id));
             })?,
         };
-        let requests: Vec<_> = (cluster.nodes.keys().map(|id| probe::report(&client, *id))).collect();
+        let requests: Vec<_> =
+            (cluster.nodes.keys().map(|id| probe::report(&client, *id))).collect();
         let (mut probes, mut last_error) = (Self::default(), ClientError::NoController);
         for (&id, report) in cluster.nodes.keys().zip(join_all(requests).await) {
             match report {
@@ -248,10 +265,20 @@ impl Probes {
         Ok((patient.pinned_to(node.ok_or(last_error)?), probes))
     }
 
-    async fn read(&mut self, client: &Client, offset: i64, scope: Scope) -> Result<(), ClientError> {
+    async fn read(
+        &mut self,
+        client: &Client,
+        offset: i64,
+        scope: Scope,
+    ) -> Result<(), ClientError> {
         let mut requests = Vec::new();
         for (&id, probe) in &mut self.by_broker {
-            requests.push(async move { (id, probe.read(client, id, offset, scope == Scope::All).await) });
+            requests.push(async move {
+                (
+                    id,
+                    probe.read(client, id, offset, scope == Scope::All).await,
+                )
+            });
         }
         for (id, result) in join_all(requests).await {
             match result {
@@ -279,15 +306,19 @@ impl Probes {
     fn broker(&self, node: &Node, is_fenced: bool) -> (i32, Broker) {
         let probe = self.by_broker.get(&node.id);
         let configured = probe.map_or("", |probe| &probe.configured_dirs);
-        let dirs = probe.into_iter().flat_map(|probe| &probe.dirs).map(|dir| LogDir {
-            path: dir.log_dir.clone(),
-            configured_path: probe::configured_path(configured, &dir.log_dir).map(str::to_owned),
-            total_bytes: unsigned(dir.total_bytes),
-            usable_bytes: unsigned(dir.usable_bytes),
-            is_full: probe.is_some_and(|probe| probe.status.full_dirs.contains(&dir.log_dir)),
-            is_cordoned: dir.is_cordoned,
-            is_offline: dir.error_code != 0,
-        });
+        let dirs = probe
+            .into_iter()
+            .flat_map(|probe| &probe.dirs)
+            .map(|dir| LogDir {
+                path: dir.log_dir.clone(),
+                configured_path: probe::configured_path(configured, &dir.log_dir)
+                    .map(str::to_owned),
+                total_bytes: unsigned(dir.total_bytes),
+                usable_bytes: unsigned(dir.usable_bytes),
+                is_full: probe.is_some_and(|probe| probe.status.full_dirs.contains(&dir.log_dir)),
+                is_cordoned: dir.is_cordoned,
+                is_offline: dir.error_code != 0,
+            });
         let broker = Broker {
             rack: node.rack.clone(),
             is_fenced,
@@ -300,7 +331,8 @@ impl Probes {
         (node.id, broker)
     }
 
-    /// Adds the logs, the damage and the traffic to the partitions, and marks the replicas of missing brokers as offline.
+    /// Adds the logs, the damage and the traffic to the partitions, and marks the replicas of
+    /// missing brokers as offline.
     fn add_figures(&self, cluster: &mut Cluster) {
         let mut partitions: HashMap<(&str, i32), &mut Partition> = HashMap::new();
         for topic in &mut cluster.topics {
@@ -310,7 +342,8 @@ impl Probes {
                     replica.is_offline |= broker.is_none_or(|broker| broker.is_fenced);
                 }
                 // A report omits idle partitions.
-                let report = (partition.leader).and_then(|id| self.by_broker.get(&id)?.report.as_ref());
+                let report =
+                    (partition.leader).and_then(|id| self.by_broker.get(&id)?.report.as_ref());
                 partition.traffic = report
                     .filter(|report| report.has_traffic)
                     .map(|_| Traffic::default());
@@ -330,7 +363,8 @@ impl Probes {
                             size_bytes: unsigned(found.partition_size),
                         });
                         if found.is_future_key {
-                            // A move ends with the failure of its source, although the broker may keep the copy.
+                            // A move ends with the failure of its source, although the broker may
+                            // keep the copy.
                             replica.future_log = log.filter(|_| !replica.is_offline);
                         } else {
                             replica.log = log;
@@ -346,7 +380,8 @@ impl Probes {
             }
             for row in probe.report.iter().flat_map(|report| &report.traffic) {
                 if let Some(partition) = partitions.get_mut(&(&*row.topic, row.partition)) {
-                    // If the leader has just changed, the report of the previous one is the only one.
+                    // If the leader has just changed, the report of the previous one is the only
+                    // one.
                     partition.traffic = Some(Traffic {
                         produced_bytes_per_s: row.produced_bytes_per_s,
                         consumed_bytes_per_s: row.consumed_bytes_per_s,
@@ -357,7 +392,10 @@ impl Probes {
     }
 }
 
-fn replica_on<'a>(partition: Option<&'a mut &mut Partition>, broker: i32) -> Option<&'a mut Replica> {
+fn replica_on<'a>(
+    partition: Option<&'a mut &mut Partition>,
+    broker: i32,
+) -> Option<&'a mut Replica> {
     (partition?.replicas.iter_mut()).find(|replica| replica.broker == broker)
 }
 
@@ -373,7 +411,8 @@ pub async fn read_directives(client: &Client) -> Result<BTreeSet<Directive>, Cli
     }
 }
 
-/// Returns the directives among the cluster-wide defaults, without maintenance that has expired. A hidden expiry time never passes.
+/// Returns the directives among the cluster-wide defaults, without maintenance that has expired. A
+/// hidden expiry time never passes.
 pub fn directives(defaults: &BTreeMap<String, String>, now_ms: i64) -> BTreeSet<Directive> {
     let directives = defaults.iter().filter_map(|(name, value)| {
         let directive = Directive::parse(name)?;
@@ -384,13 +423,17 @@ pub fn directives(defaults: &BTreeMap<String, String>, now_ms: i64) -> BTreeSet<
     directives.collect()
 }
 
-/// Reads the topics with their reassignments. The metadata must already include the `earlier` reassignments.
+/// Reads the topics with their reassignments. The metadata must already include the `earlier`
+/// reassignments.
 async fn topics(source: &Client, mut earlier: Reassignments) -> Result<Vec<Topic>, ClientError> {
     for _ in 0..ATTEMPTS_MAX {
         let topics = source.all_topics().await?;
         let later = source.reassignments().await?;
         let combined = spawn_blocking(move || {
-            let combined: Option<Vec<_>> = topics.iter().map(|one| topic(one, &earlier, &later)).collect();
+            let combined: Option<Vec<_>> = topics
+                .iter()
+                .map(|one| topic(one, &earlier, &later))
+                .collect();
             combined.ok_or_else(|| earlier.into_iter().chain(later).collect())
         });
         match combined.await.map_err(planner_failed)? {
@@ -403,9 +446,13 @@ async fn topics(source: &Client, mut earlier: Reassignments) -> Result<Vec<Topic
     Err(failure(ErrorCode::RequestTimedOut, why))
 }
 
-/// Combines the metadata of a topic with the reassignments that the controller has listed before and after it was read.
-/// Returns `None` if the metadata lacks a reassignment.
-fn topic(topic: &ottla_client::Topic, earlier: &Reassignments, later: &Reassignments) -> Option<Topic> {
+/// Combines the metadata of a topic with the reassignments that the controller has listed before
+/// and after it was read. Returns `None` if the metadata lacks a reassignment.
+fn topic(
+    topic: &ottla_client::Topic,
+    earlier: &Reassignments,
+    later: &Reassignments,
+) -> Option<Topic> {
     let partitions = topic.named_partitions().map(|(name, partition)| {
         let agrees = |running: &&Reassignment| running.replicas == partition.replicas;
         let running = match later.get(&name) {
@@ -438,7 +485,11 @@ fn topic(topic: &ottla_client::Topic, earlier: &Reassignments, later: &Reassignm
 }
 
 /// Adds their configs to the topics, and removes the topics that have been deleted meanwhile.
-async fn add_configs(source: &Client, topics: &mut Vec<Topic>, scope: Scope) -> Result<(), ClientError> {
+async fn add_configs(
+    source: &Client,
+    topics: &mut Vec<Topic>,
+    scope: Scope,
+) -> Result<(), ClientError> {
     const KEYS: [&str; 3] = [MIN_ISR, THROTTLED_LEADERS, THROTTLED_FOLLOWERS];
     let mut deleted = BTreeSet::new();
     for batch in topics.chunks_mut(TOPICS_PER_REQUEST_MAX) {
@@ -468,8 +519,8 @@ async fn add_configs(source: &Client, topics: &mut Vec<Topic>, scope: Scope) -> 
     Ok(())
 }
 
-/// Fails if the principal may not describe one of these topics, which an earlier listing has lacked. If one exists, it may have
-/// been hidden until now, and the error is retriable.
+/// Fails if the principal may not describe one of these topics, which an earlier listing has
+/// lacked. If one exists, it may have been hidden until now, and the error is retriable.
 pub(super) async fn check_visible(client: &Client, names: &[&str]) -> Result<(), ClientError> {
     if names.is_empty() {
         return Ok(());
@@ -480,7 +531,8 @@ pub(super) async fn check_visible(client: &Client, names: &[&str]) -> Result<(),
         .iter()
         .any(|(_, topic)| topic.as_ref().is_err_and(|error| error.code == denied))
     {
-        let why = "the principal may not describe all topics, so the balancer would overlook replicas";
+        let why =
+            "the principal may not describe all topics, so the balancer would overlook replicas";
         return Err(failure(denied, why));
     }
     if results
@@ -530,7 +582,11 @@ mod tests {
             };
             topic(&metadata, earlier, later).map(|topic| topic.partitions[0].target_replicas())
         };
-        assert_eq!(target(&[1], &none, &listed), None, "started after the metadata");
+        assert_eq!(
+            target(&[1], &none, &listed),
+            None,
+            "started after the metadata"
+        );
         assert_eq!(target(&[2, 1], &none, &listed), Some(vec![2]));
         assert_eq!(
             target(&[2, 1], &listed, &none),
@@ -547,7 +603,8 @@ mod tests {
     #[test]
     fn maintenance_expires_only_if_its_time_is_visible() {
         let values = [(1, "1000"), (2, "1001"), (3, "")];
-        let defaults = values.map(|(id, value)| (Directive::Maintenance(id).to_string(), value.to_owned()));
+        let defaults =
+            values.map(|(id, value)| (Directive::Maintenance(id).to_string(), value.to_owned()));
         let remaining = [2, 3].map(Directive::Maintenance);
         assert_eq!(directives(&defaults.into(), 1000), remaining.into());
     }

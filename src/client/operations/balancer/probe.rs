@@ -48,14 +48,15 @@ pub(super) async fn report(client: &Client, broker: i32) -> Result<Option<Report
     Ok(report)
 }
 
-/// Connects to a broker in the background, for the next observation. A login that takes longer than [`RESPONSE_WAIT_MAX`] would
-/// otherwise never complete.
+/// Connects to a broker in the background, for the next observation. A login that takes longer than
+/// [`RESPONSE_WAIT_MAX`] would otherwise never complete.
 pub(super) fn keep_connecting(client: &Client, broker: i32) {
     let client = client.without_retries(SLOW_RESPONSE_WAIT_MAX);
     tokio::spawn(async move { client.api_versions(Some(broker)).await.is_ok() });
 }
 
-/// Returns the offset of the last committed metadata record, or -1 if the cluster has no KRaft quorum.
+/// Returns the offset of the last committed metadata record, or -1 if the cluster has no KRaft
+/// quorum.
 pub(super) async fn committed_offset(client: &Client) -> Result<i64, ClientError> {
     match client.describe_quorum().await {
         Ok(quorum) if quorum.high_watermark < 0 => Err(ClientError::NoController),
@@ -65,10 +66,20 @@ pub(super) async fn committed_offset(client: &Client) -> Result<i64, ClientError
     }
 }
 
-/// Waits until a broker has applied the metadata up to `offset`. Its finalized features epoch is the offset of its metadata.
-pub(super) async fn wait_for_metadata(client: &Client, broker: i32, offset: i64) -> Result<(), ClientError> {
+/// Waits until a broker has applied the metadata up to `offset`. Its finalized features epoch is
+/// the offset of its metadata.
+pub(super) async fn wait_for_metadata(
+    client: &Client,
+    broker: i32,
+    offset: i64,
+) -> Result<(), ClientError> {
     let deadline = Instant::now() + RESPONSE_WAIT_MAX;
-    while client.api_versions(Some(broker)).await?.finalized_features_epoch < offset {
+    while client
+        .api_versions(Some(broker))
+        .await?
+        .finalized_features_epoch
+        < offset
+    {
         if Instant::now() >= deadline {
             let why = format!("the metadata of broker {broker} is behind that of the controller");
             return Err(failure(ErrorCode::RequestTimedOut, &why));
@@ -78,7 +89,8 @@ pub(super) async fn wait_for_metadata(client: &Client, broker: i32, offset: i64)
     Ok(())
 }
 
-/// Returns the dynamic configs of a broker, or the cluster-wide defaults for `None`. Hidden values are empty.
+/// Returns the dynamic configs of a broker, or the cluster-wide defaults for `None`. Hidden values
+/// are empty.
 pub(super) async fn dynamic_configs(
     client: &Client,
     broker: Option<i32>,
@@ -88,12 +100,14 @@ pub(super) async fn dynamic_configs(
 }
 
 fn own_values(entries: Vec<ConfigEntry>, broker: Option<i32>) -> BTreeMap<String, String> {
-    let own = (entries.into_iter()).filter(|entry| broker.is_none() || entry.source == ConfigSource::Broker);
+    let own = (entries.into_iter())
+        .filter(|entry| broker.is_none() || entry.source == ConfigSource::Broker);
     own.map(|entry| (entry.name, entry.value.unwrap_or_default()))
         .collect()
 }
 
-/// Returns the entry of `log.dirs` for a path that DescribeLogDirs has reported. The entry may be relative.
+/// Returns the entry of `log.dirs` for a path that DescribeLogDirs has reported. The entry may be
+/// relative.
 pub(super) fn configured_path<'a>(log_dirs: &'a str, reported: &str) -> Option<&'a str> {
     let entries = log_dirs
         .split(',')
@@ -121,7 +135,8 @@ pub(super) fn broker_resource(broker: Option<i32>) -> ConfigResource {
 }
 
 impl Probe {
-    /// Reads the state of a broker as of `offset` or later. After an error, it keeps the previous responses.
+    /// Reads the state of a broker as of `offset` or later. After an error, it keeps the previous
+    /// responses.
     pub async fn read(
         &mut self,
         client: &Client,
@@ -131,7 +146,9 @@ impl Probe {
     ) -> Result<(), ClientError> {
         wait_for_metadata(client, broker, offset).await?;
         let entries = if with_configs {
-            client.describe_configs(&broker_resource(Some(broker))).await?
+            client
+                .describe_configs(&broker_resource(Some(broker)))
+                .await?
         } else {
             Vec::new()
         };

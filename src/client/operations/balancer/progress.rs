@@ -39,7 +39,8 @@ pub struct Progress {
     /// Whether the step has had the role to execute actions.
     #[serde(skip)]
     pub is_driving: bool,
-    /// False if the step has executed actions or postponed its round, so that the next step should follow soon.
+    /// False if the step has executed actions or postponed its round, so that the next step should
+    /// follow soon.
     #[serde(skip)]
     pub is_settled: bool,
     #[serde(skip)]
@@ -50,7 +51,10 @@ impl Progress {
     pub(super) fn new(observation: Observation, mut status: Status, is_driving: bool) -> Self {
         let activity = observation.activity.clone().filter(|_| !is_driving);
         if activity.is_some() {
-            status.plan.blocked.retain(|blocked| !needs_history(blocked));
+            status
+                .plan
+                .blocked
+                .retain(|blocked| !needs_history(blocked));
         }
         let (activity, cluster) = (activity.unwrap_or_default(), &observation.cluster);
         let throttles = cluster.brokers.iter().filter_map(|(id, broker)| {
@@ -67,7 +71,12 @@ impl Progress {
             driver: observation.driver(),
             driver_error: activity.error,
             is_paused: cluster.directives.contains(&Directive::Paused),
-            automation: cluster.settings.auto.iter().map(|kind| kind.name()).collect(),
+            automation: cluster
+                .settings
+                .auto
+                .iter()
+                .map(|kind| kind.name())
+                .collect(),
             requests: (cluster
                 .directives
                 .iter()
@@ -94,7 +103,8 @@ impl Progress {
     /// Returns the bytes that these moves still have to copy.
     pub fn remaining_bytes(&self) -> u64 {
         let running = self.status.running.iter().filter(|running| running.is_own);
-        let running = running.map(|running| running.total_bytes.saturating_sub(running.copied_bytes));
+        let running =
+            running.map(|running| running.total_bytes.saturating_sub(running.copied_bytes));
         running.fold(self.status.plan.copied_bytes, u64::saturating_add)
     }
 
@@ -102,19 +112,28 @@ impl Progress {
     pub fn obstacles(&self) -> Vec<String> {
         let blocked = self.status.plan.blocked.iter().map(describe_blocked);
         let unresponsive = self.unresponsive.iter();
-        let unresponsive = unresponsive.map(|(id, error)| format!("broker {id} does not respond: {error}"));
+        let unresponsive =
+            unresponsive.map(|(id, error)| format!("broker {id} does not respond: {error}"));
         let failure = self.driver_error.iter();
-        let failure = failure.map(|error| format!("the last round of the balancer failed: {error}"));
+        let failure =
+            failure.map(|error| format!("the last round of the balancer failed: {error}"));
         let all = blocked.chain(self.driver_obstacles.iter().cloned());
         // A new replica of a tiered topic copies nothing before it has read from the store.
         let followers = self.remote_waits.iter().filter(|wait| is_of_follower(wait));
         let followers = followers.map(|wait| wait.message.clone());
-        all.chain(followers).chain(unresponsive).chain(failure).collect()
+        all.chain(followers)
+            .chain(unresponsive)
+            .chain(failure)
+            .collect()
     }
 
-    /// Describes the waits of tiered storage that are not among the [`Self::obstacles`]. Moves copy the records that these keep on the disks.
+    /// Describes the waits of tiered storage that are not among the [`Self::obstacles`]. Moves copy
+    /// the records that these keep on the disks.
     pub fn remote_warnings(&self) -> impl Iterator<Item = &String> {
-        let others = self.remote_waits.iter().filter(|wait| !is_of_follower(wait));
+        let others = self
+            .remote_waits
+            .iter()
+            .filter(|wait| !is_of_follower(wait));
         others.map(|wait| &wait.message)
     }
 
@@ -122,7 +141,9 @@ impl Progress {
     pub fn deviation_percent(&self) -> f64 {
         let brokers = self.status.plan.brokers.iter();
         let active = brokers.filter(|broker| broker.state == BrokerState::Active);
-        active.fold(0.0, |max, broker| broker.before.deviation_percent.abs().max(max))
+        active.fold(0.0, |max, broker| {
+            broker.before.deviation_percent.abs().max(max)
+        })
     }
 
     /// Returns whether a built-in driver has work.
@@ -130,7 +151,8 @@ impl Progress {
         self.observation.activity.is_some()
     }
 
-    /// Describes the changes that [`Role::Stop`](super::Role::Stop) would make, each in the imperative.
+    /// Describes the changes that [`Role::Stop`](super::Role::Stop) would make, each in the
+    /// imperative.
     pub fn effects_of_stop(&self) -> Vec<String> {
         let requests = self.requests.iter();
         let requests = requests.map(|request| format!("cancel the request: {request}"));
@@ -171,7 +193,8 @@ impl Progress {
         self.status.is_idle && self.is_settled && !self.is_driver_active()
     }
 
-    /// Returns the part of the state that a built-in driver has to report, because other observers cannot derive it.
+    /// Returns the part of the state that a built-in driver has to report, because other observers
+    /// cannot derive it.
     pub fn activity(&self) -> BalancerActivity {
         let blocked = self.status.plan.blocked.iter();
         BalancerActivity {
@@ -219,7 +242,10 @@ pub(super) fn describe_request(cluster: &Cluster, directive: &Directive) -> Opti
         Directive::RelaxRacks(id) => format!("let the replicas of broker {id} share racks"),
         Directive::Replicas(id, factor) => {
             let topic = cluster.topics.iter().find(|topic| topic.id == *id)?;
-            format!("change the replication factor of {} to {factor}", topic.name)
+            format!(
+                "change the replication factor of {} to {factor}",
+                topic.name
+            )
         }
         _ => return None,
     })

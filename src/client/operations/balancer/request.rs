@@ -72,7 +72,8 @@ impl Request {
         }
     }
 
-    /// Plans the request without changing anything. Fails if it names a broker, log directory or topic that does not exist.
+    /// Plans the request without changing anything. Fails if it names a broker, log directory or
+    /// topic that does not exist.
     pub async fn preview(&self, cluster: &Cluster) -> Result<Preview, OperationError> {
         let mut added = Vec::new();
         for goal in &self.goals {
@@ -84,7 +85,12 @@ impl Request {
         }
         added.extend(self.rate_bytes_per_s.map(Directive::Limit));
         let is_replaced = |old: &&Directive| added.iter().any(|new| replaces(new, old));
-        let replaced: Vec<Directive> = cluster.directives.iter().filter(is_replaced).cloned().collect();
+        let replaced: Vec<Directive> = cluster
+            .directives
+            .iter()
+            .filter(is_replaced)
+            .cloned()
+            .collect();
         let warnings: Vec<String> = self
             .goals
             .iter()
@@ -94,11 +100,14 @@ impl Request {
         // The plan counts a running reassignment as complete.
         let has_own_work = |goal: &Goal| match goal {
             Goal::Drain(_) | Goal::DrainDir(..) => true,
-            Goal::ReplicationFactor { topic, factor } if !has_factor(cluster, topic, *factor) => true,
+            Goal::ReplicationFactor { topic, factor } if !has_factor(cluster, topic, *factor) => {
+                true
+            }
             _ => goal.is_requested(cluster),
         };
-        let is_idle =
-            replaced.is_empty() && !has_move_directives(cluster) && !self.goals.iter().any(has_own_work);
+        let is_idle = replaced.is_empty()
+            && !has_move_directives(cluster)
+            && !self.goals.iter().any(has_own_work);
         let (mut cluster, rate) = (cluster.clone(), self.rate_bytes_per_s);
         let preview = spawn_blocking(move || {
             let before = refused_partitions(&ottla_balancer::plan(&cluster));
@@ -133,7 +142,8 @@ impl Request {
     /// Returns the stage of the request after its submission.
     pub fn stage(&self, progress: &Progress) -> Stage {
         let (cluster, status) = (&*progress.observation.cluster, &progress.status);
-        let open: Vec<&Goal> = (self.goals.iter().filter(|goal| !goal.is_reached(progress))).collect();
+        let open: Vec<&Goal> =
+            (self.goals.iter().filter(|goal| !goal.is_reached(progress))).collect();
         let has_plan = !status.plan.moves.is_empty();
         // A built-in driver continues with other work, but a command has to complete it.
         if open.is_empty() && has_plan && progress.driver.is_some() {
@@ -148,9 +158,13 @@ impl Request {
         if open.iter().any(|goal| !goal.is_requested(cluster)) {
             return Stage::Cancelled;
         }
-        let is_own =
-            |one: &&Blocked| (open.iter()).any(|goal| goal.cause().is_none_or(|own| one.cause <= own));
-        match join(status.plan.refusals().filter(is_own).map(describe_blocked), "\n") {
+        let is_own = |one: &&Blocked| {
+            (open.iter()).any(|goal| goal.cause().is_none_or(|own| one.cause <= own))
+        };
+        match join(
+            status.plan.refusals().filter(is_own).map(describe_blocked),
+            "\n",
+        ) {
             obstacles if obstacles.is_empty() => Stage::Running,
             obstacles => Stage::Blocked(obstacles),
         }
@@ -169,13 +183,16 @@ fn refused_partitions(plan: &Plan) -> BTreeMap<Cause, usize> {
 fn replaces(new: &Directive, old: &Directive) -> bool {
     match (new, old) {
         (Directive::Limit(_), Directive::Limit(_)) => new != old,
-        (Directive::Replicas(topic, _), Directive::Replicas(other, _)) => topic == other && new != old,
+        (Directive::Replicas(topic, _), Directive::Replicas(other, _)) => {
+            topic == other && new != old
+        }
         (Directive::Drain(broker), Directive::Fill(other)) => broker == other,
         _ => false,
     }
 }
 
-/// Returns whether moves of the balancer are running, or their directives and throttles still exist.
+/// Returns whether moves of the balancer are running, or their directives and throttles still
+/// exist.
 fn has_move_directives(cluster: &Cluster) -> bool {
     let configs = cluster
         .brokers
@@ -187,7 +204,10 @@ fn has_move_directives(cluster: &Cluster) -> bool {
     let is_active = |directive: &Directive| match directive {
         Directive::Move(_) => true,
         // The directive of a fenced broker stays until the broker returns.
-        Directive::DirMove(_, id) => cluster.brokers.get(id).is_some_and(|broker| !broker.is_fenced),
+        Directive::DirMove(_, id) => cluster
+            .brokers
+            .get(id)
+            .is_some_and(|broker| !broker.is_fenced),
         _ => false,
     };
     cluster.directives.iter().any(is_active)
@@ -206,7 +226,8 @@ impl Preview {
         )))
     }
 
-    /// Stores the request in the cluster, unless [`Self::check`] fails. A request that already exists stays the same.
+    /// Stores the request in the cluster, unless [`Self::check`] fails. A request that already
+    /// exists stays the same.
     pub async fn submit(&self, client: &Client) -> Result<(), OperationError> {
         self.check()?;
         let mut changes: Vec<_> = self.replaced.iter().map(delete).collect();
@@ -241,7 +262,8 @@ impl Goal {
         (self.directive(cluster)).is_some_and(|directive| cluster.directives.contains(&directive))
     }
 
-    /// Returns whether a running broker still has the cordon that the balancer has set for this drain.
+    /// Returns whether a running broker still has the cordon that the balancer has set for this
+    /// drain.
     pub fn has_cordon(&self, cluster: &Cluster) -> bool {
         let (id, path) = match self {
             Self::Drain(id) => (id, "*"),
@@ -259,9 +281,13 @@ impl Goal {
             }
             _ => return false,
         };
-        let configs = cluster.brokers.get(id).and_then(|broker| broker.configs.as_ref());
-        configs
-            .is_some_and(|configs| configs.contains_key(&Directive::OwnsCordon(path.to_owned()).to_string()))
+        let configs = cluster
+            .brokers
+            .get(id)
+            .and_then(|broker| broker.configs.as_ref());
+        configs.is_some_and(|configs| {
+            configs.contains_key(&Directive::OwnsCordon(path.to_owned()).to_string())
+        })
     }
 
     /// Returns the cause of the moves, if the goal is only reached when all of them are complete.
@@ -278,7 +304,10 @@ impl Goal {
             return None;
         };
         (find_topic(cluster, topic).ok()?.min_isr == *factor).then(|| {
-            format!("With min.insync.replicas={factor}, each restart of one of its brokers interrupts the writes to {topic} with acks=all.")
+            format!(
+                "With min.insync.replicas={factor}, each restart of one of its brokers interrupts \
+                 the writes to {topic} with acks=all."
+            )
         })
     }
 
@@ -290,7 +319,9 @@ impl Goal {
                 invalid(format!("broker {id} is being decommissioned"))
             }
             Self::Fill(id) => running_broker(cluster, *id).map(drop),
-            Self::Drain(id) if cluster.brokers.contains_key(id) || has_replicas(cluster, *id) => Ok(()),
+            Self::Drain(id) if cluster.brokers.contains_key(id) || has_replicas(cluster, *id) => {
+                Ok(())
+            }
             Self::Drain(id) => invalid(format!(
                 "broker {id} is not registered and has no replicas. Registered brokers: {}",
                 join(cluster.brokers.keys(), ", ")
@@ -304,7 +335,8 @@ impl Goal {
                     join(dirs.iter().map(|dir| &dir.path), ", ")
                 )),
                 [_] => invalid(format!(
-                    "{path} is the only log directory of broker {id}. Decommission the broker instead"
+                    "{path} is the only log directory of broker {id}. Decommission the broker \
+                     instead"
                 )),
                 _ => Ok(()),
             },
@@ -323,7 +355,9 @@ impl Goal {
                 None => !has_replicas(cluster, *id) && !self.is_requested(cluster),
                 // A broker that does not respond will soon be fenced, and then unregistered.
                 Some(broker) => {
-                    !broker.is_fenced && broker.configs.is_some() && status.drained_brokers.contains(id)
+                    !broker.is_fenced
+                        && broker.configs.is_some()
+                        && status.drained_brokers.contains(id)
                 }
             },
             Self::DrainDir(id, path) => status.drained_dirs.contains(&(*id, path.clone())),
@@ -347,7 +381,12 @@ fn has_replicas(cluster: &Cluster, broker: i32) -> bool {
 }
 
 pub(super) fn running_broker(cluster: &Cluster, id: i32) -> Result<&Broker, OperationError> {
-    let running = || cluster.brokers.iter().filter(|(_, broker)| !broker.is_fenced);
+    let running = || {
+        cluster
+            .brokers
+            .iter()
+            .filter(|(_, broker)| !broker.is_fenced)
+    };
     let found = running().find_map(|(other, broker)| (*other == id).then_some(broker));
     found.ok_or_else(|| OperationError::BrokerNotRunning {
         id,
@@ -355,16 +394,20 @@ pub(super) fn running_broker(cluster: &Cluster, id: i32) -> Result<&Broker, Oper
     })
 }
 
-pub(super) fn find_topic<'a>(cluster: &'a Cluster, name: &str) -> Result<&'a Topic, OperationError> {
+pub(super) fn find_topic<'a>(
+    cluster: &'a Cluster,
+    name: &str,
+) -> Result<&'a Topic, OperationError> {
     let found = cluster.topics.iter().find(|topic| topic.name == name);
     found.ok_or_else(|| OperationError::UnknownTopic {
         name: name.to_owned(),
-        similar: nearest_key(name, cluster.topics.iter().map(|topic| topic.name.as_str())).map(str::to_owned),
+        similar: nearest_key(name, cluster.topics.iter().map(|topic| topic.name.as_str()))
+            .map(str::to_owned),
     })
 }
 
-/// Returns the cluster with an additional empty broker for each of `racks`. They have the next ids, and the log directories of the
-/// broker with the median capacity.
+/// Returns the cluster with an additional empty broker for each of `racks`. They have the next ids,
+/// and the log directories of the broker with the median capacity.
 pub fn with_new_brokers(cluster: &Cluster, racks: &[Option<String>]) -> Cluster {
     let mut models: Vec<&Broker> = cluster
         .brokers
@@ -379,22 +422,35 @@ pub fn with_new_brokers(cluster: &Cluster, racks: &[Option<String>]) -> Cluster 
             .sum::<u128>()
     });
     let model = models.get(models.len() / 2);
-    let dirs = model.into_iter().flat_map(|model| &model.dirs).map(|dir| LogDir {
-        path: dir.path.clone(),
-        total_bytes: dir.total_bytes,
-        usable_bytes: dir.total_bytes,
-        ..LogDir::default()
-    });
+    let dirs = model
+        .into_iter()
+        .flat_map(|model| &model.dirs)
+        .map(|dir| LogDir {
+            path: dir.path.clone(),
+            total_bytes: dir.total_bytes,
+            usable_bytes: dir.total_bytes,
+            ..LogDir::default()
+        });
     let new = Broker {
         is_ottla: model.is_some_and(|model| model.is_ottla),
         dirs: dirs.collect(),
         configs: Some(BTreeMap::new()),
         ..Broker::default()
     };
-    let first_id = cluster.brokers.keys().last().map_or(0, |id| id.saturating_add(1));
+    let first_id = cluster
+        .brokers
+        .keys()
+        .last()
+        .map_or(0, |id| id.saturating_add(1));
     let mut cluster = cluster.clone();
     for (id, rack) in (first_id..i32::MAX).zip(racks.iter().cloned()) {
-        cluster.brokers.insert(id, Broker { rack, ..new.clone() });
+        cluster.brokers.insert(
+            id,
+            Broker {
+                rack,
+                ..new.clone()
+            },
+        );
     }
     cluster
 }

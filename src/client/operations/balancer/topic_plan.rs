@@ -10,10 +10,11 @@ use super::request::{find_topic, running_broker};
 use super::{Cluster, Goal, Observation, Plan, Request};
 use crate::OperationError;
 
-/// Plans an even distribution of the topics `names` over the brokers `to`. With a `factor`, it only adds and removes replicas.
+/// Plans an even distribution of the topics `names` over the brokers `to`. With a `factor`, it only
+/// adds and removes replicas.
 ///
-/// An empty `names` selects all topics that the principal may describe. An empty `to` selects all running brokers that are not
-/// being decommissioned.
+/// An empty `names` selects all topics that the principal may describe. An empty `to` selects all
+/// running brokers that are not being decommissioned.
 pub async fn plan_topics(
     client: &Client,
     names: &[String],
@@ -29,10 +30,15 @@ pub async fn plan_topics(
     }
     select_topics(&mut cluster, names);
     let partitions = cluster.topics.iter().flat_map(|topic| &topic.partitions);
-    let mut omitted: BTreeSet<i32> = partitions.flat_map(|partition| partition.brokers()).collect();
+    let mut omitted: BTreeSet<i32> = partitions
+        .flat_map(|partition| partition.brokers())
+        .collect();
     omitted.extend(cluster.brokers.keys());
     omitted.retain(|id| match to {
-        [] => running_broker(&cluster, *id).is_err() || cluster.directives.contains(&Directive::Drain(*id)),
+        [] => {
+            running_broker(&cluster, *id).is_err()
+                || cluster.directives.contains(&Directive::Drain(*id))
+        }
         _ => !to.contains(id),
     });
     cluster
@@ -65,7 +71,11 @@ pub async fn plan_topics(
 fn select_topics(cluster: &mut Cluster, names: &[String]) {
     let is_other = |name: &String| !names.is_empty() && !names.contains(name);
     for topic in cluster.topics.extract_if(.., |topic| is_other(&topic.name)) {
-        for replica in topic.partitions.iter().flat_map(|partition| &partition.replicas) {
+        for replica in topic
+            .partitions
+            .iter()
+            .flat_map(|partition| &partition.replicas)
+        {
             if let Some(broker) = cluster.brokers.get_mut(&replica.broker) {
                 broker.replicas_max = broker.replicas_max.map(|max| max.saturating_sub(1));
             }

@@ -1,7 +1,8 @@
 //! Decides whether the stored requests come from principals that may make them (decision 30).
 //!
-//! A request needs Alter on the cluster, but Apache Kafka's controller stores any broker config for AlterConfigs. The current ACLs
-//! prove nothing about the author of a request, because they may have changed since.
+//! A request needs Alter on the cluster, but Apache Kafka's controller stores any broker config for
+//! AlterConfigs. The current ACLs prove nothing about the author of a request, because they may
+//! have changed since.
 
 use ottla_balancer::Cluster;
 use ottla_base::ErrorCode;
@@ -20,7 +21,8 @@ pub(super) enum Enforcement {
     Enforced { epoch: i32 },
     /// Apache Kafka's controller is active.
     Missing,
-    /// The principal lacks Alter or AlterConfigs on the cluster, so it can neither test the controller nor execute moves.
+    /// The principal lacks Alter or AlterConfigs on the cluster, so it can neither test the
+    /// controller nor execute moves.
     Unknown,
 }
 
@@ -30,7 +32,8 @@ impl Enforcement {
         if !has_authorizer(client).await? {
             return Ok(Self::NotNeeded);
         }
-        // Without these permissions, each call of `is_enforced` would add a denial to the authorizer log.
+        // Without these permissions, each call of `is_enforced` would add a denial to the
+        // authorizer log.
         if !client
             .may_on_cluster(&[Operation::Alter, Operation::AlterConfigs])
             .await?
@@ -45,7 +48,8 @@ impl Enforcement {
         })
     }
 
-    /// Fails with a retriable error if another controller may have stored requests since [`Self::read`].
+    /// Fails with a retriable error if another controller may have stored requests since
+    /// [`Self::read`].
     pub async fn verify(self, client: &Client) -> Result<(), ClientError> {
         match self {
             Self::Enforced { epoch } if client.describe_quorum().await?.leader_epoch != epoch => {
@@ -59,15 +63,18 @@ impl Enforcement {
     pub fn distrust(self, cluster: &Cluster) -> Option<&'static str> {
         if self == Self::Missing {
             return Some(
-                "the active controller is Apache Kafka, which stores requests without checking for Alter on the cluster",
+                "the active controller is Apache Kafka, which stores requests without checking \
+                 for Alter on the cluster",
             );
         }
-        is_unconfirmed(cluster)
-            .then_some("the requests from the time of Apache Kafka's controller need `ottla balance confirm`")
+        is_unconfirmed(cluster).then_some(
+            "the requests from the time of Apache Kafka's controller need `ottla balance confirm`",
+        )
     }
 }
 
-/// Returns whether Ottla's controller has found requests or automation that Apache Kafka's controller may have stored.
+/// Returns whether Ottla's controller has found requests or automation that Apache Kafka's
+/// controller may have stored.
 pub fn is_unconfirmed(cluster: &Cluster) -> bool {
     cluster.directives.contains(&Directive::Unconfirmed)
         && cluster.defaults.keys().any(|name| needs_confirmation(name))

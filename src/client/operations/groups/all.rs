@@ -1,4 +1,5 @@
-//! All groups of a cluster with their lag. The number of requests does not depend on the number of groups or topics.
+//! All groups of a cluster with their lag. The number of requests does not depend on the number of
+//! groups or topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,10 +24,11 @@ pub struct Overview {
     pub groups: Vec<GroupView>,
     /// Groups that a coordinator lists but does not describe.
     pub failed_groups: Vec<FailedGroup>,
-    /// The groups that these brokers coordinate may be missing, and the lag in the partitions that they lead is unknown.
+    /// The groups that these brokers coordinate may be missing, and the lag in the partitions that
+    /// they lead is unknown.
     pub failed_brokers: Vec<FailedBroker>,
-    /// Partitions of `__consumer_offsets` without a leader, whose groups are missing. `None` if the topic does not exist
-    /// yet, or the user may not describe it.
+    /// Partitions of `__consumer_offsets` without a leader, whose groups are missing. `None` if the
+    /// topic does not exist yet, or the user may not describe it.
     pub offline_offsets_partitions: Option<usize>,
 }
 
@@ -57,22 +59,24 @@ pub struct Scope<'a> {
 
 /// Describes the groups of all types like [`describe`](super::describe).
 ///
-/// Each broker has `limit` to return its groups, and `limit` again to return its end offsets. Fails only if no broker
-/// returns the cluster metadata.
+/// Each broker has `limit` to return its groups, and `limit` again to return its end offsets. Fails
+/// only if no broker returns the cluster metadata.
 pub async fn overview(client: &Client, limit: Duration) -> Result<Overview, ClientError> {
     let all = Scope {
         group: &|_| true,
         reads: None,
         may_describe: &|_| true,
     };
-    let (overview, topics) = tokio::try_join!(overview_of(client, all, limit), client.all_topics())?;
+    let (overview, topics) =
+        tokio::try_join!(overview_of(client, all, limit), client.all_topics())?;
     Ok(Overview {
         offline_offsets_partitions: offline_offsets_partitions(&topics),
         ..overview
     })
 }
 
-/// Like [`overview`], for some groups. Requests only their topics, and therefore does not set `offline_offsets_partitions`.
+/// Like [`overview`], for some groups. Requests only their topics, and therefore does not set
+/// `offline_offsets_partitions`.
 pub async fn overview_of(
     client: &Client,
     scope: Scope<'_>,
@@ -86,7 +90,8 @@ pub async fn overview_of(
         requests.push(async move { (node.id, request.await) });
     }
     let (by_id, mut failed) = merge(join_all(requests).await, |group| &group.listed.id);
-    let (mut described, mut failed_groups, mut partitions) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let (mut described, mut failed_groups, mut partitions) =
+        (Vec::new(), Vec::new(), BTreeSet::new());
     for group in by_id.into_values() {
         let visible = group.details.and_then(|(mut group, mut offsets)| {
             hide_topics(&mut group, &mut offsets, scope.may_describe).map(|()| (group, offsets))
@@ -123,8 +128,12 @@ pub async fn overview_of(
     })
 }
 
-/// Lists the groups of the brokers that respond within `limit`, in order of their ids. Also returns the other brokers.
-pub async fn list_responding(client: &Client, limit: Duration) -> (Vec<ListedGroup>, Vec<FailedBroker>) {
+/// Lists the groups of the brokers that respond within `limit`, in order of their ids. Also returns
+/// the other brokers.
+pub async fn list_responding(
+    client: &Client,
+    limit: Duration,
+) -> (Vec<ListedGroup>, Vec<FailedBroker>) {
     let (cluster, deadline) = (client.current_cluster().await, Instant::now() + limit);
     let mut requests = Vec::new();
     for &id in cluster.nodes.keys() {
@@ -137,7 +146,8 @@ pub async fn list_responding(client: &Client, limit: Duration) -> (Vec<ListedGro
     )
 }
 
-/// Merges the responses of the brokers by group id. Two brokers can list the same group if its coordinator has just changed.
+/// Merges the responses of the brokers by group id. Two brokers can list the same group if its
+/// coordinator has just changed.
 fn merge<G>(
     responses: Vec<(i32, Result<Vec<G>, ApiError>)>,
     id: fn(&G) -> &String,

@@ -22,8 +22,8 @@ pub(super) fn explanation(group: &GroupView, diagnosis: &Diagnosis) -> String {
             transaction,
         } => {
             let (name, offset) = (transaction_text(transaction), transaction.first_offset);
-            let is_hanging =
-                matches!(diagnosis.verdict, Verdict::Blocked { .. }) && transaction.is_ongoing == Some(false);
+            let is_hanging = matches!(diagnosis.verdict, Verdict::Blocked { .. })
+                && transaction.is_ongoing == Some(false);
             let end = if is_hanging {
                 ", which is not ongoing for any transactional id that you may describe"
             } else {
@@ -51,7 +51,9 @@ pub(super) fn explanation(group: &GroupView, diagnosis: &Diagnosis) -> String {
         ),
         Verdict::Reading { uncommitted_ms } | Verdict::NotCommitting { uncommitted_ms } => {
             let time = duration_text(*uncommitted_ms);
-            format!("The consumers fetch new records, and have not committed them for at least {time}")
+            format!(
+                "The consumers fetch new records, and have not committed them for at least {time}"
+            )
         }
         Verdict::Skewed {
             topic,
@@ -85,7 +87,8 @@ fn stuck_text(position: &str, stalled_ms: i64, partitions: usize, cause: StallCa
     let evidence = match cause {
         StallCause::Refetching => {
             return format!(
-                "A consumer fetches {position} repeatedly. It may fail on this record or on a later one"
+                "A consumer fetches {position} repeatedly. It may fail on this record or on a \
+                 later one"
             );
         }
         StallCause::NotCommitting => ". Its consumers still fetch, but usually commit much sooner",
@@ -94,7 +97,10 @@ fn stuck_text(position: &str, stalled_ms: i64, partitions: usize, cause: StallCa
     };
     let others = match partitions.saturating_sub(1) {
         0 => String::new(),
-        others => format!(", and is also stuck in {}", count(others, "other partition")),
+        others => format!(
+            ", and is also stuck in {}",
+            count(others, "other partition")
+        ),
     };
     let time = duration_text(stalled_ms);
     format!("The group has been at {position} for at least {time}{others}{evidence}")
@@ -112,7 +118,9 @@ fn lag_text(group: &GroupView) -> String {
     let (known, all) = (known.count(), group.partitions.len());
     let mut text = match lag {
         0 => "no unread records".to_owned(),
-        _ if group.has_compacted_lag() => format!("a lag of up to {}", count(lag as usize, "record")),
+        _ if group.has_compacted_lag() => {
+            format!("a lag of up to {}", count(lag as usize, "record"))
+        }
         _ => format!("a lag of {}", count(lag as usize, "record")),
     };
     if let Some(time_lag_ms) = group.time_lag_ms.filter(|_| lag > 0) {
@@ -128,7 +136,10 @@ fn rebalances_text(rebalances: Option<&Rebalances>) -> String {
     let Some(recent) = rebalances.filter(|recent| recent.count > 0) else {
         return "The group is assigning partitions to its members".to_owned();
     };
-    let (number, period) = (count(recent.count, "rebalance"), duration_text(recent.period_ms));
+    let (number, period) = (
+        count(recent.count, "rebalance"),
+        duration_text(recent.period_ms),
+    );
     let mut text = format!("The group has had {number} in {period}");
     if let Some(reason) = &recent.last_reason {
         text += &format!(" (last reason: {reason})");
@@ -145,7 +156,11 @@ fn transaction_text(transaction: &OpenTransaction) -> String {
 }
 
 fn unknown_text(group: &GroupView) -> String {
-    if let Some(partition) = group.partitions.iter().find(|partition| is_past_end(partition)) {
+    if let Some(partition) = group
+        .partitions
+        .iter()
+        .find(|partition| is_past_end(partition))
+    {
         return format!(
             "The committed offset of {} is after the log end",
             partition.name()

@@ -8,11 +8,14 @@ use ottla_base::TopicPartition;
 use super::verdict::CURRENT_MS;
 use super::{PartitionView, Rebalances, Throttle, Trend};
 
-/// Number of commits from which their interval is known. The start of a consumer and each rebalance cause an early one.
+/// Number of commits from which their interval is known. The start of a consumer and each rebalance
+/// cause an early one.
 const COMMITS_MIN: usize = 4;
-/// With longer gaps between commits, the rates of the last minute mostly show when the group has committed.
+/// With longer gaps between commits, the rates of the last minute mostly show when the group has
+/// committed.
 const FREQUENT_MS: i64 = 25_000;
-/// A longer wait counts in full only if it has occurred twice, because a single one may have been a hang.
+/// A longer wait counts in full only if it has occurred twice, because a single one may have been a
+/// hang.
 const SINGLE_WAIT_MAX_MS: i64 = 300_000;
 
 #[derive(Clone, Debug, Default)]
@@ -20,9 +23,11 @@ pub struct BrokerFacts {
     pub rebalances: Option<Rebalances>,
     /// Set if the brokers currently throttle a member.
     pub throttle: Option<Throttle>,
-    /// The latest commits, the oldest first. `None` if the coordinator has not reported its observations.
+    /// The latest commits, the oldest first. `None` if the coordinator has not reported its
+    /// observations.
     pub commits: Option<Vec<Commit>>,
-    /// The topics that the consumers have recently fetched from, each with the largest distance from the log end.
+    /// The topics that the consumers have recently fetched from, each with the largest distance
+    /// from the log end.
     pub fetch_lags: HashMap<String, u64>,
     /// Whether a topic without an entry in `fetch_lags` is known not to be fetched.
     pub has_all_fetches: bool,
@@ -41,7 +46,8 @@ impl BrokerFacts {
         longest_ms.max(waits_ms.pop().unwrap_or(0))
     }
 
-    /// Returns whether the coordinator observes the group, but does not know its commit interval yet.
+    /// Returns whether the coordinator observes the group, but does not know its commit interval
+    /// yet.
     pub(super) fn is_learning(&self) -> bool {
         self.commits
             .as_ref()
@@ -77,14 +83,19 @@ impl BrokerFacts {
         let earlier = commits.iter().rev().map(|commit| commit.sums);
         let first = earlier
             .take_while(|sums| {
-                sums.partitions == last.partitions && sums.committed <= last.committed && sums.end <= last.end
+                sums.partitions == last.partitions
+                    && sums.committed <= last.committed
+                    && sums.end <= last.end
             })
             .last()?;
-        let period_ms =
-            Some(last.time_ms.saturating_sub(first.time_ms)).filter(|period_ms| *period_ms >= CURRENT_MS)?;
-        let rate = |now: i64, then: i64| now.saturating_sub(then) as f64 * 1000.0 / period_ms as f64;
-        let (written_per_second, read_per_second) =
-            (rate(last.end, first.end), rate(last.committed, first.committed));
+        let period_ms = Some(last.time_ms.saturating_sub(first.time_ms))
+            .filter(|period_ms| *period_ms >= CURRENT_MS)?;
+        let rate =
+            |now: i64, then: i64| now.saturating_sub(then) as f64 * 1000.0 / period_ms as f64;
+        let (written_per_second, read_per_second) = (
+            rate(last.end, first.end),
+            rate(last.committed, first.committed),
+        );
         // The lag in a sample includes the writes since the commit.
         let noise = written_per_second * CURRENT_MS as f64 / period_ms as f64;
         let change = written_per_second - read_per_second;

@@ -1,4 +1,5 @@
-//! Requests to the leaders of partitions. A leader that does not respond fails only its own partitions.
+//! Requests to the leaders of partitions. A leader that does not respond fails only its own
+//! partitions.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
@@ -19,7 +20,8 @@ pub(super) struct End {
 
 pub(super) type Ends = HashMap<TopicPartition, End>;
 
-/// Waits for a request until `deadline`. The error can be cloned for each partition that the request was for.
+/// Waits for a request until `deadline`. The error can be cloned for each partition that the
+/// request was for.
 pub(super) async fn until<T>(
     deadline: Instant,
     request: impl Future<Output = Result<T, ClientError>>,
@@ -75,8 +77,8 @@ fn no_offset() -> ApiError {
     )
 }
 
-/// Returns the ends of the partitions, with one request per leader. Skips the brokers in `failed`, and adds those that
-/// fail now.
+/// Returns the ends of the partitions, with one request per leader. Skips the brokers in `failed`,
+/// and adds those that fail now.
 pub(super) async fn ends(
     client: &Client,
     topics: &[Topic],
@@ -94,7 +96,8 @@ pub(super) async fn ends(
                 Some(error) => Err(error),
                 None => {
                     let isolation = Isolation::ReadUncommitted;
-                    let request = offsets_on(client, leader, &partitions, OffsetSpec::Latest, isolation);
+                    let request =
+                        offsets_on(client, leader, &partitions, OffsetSpec::Latest, isolation);
                     until(deadline, request).await
                 }
             };
@@ -141,7 +144,13 @@ fn group_by_leader(
             ),
         };
         let offset = Err(ApiError::new(code, Some(reason)));
-        without_leader.insert(partition, End { leader: None, offset });
+        without_leader.insert(
+            partition,
+            End {
+                leader: None,
+                offset,
+            },
+        );
     }
     (by_leader, without_leader)
 }

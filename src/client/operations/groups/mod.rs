@@ -24,7 +24,9 @@ mod workload_tests;
 use std::time::Duration;
 
 use ottla_base::ErrorCode;
-use ottla_client::{Client, ClientError, CommittedOffsets, Group, GroupKind, GroupState, OffsetAndEpoch};
+use ottla_client::{
+    Client, ClientError, CommittedOffsets, Group, GroupKind, GroupState, OffsetAndEpoch,
+};
 use serde::Serialize;
 
 use crate::OperationError;
@@ -35,7 +37,9 @@ pub use observations::Observations;
 pub use samples::{Offsets, Sample, Trend};
 pub use time_lag::add_time_lag;
 pub use verdict::{Diagnosis, Rebalances, StallCause, Throttle, Verdict, diagnose};
-pub use view::{Expiry, GroupView, MemberView, OpenTransaction, PartitionView, describe, describe_visible};
+pub use view::{
+    Expiry, GroupView, MemberView, OpenTransaction, PartitionView, describe, describe_visible,
+};
 
 /// Default time for a broker to respond, after which its part of a result is reported as unknown.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -71,7 +75,8 @@ pub async fn list(
     let groups = client.list_groups().await?.into_iter().filter(|group| {
         // Brokers that do not report the type only have classic groups.
         let found = group.kind.unwrap_or(GroupKind::Classic);
-        kind.is_none_or(|expected| found == expected) && state.is_none_or(|state| group.state == Some(state))
+        kind.is_none_or(|expected| found == expected)
+            && state.is_none_or(|state| group.state == Some(state))
     });
     Ok(groups.map(ListedGroup::from).collect())
 }
@@ -87,7 +92,8 @@ pub async fn find(client: &Client, id: &str) -> Result<Group, OperationError> {
         Some(Err(error)) if error.code != ErrorCode::GroupIdNotFound => return Err(error.into()),
         _ => {}
     }
-    // Other errors are ignored, because brokers without support for share groups or streams groups reject these requests.
+    // Other errors are ignored, because brokers without support for share groups or streams groups
+    // reject these requests.
     let denied = ErrorCode::TopicAuthorizationFailed;
     match client
         .describe_share_groups(&[id])
@@ -118,7 +124,11 @@ pub fn check_empty(group: &Group) -> Result<(), OperationError> {
 }
 
 /// Returns the committed offsets of a group, or the start offsets of a share group.
-pub async fn offsets(client: &Client, group: &str, is_share: bool) -> Result<CommittedOffsets, ClientError> {
+pub async fn offsets(
+    client: &Client,
+    group: &str,
+    is_share: bool,
+) -> Result<CommittedOffsets, ClientError> {
     if !is_share {
         return client.group_offsets(group).await;
     }

@@ -1,19 +1,23 @@
-//! The observations of Ottla's brokers about groups. With them, a verdict needs no samples of its own.
+//! The observations of Ottla's brokers about groups. With them, a verdict needs no samples of its
+//! own.
 
 use std::collections::HashMap;
 
-use ottla_activity::{Application, Cause, GroupProgress, Query, Rebalance, Refusal, Stall, application_id};
+use ottla_activity::{
+    Application, Cause, GroupProgress, Query, Rebalance, Refusal, Stall, application_id,
+};
 use ottla_base::TopicPartition;
 
 use super::{
-    BrokerFacts, Diagnosis, GroupView, MemberView, Offsets, PartitionView, Rebalances, Sample, Throttle,
-    diagnose,
+    BrokerFacts, Diagnosis, GroupView, MemberView, Offsets, PartitionView, Rebalances, Sample,
+    Throttle, diagnose,
 };
 use crate::clients::ClusterActivity;
 
 /// Period in which rebalances count for the verdict.
 const REBALANCES_PERIOD_MS: i64 = 300_000;
-/// Rebalances within this time count as one, because the members of an application start and stop together.
+/// Rebalances within this time count as one, because the members of an application start and stop
+/// together.
 const BURST_MS: i64 = 10_000;
 /// A client counts as throttled for this long after its last delayed request.
 const THROTTLED_MS: i64 = 60_000;
@@ -61,7 +65,9 @@ impl From<ClusterActivity> for Observations {
         // After a change of the coordinator, the newer samples replace the older ones.
         activity.progress.sort_by_key(GroupProgress::sampled_ms);
         for progress in activity.progress {
-            observations.progress.insert(progress.group.clone(), progress);
+            observations
+                .progress
+                .insert(progress.group.clone(), progress);
         }
         for rebalance in activity.rebalances {
             let of_group = observations.rebalances.entry(rebalance.group.clone());
@@ -94,11 +100,14 @@ impl Observations {
     /// Returns the lag of the last 10 minutes, the oldest first. Only groups with members have it.
     pub fn recent_lags(&self, group: &str) -> Vec<i64> {
         let progress = self.progress.get(group).into_iter();
-        progress.flat_map(|progress| &progress.lags).copied().collect()
+        progress
+            .flat_map(|progress| &progress.lags)
+            .copied()
+            .collect()
     }
 
-    /// Sets `stalled_ms` of the partitions, and returns the verdict as [`diagnose`] does. Uses the samples of the coordinator
-    /// if `own_samples` is empty.
+    /// Sets `stalled_ms` of the partitions, and returns the verdict as [`diagnose`] does. Uses the
+    /// samples of the coordinator if `own_samples` is empty.
     pub fn diagnose(&self, group: &mut GroupView, own_samples: &[Sample]) -> Diagnosis {
         let progress = self.progress.get(&group.group);
         let stalls = progress.into_iter().flat_map(|progress| &progress.stalls);
@@ -106,8 +115,8 @@ impl Observations {
             .map(|stall| ((stall.topic.as_str(), stall.partition), stall))
             .collect();
         // Coordinators do not sample share groups.
-        let is_observed =
-            progress.is_some() || (self.brokers.contains(&group.coordinator_id) && group.r#type != "share");
+        let is_observed = progress.is_some()
+            || (self.brokers.contains(&group.coordinator_id) && group.r#type != "share");
         let commits = progress.into_iter().flat_map(|progress| &progress.commits);
         let mut facts = BrokerFacts {
             rebalances: self.recent_rebalances(group),
@@ -118,7 +127,8 @@ impl Observations {
         self.add_fetches(group, &mut facts);
         for partition in &mut group.partitions {
             let stall = stalls.get(&(partition.topic.as_str(), partition.partition));
-            partition.stalled_ms = stall.and_then(|stall| stalled_ms(stall, partition, group.time_ms));
+            partition.stalled_ms =
+                stall.and_then(|stall| stalled_ms(stall, partition, group.time_ms));
             // The time behind a transaction that has ended is no stall of the consumer.
             if partition.open_transaction.is_none()
                 && let Some(until_ms) = stall.and_then(|stall| held_until_ms(stall, partition))
@@ -136,9 +146,14 @@ impl Observations {
         }
     }
 
-    /// Adds the fetches of the group's applications. A Fetch request names no group, so the client id must connect them.
+    /// Adds the fetches of the group's applications. A Fetch request names no group, so the client
+    /// id must connect them.
     fn add_fetches(&self, group: &GroupView, facts: &mut BrokerFacts) {
-        let indexes = self.applications_by_group.get(&group.group).into_iter().flatten();
+        let indexes = self
+            .applications_by_group
+            .get(&group.group)
+            .into_iter()
+            .flatten();
         for application in indexes.filter_map(|index| self.applications.get(*index)) {
             // The fetches of a shared client id, such as `rdkafka`, may belong to another group.
             let Some(id) = application
@@ -165,10 +180,15 @@ impl Observations {
                     let known = facts.fetch_lags.entry(topic.clone()).or_default();
                     *known = lag.max(*known);
                 }
-                for refetch in reads.refetches.iter().filter(|_| !OWN_CLIENT_IDS.contains(&id)) {
-                    facts
-                        .refetches
-                        .insert(TopicPartition::new(topic.as_str(), refetch.partition), *refetch);
+                for refetch in reads
+                    .refetches
+                    .iter()
+                    .filter(|_| !OWN_CLIENT_IDS.contains(&id))
+                {
+                    facts.refetches.insert(
+                        TopicPartition::new(topic.as_str(), refetch.partition),
+                        *refetch,
+                    );
                 }
             }
         }
@@ -179,7 +199,9 @@ impl Observations {
         let ages_ms = all
             .iter()
             .map(|rebalance| group.time_ms.saturating_sub(rebalance.time_ms));
-        let mut ages_ms: Vec<i64> = ages_ms.filter(|age_ms| *age_ms <= REBALANCES_PERIOD_MS).collect();
+        let mut ages_ms: Vec<i64> = ages_ms
+            .filter(|age_ms| *age_ms <= REBALANCES_PERIOD_MS)
+            .collect();
         ages_ms.dedup_by(|older, newer| older.saturating_sub(*newer) < BURST_MS);
         Some(Rebalances {
             count: ages_ms.len(),
@@ -224,7 +246,10 @@ fn stalled_ms(stall: &Stall, partition: &PartitionView, now_ms: i64) -> Option<i
 fn held_until_ms(stall: &Stall, partition: &PartitionView) -> Option<i64> {
     let offset = partition.offset.filter(|offset| *offset == stall.offset)?;
     let first_unread = partition.first_unread.unwrap_or(offset.saturating_add(1));
-    let holds = stall.holds.iter().filter(|hold| hold.offset <= first_unread);
+    let holds = stall
+        .holds
+        .iter()
+        .filter(|hold| hold.offset <= first_unread);
     holds.map(|hold| hold.until_ms).max()
 }
 
@@ -250,7 +275,8 @@ mod tests {
 
     const NOW_MS: i64 = 1_000_000;
 
-    /// Returns the verdict of a group that is stuck at offset 5 of one partition since `since_s`, and current in another.
+    /// Returns the verdict of a group that is stuck at offset 5 of one partition since `since_s`,
+    /// and current in another.
     fn verdict(since_s: i64, mut activity: ClusterActivity) -> String {
         let positions = |time_s: i64| {
             [(0, 5, 50), (1, time_s, time_s)].map(|(partition, offset, end)| Position {
@@ -286,7 +312,9 @@ mod tests {
             partitions: partitions.into(),
             ..GroupView::default()
         };
-        Observations::from(activity).diagnose(&mut group, &[]).explanation
+        Observations::from(activity)
+            .diagnose(&mut group, &[])
+            .explanation
     }
 
     const STUCK: &str = "The group has been at offset 5 of t-0 for at least 10 min.";

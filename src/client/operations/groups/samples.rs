@@ -7,7 +7,8 @@ use serde::Serialize;
 
 use super::{GroupView, PartitionView};
 
-/// Shortest period for a trend. Most consumers commit every 5 s, so shorter periods only show that rhythm.
+/// Shortest period for a trend. Most consumers commit every 5 s, so shorter periods only show that
+/// rhythm.
 const TREND_MIN_MS: i64 = 15_000;
 /// Preferred period for a trend.
 const TREND_MS: i64 = 60_000;
@@ -19,7 +20,8 @@ pub struct Offsets {
     pub end: i64,
 }
 
-/// Offsets of a group at one time. Covers the partitions whose committed offset and end offset are both known.
+/// Offsets of a group at one time. Covers the partitions whose committed offset and end offset are
+/// both known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sample {
     /// Milliseconds since the epoch.
@@ -27,7 +29,8 @@ pub struct Sample {
     pub sums: Offsets,
     /// Number of partitions in `sums`. Sums over different numbers of partitions are not compared.
     pub partition_count: usize,
-    /// May be empty to save memory. Then a stuck partition is only detected if the whole group commits nothing.
+    /// May be empty to save memory. Then a stuck partition is only detected if the whole group
+    /// commits nothing.
     pub partitions: BTreeMap<TopicPartition, Offsets>,
 }
 
@@ -59,7 +62,9 @@ impl Sample {
     pub fn new(time_ms: i64, partitions: BTreeMap<TopicPartition, Offsets>) -> Self {
         let mut sums = Offsets::default();
         for offsets in partitions.values() {
-            sums.committed = sums.committed.saturating_add(offsets.committed.min(offsets.end));
+            sums.committed = sums
+                .committed
+                .saturating_add(offsets.committed.min(offsets.end));
             sums.end = sums.end.saturating_add(offsets.end);
         }
         Self {
@@ -91,7 +96,8 @@ impl<'a> History<'a> {
         self.now.time_ms.saturating_sub(sample.time_ms)
     }
 
-    /// Returns false if the partitions have changed or the offsets have been reset since the sample.
+    /// Returns false if the partitions have changed or the offsets have been reset since the
+    /// sample.
     fn is_comparable(&self, sample: &Sample) -> bool {
         sample.partition_count == self.now.partition_count
             && sample.sums.committed <= self.now.sums.committed
@@ -116,7 +122,8 @@ impl<'a> History<'a> {
         if period_ms < TREND_MIN_MS || first.partition_count == 0 {
             return None;
         }
-        let rate = |now: i64, then: i64| now.saturating_sub(then) as f64 * 1000.0 / period_ms as f64;
+        let rate =
+            |now: i64, then: i64| now.saturating_sub(then) as f64 * 1000.0 / period_ms as f64;
         let written_per_second = rate(self.now.sums.end, first.sums.end);
         let read_per_second = rate(self.now.sums.committed, first.sums.committed);
         Some(Trend {
@@ -127,10 +134,12 @@ impl<'a> History<'a> {
         })
     }
 
-    /// Returns for how long a partition has had unread records without commit progress, as far as the samples show.
+    /// Returns for how long a partition has had unread records without commit progress, as far as
+    /// the samples show.
     pub fn stalled_ms(&self, partition: &PartitionView) -> Option<i64> {
         let (name, offset) = (partition.name(), partition.offset?);
-        // If the records have not been read, one offset of lag in each partition may be a transaction marker.
+        // If the records have not been read, one offset of lag in each partition may be a
+        // transaction marker.
         let first_unread = partition.first_unread.unwrap_or(offset.saturating_add(1));
         if !partition.has_lag() || partition.end? <= first_unread {
             return None;
@@ -144,7 +153,9 @@ impl<'a> History<'a> {
                 Some(age_ms) => lag > 0 && age_ms >= self.age_ms(sample),
                 None => lag > sample.partition_count as i64,
             };
-            self.is_comparable(sample) && sample.sums.committed == self.now.sums.committed && had_records
+            self.is_comparable(sample)
+                && sample.sums.committed == self.now.sums.committed
+                && had_records
         };
         let stalled = self.earlier.iter().rev().take_while(was_stalled);
         stalled
@@ -155,10 +166,14 @@ impl<'a> History<'a> {
 
     /// Returns whether all unread records of a partition were written within the last `period_ms`.
     pub fn is_recent(&self, partition: &PartitionView, period_ms: i64) -> bool {
-        if partition.time_lag_ms.is_some_and(|age_ms| age_ms <= period_ms) {
+        if partition
+            .time_lag_ms
+            .is_some_and(|age_ms| age_ms <= period_ms)
+        {
             return true;
         }
-        // Timestamps can be much older than the write, for example in the output of a stream processor.
+        // Timestamps can be much older than the write, for example in the output of a stream
+        // processor.
         let Some(sample) = self
             .earlier
             .iter()

@@ -1,7 +1,9 @@
-//! Lag in time: the age of the first unread record of each partition, and the time until retention deletes it.
+//! Lag in time: the age of the first unread record of each partition, and the time until retention
+//! deletes it.
 //!
-//! Brokers do not report the isolation level of a group. Before the last stable offset, the first unread record is the
-//! first committed one. From there on, it is the first record of any transaction.
+//! Brokers do not report the isolation level of a group. Before the last stable offset, the first
+//! unread record is the first committed one. From there on, it is the first record of any
+//! transaction.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,8 +22,8 @@ use super::{Expiry, GroupView, OpenTransaction, PartitionView};
 
 /// Maximum number of positions at which one call reads records.
 const POSITIONS_MAX: usize = 1000;
-/// Maximum number of in-flight Fetch requests per broker. Each request has one partition, because a broker returns a
-/// batch that exceeds the size limit only for the first partition.
+/// Maximum number of in-flight Fetch requests per broker. Each request has one partition, because a
+/// broker returns a batch that exceeds the size limit only for the first partition.
 const IN_FLIGHT_MAX: usize = 8;
 /// Tolerance for producers whose clock is ahead.
 const CLOCK_SKEW_MAX_MS: i64 = 10_000;
@@ -45,14 +47,16 @@ struct Unread {
 type Reads = BTreeMap<Position, Result<Unread, ApiError>>;
 type TopicConfigs = BTreeMap<String, Result<Vec<ConfigEntry>, ApiError>>;
 
-/// Reads the first unread record of each partition with lag, and completes the views with its age, its expiry and the
-/// open transaction that it belongs to. The lag of a partition becomes 0 if only transaction markers and aborted or
-/// deleted records are left.
+/// Reads the first unread record of each partition with lag, and completes the views with its age,
+/// its expiry and the open transaction that it belongs to. The lag of a partition becomes 0 if only
+/// transaction markers and aborted or deleted records are left.
 ///
-/// Reads only topics that `may_read` accepts, and only the 1,000 positions with the largest lag. Takes at most `limit`,
-/// and `limit` again for transactional ids. A figure that stays unknown has its reason in the [`PartitionView`].
+/// Reads only topics that `may_read` accepts, and only the 1,000 positions with the largest lag.
+/// Takes at most `limit`, and `limit` again for transactional ids. A figure that stays unknown has
+/// its reason in the [`PartitionView`].
 ///
-/// The expiry needs the settings of the topic, which are requested only if `may_describe_configs` accepts it.
+/// The expiry needs the settings of the topic, which are requested only if `may_describe_configs`
+/// accepts it.
 pub async fn add_time_lag(
     client: &Client,
     groups: &mut [GroupView],
@@ -122,7 +126,8 @@ fn position(partition: &PartitionView) -> Option<Position> {
 /// Returns the positions to read, with the largest lag first.
 fn select_positions(groups: &[GroupView], may_read: &impl Fn(&str) -> bool) -> Vec<Position> {
     let partitions = groups.iter().flat_map(|group| &group.partitions);
-    let partitions = partitions.filter(|partition| partition.has_lag() && may_read(&partition.topic));
+    let partitions =
+        partitions.filter(|partition| partition.has_lag() && may_read(&partition.topic));
     let distinct: BTreeSet<Position> = partitions.filter_map(position).collect();
     let mut positions = Vec::from_iter(distinct);
     positions.sort_by_key(|position| Reverse(position.end.saturating_sub(position.offset)));
@@ -146,7 +151,12 @@ async fn read_all(client: &Client, positions: &[Position], deadline: Instant) ->
     reads.into_iter().flatten().collect()
 }
 
-async fn read_on_leader(client: &Client, leader: i32, positions: Vec<Position>, deadline: Instant) -> Reads {
+async fn read_on_leader(
+    client: &Client,
+    leader: i32,
+    positions: Vec<Position>,
+    deadline: Instant,
+) -> Reads {
     let partitions: BTreeSet<_> = positions
         .iter()
         .map(|position| position.partition.clone())
@@ -158,13 +168,14 @@ async fn read_on_leader(client: &Client, leader: i32, positions: Vec<Position>, 
             offsets_on(client, leader, &partitions, spec, Isolation::ReadCommitted),
         )
     };
-    let (starts, stables) = match tokio::try_join!(lookup(OffsetSpec::Earliest), lookup(OffsetSpec::Latest)) {
-        Ok(offsets) => offsets,
-        Err(error) => {
-            let failed = |position| (position, Err(of_broker(leader, &error)));
-            return positions.into_iter().map(failed).collect();
-        }
-    };
+    let (starts, stables) =
+        match tokio::try_join!(lookup(OffsetSpec::Earliest), lookup(OffsetSpec::Latest)) {
+            Ok(offsets) => offsets,
+            Err(error) => {
+                let failed = |position| (position, Err(of_broker(leader, &error)));
+                return positions.into_iter().map(failed).collect();
+            }
+        };
     let mut reads = Reads::new();
     for chunk in positions.chunks(IN_FLIGHT_MAX) {
         let mut requests = Vec::new();
@@ -203,7 +214,8 @@ async fn read_one(
     let mut open_transaction = None;
     if first == Ok(FirstRecord::Absent) && stable < end {
         first = read(from.max(stable)..end, Isolation::ReadUncommitted).await;
-        // A group that is past the last stable offset reads uncommitted records, so the transaction does not block it.
+        // A group that is past the last stable offset reads uncommitted records, so the transaction
+        // does not block it.
         if from <= stable {
             let producers = until(deadline, client.producers(partition, Some(leader))).await;
             let mut producers = producers.unwrap_or_default().into_iter();
@@ -234,7 +246,10 @@ async fn add_transactional_ids(client: &Client, reads: &mut Reads, deadline: Ins
         })
         .collect();
     let filter = TransactionFilter {
-        producer_ids: open.iter().filter_map(|(_, open)| open.producer_id).collect(),
+        producer_ids: open
+            .iter()
+            .filter_map(|(_, open)| open.producer_id)
+            .collect(),
         ..TransactionFilter::default()
     };
     if filter.producer_ids.is_empty() {
@@ -246,7 +261,8 @@ async fn add_transactional_ids(client: &Client, reads: &mut Reads, deadline: Ins
     let mut described = BTreeMap::new();
     for one in &listed {
         if Instant::now() < deadline
-            && let Ok(found) = until(deadline, client.describe_transaction(&one.transactional_id)).await
+            && let Ok(found) =
+                until(deadline, client.describe_transaction(&one.transactional_id)).await
         {
             described.insert(one.producer_id, found.partitions);
         }
@@ -275,7 +291,11 @@ async fn add_transactional_ids(client: &Client, reads: &mut Reads, deadline: Ins
     }
 }
 
-async fn read_configs(client: &Client, topics: &[&str], deadline: Instant) -> Result<TopicConfigs, ApiError> {
+async fn read_configs(
+    client: &Client,
+    topics: &[&str],
+    deadline: Instant,
+) -> Result<TopicConfigs, ApiError> {
     if topics.is_empty() {
         return Ok(TopicConfigs::new());
     }
@@ -285,7 +305,9 @@ async fn read_configs(client: &Client, topics: &[&str], deadline: Instant) -> Re
 /// Copies the result of a read to the view. Fails with the reason if the lag in time stays unknown.
 fn apply(unread: &Unread, partition: &mut PartitionView, now_ms: i64) -> Result<(), String> {
     partition.deleted = Some(unread.deleted);
-    partition.open_transaction.clone_from(&unread.open_transaction);
+    partition
+        .open_transaction
+        .clone_from(&unread.open_transaction);
     match *unread.first.as_ref().map_err(reason)? {
         FirstRecord::Absent => (partition.lag, partition.time_lag_ms) = (Some(0), Some(0)),
         FirstRecord::Undecided { next_offset } => {
@@ -293,7 +315,10 @@ fn apply(unread: &Unread, partition: &mut PartitionView, now_ms: i64) -> Result<
                 "the search for the first unread record stopped at offset {next_offset}"
             ));
         }
-        FirstRecord::At { offset, timestamp_ms } => {
+        FirstRecord::At {
+            offset,
+            timestamp_ms,
+        } => {
             partition.first_unread = Some(offset);
             partition.time_lag_ms = Some(age_ms(timestamp_ms, now_ms)?);
         }
@@ -338,9 +363,16 @@ fn expiry(
         }
         _ => return Err("requires describe-configs on the topic".to_owned()),
     };
-    let value = |name: &str| entries.iter().find(|entry| entry.name == name)?.value.clone();
+    let value = |name: &str| {
+        entries
+            .iter()
+            .find(|entry| entry.name == name)?
+            .value
+            .clone()
+    };
     let number = |name: &str| value(name)?.parse::<i64>().ok();
-    let (Some(policy), Some(retention_ms)) = (value("cleanup.policy"), number("retention.ms")) else {
+    let (Some(policy), Some(retention_ms)) = (value("cleanup.policy"), number("retention.ms"))
+    else {
         return Err("the broker has not returned the retention of the topic".to_owned());
     };
     let deletes = policy.contains("delete");

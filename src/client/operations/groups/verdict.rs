@@ -1,4 +1,5 @@
-//! Verdict of a group: whether it keeps up with its topics, and if not, why. Sends no requests and reads no clock.
+//! Verdict of a group: whether it keeps up with its topics, and if not, why. Sends no requests and
+//! reads no clock.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -10,18 +11,23 @@ use super::samples::History;
 use super::{BrokerFacts, GroupView, OpenTransaction, PartitionView, Sample, Trend};
 use crate::transactions::HANGING_AGE_MIN;
 
-/// A group is current if its unread records are at most this old. Most consumers commit only every 5 s.
+/// A group is current if its unread records are at most this old. Most consumers commit only every
+/// 5 s.
 pub(super) const CURRENT_MS: i64 = 15_000;
-/// A partition is stuck after this time without commit progress, or after this many commit intervals if that is longer.
+/// A partition is stuck after this time without commit progress, or after this many commit
+/// intervals if that is longer.
 const STUCK_MS: i64 = 60_000;
 const STUCK_INTERVALS: i64 = 3;
-/// Replaces [`STUCK_MS`] while the commit interval is unknown. It is the default of `max.poll.interval.ms`.
+/// Replaces [`STUCK_MS`] while the commit interval is unknown. It is the default of
+/// `max.poll.interval.ms`.
 const POLL_INTERVAL_MS: i64 = 300_000;
 /// Time for which consumers with an unknown commit interval may fetch without a commit.
 const UNCOMMITTED_MS: i64 = 900_000;
-/// A growing or skewed lag is a problem from this age on. Bursts and leader changes cause shorter delays.
+/// A growing or skewed lag is a problem from this age on. Bursts and leader changes cause shorter
+/// delays.
 const LATE_MS: i64 = 60_000;
-/// A backlog explains the stall of another partition of its member, unless that has more than this multiple of its lag.
+/// A backlog explains the stall of another partition of its member, unless that has more than this
+/// multiple of its lag.
 const BACKLOG_FACTOR: i64 = 10;
 /// A group is skewed if one partition has at least this share of the lag, and at least this lag.
 const SKEWED_PERCENT: i64 = 75;
@@ -55,7 +61,8 @@ pub struct Rebalances {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Throttle {
-    /// The throttled client, such as `User:alice with client id billing`. Brokers do not record which quota it has exceeded.
+    /// The throttled client, such as `User:alice with client id billing`. Brokers do not record
+    /// which quota it has exceeded.
     pub entity: String,
 }
 
@@ -65,7 +72,8 @@ pub struct Throttle {
 #[serde(tag = "verdict", rename_all = "snake_case")]
 pub enum Verdict {
     NoMembers,
-    /// A rebalance is in progress, or a group that does not keep up has had at least three recently.
+    /// A rebalance is in progress, or a group that does not keep up has had at least three
+    /// recently.
     Rebalancing {
         /// `None` for a single rebalance, which is no problem.
         rebalances: Option<Rebalances>,
@@ -86,12 +94,14 @@ pub enum Verdict {
     Throttled {
         throttle: Throttle,
     },
-    /// A consumer fetches the same record repeatedly. Or partitions with unread records have had no commit progress for much
-    /// longer than usual, and their members are not busy with other partitions. The fields describe the longest stall.
+    /// A consumer fetches the same record repeatedly. Or partitions with unread records have had no
+    /// commit progress for much longer than usual, and their members are not busy with other
+    /// partitions. The fields describe the longest stall.
     Stuck {
         topic: String,
         partition: i32,
-        /// Offset of the refetched or the first unread record, or the committed offset if that is unknown.
+        /// Offset of the refetched or the first unread record, or the committed offset if that is
+        /// unknown.
         offset: i64,
         member: Option<String>,
         stalled_ms: i64,
@@ -102,7 +112,8 @@ pub enum Verdict {
     Reading {
         uncommitted_ms: i64,
     },
-    /// The consumers have fetched for 15 minutes without a commit, and their commit interval is unknown.
+    /// The consumers have fetched for 15 minutes without a commit, and their commit interval is
+    /// unknown.
     NotCommitting {
         uncommitted_ms: i64,
     },
@@ -117,9 +128,11 @@ pub enum Verdict {
     FallingBehind,
     /// The group reads more than is written.
     CatchingUp,
-    /// The group is not current. The lag is constant, or the samples do not suffice for another verdict.
+    /// The group is not current. The lag is constant, or the samples do not suffice for another
+    /// verdict.
     Behind,
-    /// The group has no committed offsets, one of them is after the log end, or a leader has not returned an end offset.
+    /// The group has no committed offsets, one of them is after the log end, or a leader has not
+    /// returned an end offset.
     Unknown,
     /// No unread record is older than 15 s.
     Current,
@@ -165,16 +178,19 @@ impl Verdict {
     }
 }
 
-/// Returns the verdict of a group. `samples` are earlier samples of the same group, oldest first; there may be none.
+/// Returns the verdict of a group. `samples` are earlier samples of the same group, oldest first;
+/// there may be none.
 ///
-/// Call [`add_time_lag`](super::add_time_lag) first. Otherwise, transaction markers count as lag, and open transactions
-/// are not detected.
+/// Call [`add_time_lag`](super::add_time_lag) first. Otherwise, transaction markers count as lag,
+/// and open transactions are not detected.
 pub fn diagnose(group: &GroupView, samples: &[Sample], facts: &BrokerFacts) -> Diagnosis {
     let history = History::new(group, samples);
     let evidence = Evidence::new(group, &history, facts);
     let (verdict, known_lag) = (evidence.verdict(), group.known_lag());
     let trend = match verdict {
-        Verdict::Stuck { .. } | Verdict::Blocked { .. } | Verdict::Waiting { .. } => history.trend(),
+        Verdict::Stuck { .. } | Verdict::Blocked { .. } | Verdict::Waiting { .. } => {
+            history.trend()
+        }
         Verdict::Current => evidence.trend.or_else(|| history.trend()),
         _ => evidence.trend,
     };
@@ -213,10 +229,9 @@ struct Evidence<'a> {
 impl<'a> Evidence<'a> {
     fn new(group: &'a GroupView, history: &'a History<'a>, facts: &'a BrokerFacts) -> Self {
         let unassigned = unassigned_topics(group);
-        let lagging = group
-            .partitions
-            .iter()
-            .filter(|partition| partition.has_lag() && !unassigned.contains(partition.topic.as_str()));
+        let lagging = group.partitions.iter().filter(|partition| {
+            partition.has_lag() && !unassigned.contains(partition.topic.as_str())
+        });
         Self {
             group,
             history,
@@ -254,7 +269,8 @@ impl<'a> Evidence<'a> {
                 .behind()
                 .any(|one| self.stalled_ms(one) >= self.usual_stall_max_ms()),
             Verdict::Unknown => {
-                self.group.known_lag().is_none() && self.group.partitions.iter().any(|one| one.end > Some(0))
+                self.group.known_lag().is_none()
+                    && self.group.partitions.iter().any(|one| one.end > Some(0))
             }
             _ => false,
         };
@@ -300,28 +316,34 @@ impl<'a> Evidence<'a> {
         }
         let is_late = self.behind().any(|partition| self.is_late(partition));
         if stuck.is_none()
-            && let Some(healthy) = waits().next().filter(|_| !is_late).or_else(|| self.reading())
+            && let Some(healthy) = waits()
+                .next()
+                .filter(|_| !is_late)
+                .or_else(|| self.reading())
         {
             return healthy;
         }
         if let Some(throttle) = self.facts.throttle.clone() {
             return Verdict::Throttled { throttle };
         }
-        // Replayed records have old timestamps, so the lag must also exceed the writes between two commits.
+        // Replayed records have old timestamps, so the lag must also exceed the writes between two
+        // commits.
         let recent_writes = self
             .trend
             .map(|trend| (trend.written_per_second * CURRENT_MS as f64 / 1000.0) as i64);
         let has_backlog = self.group.known_lag() > recent_writes;
-        stuck.unwrap_or_else(|| match self.trend.map(|trend| trend.lag_change_per_second) {
-            Some(change) if change < 0.0 => Verdict::CatchingUp,
-            Some(change) if is_late && has_backlog && change > 0.0 => {
-                self.skewed().unwrap_or(Verdict::FallingBehind)
-            }
-            _ if is_late && !self.facts.commits_rarely(self.group.time_ms) => {
-                self.skewed().unwrap_or(Verdict::Behind)
-            }
-            _ => Verdict::Behind,
-        })
+        stuck.unwrap_or_else(
+            || match self.trend.map(|trend| trend.lag_change_per_second) {
+                Some(change) if change < 0.0 => Verdict::CatchingUp,
+                Some(change) if is_late && has_backlog && change > 0.0 => {
+                    self.skewed().unwrap_or(Verdict::FallingBehind)
+                }
+                _ if is_late && !self.facts.commits_rarely(self.group.time_ms) => {
+                    self.skewed().unwrap_or(Verdict::Behind)
+                }
+                _ => Verdict::Behind,
+            },
+        )
     }
 
     /// Returns the partitions that are not current.
@@ -388,7 +410,9 @@ impl<'a> Evidence<'a> {
                 next.unwrap_or(refetch.offset),
             ))
         });
-        let (stalled_ms, partition, offset) = refetched.clone().max_by_key(|(stalled_ms, ..)| *stalled_ms)?;
+        let (stalled_ms, partition, offset) = refetched
+            .clone()
+            .max_by_key(|(stalled_ms, ..)| *stalled_ms)?;
         Some(Verdict::Stuck {
             topic: partition.topic.clone(),
             partition: partition.partition,
@@ -410,8 +434,9 @@ impl<'a> Evidence<'a> {
         let hanging_ms = HANGING_AGE_MIN.as_millis() as i64;
         let is_hanging = match transaction.is_ongoing {
             Some(true) => false,
-            // Timestamps can be old, and coordinators list only the ids that the user may describe. A group without members
-            // has no samples, so it suffices that the user may read the brokers' observations.
+            // Timestamps can be old, and coordinators list only the ids that the user may describe.
+            // A group without members has no samples, so it suffices that the user may read the
+            // brokers' observations.
             Some(false) => {
                 let is_unsampled = self.group.members.is_empty() && self.facts.commits.is_some();
                 waited_ms > hanging_ms && (is_unsampled || stalled_ms > Some(CURRENT_MS))
@@ -436,7 +461,8 @@ impl<'a> Evidence<'a> {
 
     fn stuck(&self) -> Option<Verdict> {
         let mut stalls: Vec<(i64, &PartitionView)> = Vec::new();
-        // For each member, the largest lag of a partition in which it has recently advanced through old records.
+        // For each member, the largest lag of a partition in which it has recently advanced through
+        // old records.
         let mut backlogs: HashMap<&Option<String>, i64> = HashMap::new();
         for &partition in &self.lagging {
             let stalled_ms = self.stalled_ms(partition);
@@ -449,10 +475,12 @@ impl<'a> Evidence<'a> {
                 *backlog = partition.lag.unwrap_or(0).max(*backlog);
             }
         }
-        // A slow consumer processes all fetched records of one partition before it turns to the next.
+        // A slow consumer processes all fetched records of one partition before it turns to the
+        // next.
         stalls.retain(|(_, partition)| {
             let backlog = backlogs.get(&partition.member);
-            backlog.is_none_or(|backlog| Some(backlog.saturating_mul(BACKLOG_FACTOR)) < partition.lag)
+            backlog
+                .is_none_or(|backlog| Some(backlog.saturating_mul(BACKLOG_FACTOR)) < partition.lag)
         });
         if self.facts.is_learning()
             && stalls
@@ -471,7 +499,8 @@ impl<'a> Evidence<'a> {
         })
     }
 
-    /// Fetches near the log end do not suffice for this verdict, because the client of a slow application prefetches.
+    /// Fetches near the log end do not suffice for this verdict, because the client of a slow
+    /// application prefetches.
     fn reading(&self) -> Option<Verdict> {
         let is_growing = self
             .facts
@@ -491,7 +520,10 @@ impl<'a> Evidence<'a> {
                 .is_some_and(|lag| *lag <= lag_max / 2);
             is_near_end && (self.stalled_ms(partition) > 0 || !self.is_late(partition))
         };
-        let uncommitted_ms = self.behind().map(|partition| self.stalled_ms(partition)).max()?;
+        let uncommitted_ms = self
+            .behind()
+            .map(|partition| self.stalled_ms(partition))
+            .max()?;
         (is_usual && !is_growing && uncommitted_ms > 0 && self.behind().all(awaits_commit))
             .then_some(Verdict::Reading { uncommitted_ms })
     }
@@ -520,7 +552,10 @@ impl<'a> Evidence<'a> {
 /// Returns the topics with lag that no member reads, although the members read other topics.
 pub(super) fn unassigned_topics(group: &GroupView) -> BTreeSet<&str> {
     let topics = |is_wanted: fn(&PartitionView) -> bool| -> BTreeSet<&str> {
-        let wanted = group.partitions.iter().filter(|partition| is_wanted(partition));
+        let wanted = group
+            .partitions
+            .iter()
+            .filter(|partition| is_wanted(partition));
         wanted.map(|partition| partition.topic.as_str()).collect()
     };
     let assigned = topics(|partition| partition.member.is_some());

@@ -5,8 +5,8 @@ use super::*;
 const NOW_MS: i64 = 1_000_000_000;
 const HOUR_S: i64 = 3600;
 
-/// Returns a stable group with one member. Each partition has a committed offset, an end offset, and the age of its
-/// first unread record in seconds if that has been read.
+/// Returns a stable group with one member. Each partition has a committed offset, an end offset,
+/// and the age of its first unread record in seconds if that has been read.
 fn group(partitions: &[(i64, i64, Option<i64>)]) -> GroupView {
     let mut group = GroupView {
         state: "Stable",
@@ -63,7 +63,11 @@ fn check(rows: &[(&GroupView, &[Sample], &str)]) {
 #[test]
 fn without_samples_only_the_description_counts() {
     check(&[
-        (&group(&[]), &[], "unknown: The group has no committed offsets."),
+        (
+            &group(&[]),
+            &[],
+            "unknown: The group has no committed offsets.",
+        ),
         (
             &group(&[(5, 5, Some(0))]),
             &[],
@@ -114,11 +118,23 @@ fn stuck_needs_unread_records_and_no_commit_for_a_minute() {
         (&one_of_two, &[sample(60, &[(5, 50), (0, 0)])], stuck),
         (&one_of_two, &[sums(60, &[(5, 50), (0, 0)])], "behind"),
         // The topic was idle, and the records are new.
-        (&old, &[sample(60, &[(5, 5)]), sample(10, &[(5, 5)])], "current"),
-        (&group(&[(5, 50, Some(2))]), &[sums(60, &[(5, 6)])], "current"),
+        (
+            &old,
+            &[sample(60, &[(5, 5)]), sample(10, &[(5, 5)])],
+            "current",
+        ),
+        (
+            &group(&[(5, 50, Some(2))]),
+            &[sums(60, &[(5, 6)])],
+            "current",
+        ),
         // One offset of lag may be a transaction marker.
         (&group(&[(5, 6, None)]), &[sample(60, &[(5, 6)])], "behind"),
-        (&group(&[(5, 6, Some(HOUR_S))]), &[sample(60, &[(5, 6)])], stuck),
+        (
+            &group(&[(5, 6, Some(HOUR_S))]),
+            &[sample(60, &[(5, 6)])],
+            stuck,
+        ),
     ]);
 }
 
@@ -126,8 +142,8 @@ fn stuck_needs_unread_records_and_no_commit_for_a_minute() {
 fn the_rates_need_comparable_samples() {
     let behind = group(&[(1000, 4000, Some(HOUR_S))]);
     let falling_behind = "falling behind: The group reads 10 records/s while 50 are written.";
-    let catching_up =
-        "catching up: The group reads 50 records/s while 0 are written, and catches up in about 60 s.";
+    let catching_up = "catching up: The group reads 50 records/s while 0 are written, and catches \
+                       up in about 60 s.";
     check(&[
         (&behind, &[sums(20, &[(800, 3000)])], falling_behind),
         (&behind, &[sums(20, &[(0, 4000)])], catching_up),
@@ -139,7 +155,8 @@ fn the_rates_need_comparable_samples() {
             &[sums(600, &[(0, 4000)]), sums(60, &[(400, 1000)])],
             falling_behind,
         ),
-        // The offsets have been reset, the partitions have changed, or the sample is later than the description.
+        // The offsets have been reset, the partitions have changed, or the sample is later than the
+        // description.
         (&behind, &[sums(20, &[(2000, 3000)])], "behind"),
         (&behind, &[sums(20, &[(400, 1500), (400, 1500)])], "behind"),
         (&behind, &[sums(-20, &[(800, 3000)])], "behind"),
@@ -178,9 +195,13 @@ fn the_first_verdict_that_applies_wins() {
     facts.throttle = Some(Throttle {
         entity: "user alice".to_owned(),
     });
-    assert!(text(&group, &samples, &facts).starts_with("throttled: The quota for fetches of user alice"));
+    assert!(
+        text(&group, &samples, &facts)
+            .starts_with("throttled: The quota for fetches of user alice")
+    );
     group.partitions[0].open_transaction = transaction();
-    let blocked = "blocked: The group waits at offset 5 of t-0 for the open transaction of billing-1, which is not ongoing for any transactional id that you may describe.";
+    let blocked = "blocked: The group waits at offset 5 of t-0 for the open transaction of \
+                   billing-1, which is not ongoing for any transactional id that you may describe.";
     assert_eq!(text(&group, &samples, &facts), blocked);
     (group.partitions[0].open_transaction, facts.throttle) = (None, None);
     for (count, expected) in [
@@ -281,7 +302,8 @@ fn a_member_that_works_through_another_partition_is_slow_but_not_stuck() {
 #[test]
 fn a_former_topic_and_harmless_rebalances_are_no_problem() {
     let mut group = group(&[(5, 900, Some(HOUR_S)), (7, 7, Some(0))]);
-    (group.partitions[1].topic, group.partitions[1].member) = ("new".to_owned(), Some(String::new()));
+    (group.partitions[1].topic, group.partitions[1].member) =
+        ("new".to_owned(), Some(String::new()));
     let facts = BrokerFacts {
         rebalances: Some(Rebalances {
             count: 9,

@@ -6,7 +6,9 @@ use std::time::Duration;
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::groups::GroupOffsets;
 use ottla_client::time::now_ms;
-use ottla_client::{ApiError, Client, ClientError, Group, GroupKind, GroupMember, Topic, topic_names};
+use ottla_client::{
+    ApiError, Client, ClientError, Group, GroupKind, GroupMember, Topic, topic_names,
+};
 use serde::Serialize;
 use tokio::time::sleep;
 
@@ -31,9 +33,11 @@ pub struct GroupView {
     pub assignor: String,
     /// Time of this description, in milliseconds since the epoch.
     pub time_ms: i64,
-    /// Sum over all partitions. `None` if the lag of a partition is unknown; see [`Self::known_lag`].
+    /// Sum over all partitions. `None` if the lag of a partition is unknown; see
+    /// [`Self::known_lag`].
     pub lag: Option<i64>,
-    /// Largest lag in time of the partitions with a committed offset. `None` if one of them is unknown.
+    /// Largest lag in time of the partitions with a committed offset. `None` if one of them is
+    /// unknown.
     pub time_lag_ms: Option<i64>,
     /// Shortest known time until retention may delete an unread record.
     pub expires_in_ms: Option<i64>,
@@ -52,8 +56,8 @@ pub struct MemberView {
     pub partitions: usize,
 }
 
-/// Position of a group in a partition. [`add_time_lag`](super::add_time_lag) sets the fields from `time_lag_ms` on for
-/// the partitions with lag.
+/// Position of a group in a partition. [`add_time_lag`](super::add_time_lag) sets the fields from
+/// `time_lag_ms` on for the partitions with lag.
 #[derive(Clone, Debug, Default, Serialize)]
 #[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct PartitionView {
@@ -69,11 +73,13 @@ pub struct PartitionView {
     pub lag_error: Option<String>,
     /// Id of the member that is assigned the partition. `None` unless there is exactly one.
     pub member: Option<String>,
-    /// Age of the first unread record according to its timestamp. 0 if the group has read everything.
+    /// Age of the first unread record according to its timestamp. 0 if the group has read
+    /// everything.
     pub time_lag_ms: Option<i64>,
     /// Reason why `time_lag_ms` is `None` although the lag is known.
     pub time_lag_error: Option<String>,
-    /// Offset of the first unread record. It is after `offset` if transaction markers or deleted records are in between.
+    /// Offset of the first unread record. It is after `offset` if transaction markers or deleted
+    /// records are in between.
     pub first_unread: Option<i64>,
     /// Number of unread offsets that are before the log start offset.
     pub deleted: Option<i64>,
@@ -83,22 +89,24 @@ pub struct PartitionView {
     pub expiry_error: Option<String>,
     /// Whether `retention.bytes` can delete the first unread record before its `expiry`.
     pub has_size_limit: bool,
-    /// Whether the topic is known to be compacted, so that there may be far fewer unread records than `lag`.
+    /// Whether the topic is known to be compacted, so that there may be far fewer unread records
+    /// than `lag`.
     pub is_compacted: bool,
     /// Set if the group has read everything before this transaction, and nothing of it.
     pub open_transaction: Option<OpenTransaction>,
-    /// Time with unread records and without commit progress, as far as the coordinator has observed it. Set by
-    /// [`Observations::diagnose`](super::Observations::diagnose).
+    /// Time with unread records and without commit progress, as far as the coordinator has observed
+    /// it. Set by [`Observations::diagnose`](super::Observations::diagnose).
     pub stalled_ms: Option<i64>,
 }
 
-/// Effect of `retention.ms` on a record. `retention.bytes` and compaction can delete the record earlier.
+/// Effect of `retention.ms` on a record. `retention.bytes` and compaction can delete the record
+/// earlier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Expiry {
-    /// Time until the record is older than `retention.ms`, or 0 if it already is. The broker deletes it once that is
-    /// true for its whole segment.
+    /// Time until the record is older than `retention.ms`, or 0 if it already is. The broker
+    /// deletes it once that is true for its whole segment.
     InMs(i64),
     NoTimeLimit,
 }
@@ -110,21 +118,24 @@ pub struct OpenTransaction {
     pub first_offset: i64,
     /// `None` if the user may not read the topic.
     pub producer_id: Option<i64>,
-    /// `None` if the user may not describe the id, a broker does not respond, or no coordinator knows the producer.
+    /// `None` if the user may not describe the id, a broker does not respond, or no coordinator
+    /// knows the producer.
     pub transactional_id: Option<String>,
-    /// Whether a coordinator lists the transaction, and will therefore end it. `None` if a request has failed.
+    /// Whether a coordinator lists the transaction, and will therefore end it. `None` if a request
+    /// has failed.
     pub is_ongoing: Option<bool>,
 }
 
 /// Describes a group of any type with its members and its lag in offsets. Reads no records.
 ///
-/// A leader that does not respond within [`RESPONSE_TIMEOUT`] is not an error; the lag of its partitions is unknown.
+/// A leader that does not respond within [`RESPONSE_TIMEOUT`] is not an error; the lag of its
+/// partitions is unknown.
 pub async fn describe(client: &Client, id: &str) -> Result<GroupView, OperationError> {
     describe_visible(client, id, &|_| true).await
 }
 
-/// Like [`describe`], for a client with more permissions than its user. Treats the topics that `may_describe` rejects as a
-/// broker does.
+/// Like [`describe`], for a client with more permissions than its user. Treats the topics that
+/// `may_describe` rejects as a broker does.
 pub async fn describe_visible(
     client: &Client,
     id: &str,
@@ -141,7 +152,14 @@ pub async fn describe_visible(
     let mut retries = 0;
     loop {
         let topics = topics_of(client, &partitions).await?;
-        let ends = leaders::ends(client, &topics, partitions.clone(), RESPONSE_TIMEOUT, &mut failed).await;
+        let ends = leaders::ends(
+            client,
+            &topics,
+            partitions.clone(),
+            RESPONSE_TIMEOUT,
+            &mut failed,
+        )
+        .await;
         if retries == LEADER_RETRIES || !has_changing_leader(&ends) {
             return Ok(GroupView::new(group, &offsets, &ends, now_ms()));
         }
@@ -150,16 +168,22 @@ pub async fn describe_visible(
     }
 }
 
-/// Removes the topics that `may_describe` rejects. Like the describe APIs, fails if such a topic is assigned to a member of a
-/// group that is not a classic group.
+/// Removes the topics that `may_describe` rejects. Like the describe APIs, fails if such a topic is
+/// assigned to a member of a group that is not a classic group.
 pub(super) fn hide_topics(
     group: &mut Group,
     offsets: &mut GroupOffsets,
     may_describe: Filter<'_>,
 ) -> Result<(), ApiError> {
     let partitions = partitions_of(group, offsets);
-    let topics: BTreeSet<&str> = partitions.iter().map(|partition| &*partition.topic).collect();
-    let hidden: BTreeSet<&str> = topics.into_iter().filter(|topic| !may_describe(topic)).collect();
+    let topics: BTreeSet<&str> = partitions
+        .iter()
+        .map(|partition| &*partition.topic)
+        .collect();
+    let hidden: BTreeSet<&str> = topics
+        .into_iter()
+        .filter(|topic| !may_describe(topic))
+        .collect();
     let is_visible = |partition: &TopicPartition| !hidden.contains(&*partition.topic);
     for member in &mut group.members {
         if group.kind != GroupKind::Classic && !member.assignment.iter().all(is_visible) {
@@ -183,7 +207,10 @@ pub(super) async fn topics_of(
     }
     let names = topic_names(partitions);
     let topics = client.retry(|| client.topics(&names)).await?;
-    Ok(topics.into_iter().filter_map(|(_, topic)| topic.ok()).collect())
+    Ok(topics
+        .into_iter()
+        .filter_map(|(_, topic)| topic.ok())
+        .collect())
 }
 
 fn has_changing_leader(ends: &Ends) -> bool {
@@ -227,7 +254,10 @@ impl GroupView {
             r#type: kind_name(group.kind),
             protocol: group.protocol,
             state: group.state.name(),
-            coordinator: format!("{} (broker {})", group.coordinator.address, group.coordinator.id),
+            coordinator: format!(
+                "{} (broker {})",
+                group.coordinator.address, group.coordinator.id
+            ),
             coordinator_id: group.coordinator.id,
             assignor: group.assignor,
             time_ms,
@@ -253,16 +283,20 @@ impl GroupView {
         lags.reduce(i64::saturating_add)
     }
 
-    /// Returns the sum over the partitions with a committed offset, or `None` if the lag of one of them is unknown. The lag
-    /// of the others depends on the consumers' `auto.offset.reset`.
+    /// Returns the sum over the partitions with a committed offset, or `None` if the lag of one of
+    /// them is unknown. The lag of the others depends on the consumers' `auto.offset.reset`.
     pub fn committed_lag(&self) -> Option<i64> {
-        let is_known = |partition: &PartitionView| partition.lag.is_some() || partition.end.is_some();
-        self.known_lag().filter(|_| self.partitions.iter().all(is_known))
+        let is_known =
+            |partition: &PartitionView| partition.lag.is_some() || partition.end.is_some();
+        self.known_lag()
+            .filter(|_| self.partitions.iter().all(is_known))
     }
 
     /// Returns whether `retention.bytes` can delete an unread record before `expires_in_ms`.
     pub fn has_size_limit(&self) -> bool {
-        self.partitions.iter().any(|partition| partition.has_size_limit)
+        self.partitions
+            .iter()
+            .any(|partition| partition.has_size_limit)
     }
 
     /// Returns whether the lag includes offsets that compaction may have removed.
@@ -279,13 +313,17 @@ impl GroupView {
     }
 
     pub(super) fn update_totals(&mut self) {
-        let is_complete = self.partitions.iter().all(|partition| partition.lag.is_some());
+        let is_complete = self
+            .partitions
+            .iter()
+            .all(|partition| partition.lag.is_some());
         self.lag = self.known_lag().filter(|_| is_complete);
         let committed = self
             .partitions
             .iter()
             .filter(|partition| partition.offset.is_some());
-        let time_lags: Option<Vec<i64>> = committed.map(|partition| partition.time_lag_ms).collect();
+        let time_lags: Option<Vec<i64>> =
+            committed.map(|partition| partition.time_lag_ms).collect();
         self.time_lag_ms = time_lags.and_then(|time_lags| time_lags.into_iter().max());
         let expiries = self
             .partitions
@@ -299,9 +337,16 @@ impl GroupView {
 }
 
 impl PartitionView {
-    fn new(name: &TopicPartition, offsets: &GroupOffsets, ends: &Ends, member: Option<String>) -> Self {
+    fn new(
+        name: &TopicPartition,
+        offsets: &GroupOffsets,
+        ends: &Ends,
+        member: Option<String>,
+    ) -> Self {
         let (offset, share_lag, offset_error) = match offsets {
-            GroupOffsets::Committed(offsets) => (offsets.get(name).map(|found| found.offset), None, None),
+            GroupOffsets::Committed(offsets) => {
+                (offsets.get(name).map(|found| found.offset), None, None)
+            }
             GroupOffsets::Share(offsets) => match offsets.get(name) {
                 Some(Ok(found)) => (found.start, found.lag, None),
                 Some(Err(error)) => (None, None, Some(error)),

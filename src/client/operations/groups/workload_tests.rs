@@ -1,4 +1,5 @@
-//! Verdicts during an hour of a simulated workload. The topic has one partition, and gets a record each second.
+//! Verdicts during an hour of a simulated workload. The topic has one partition, and gets a record
+//! each second.
 
 use ottla_activity::{Application, Commit, Position, Progress, Reads, Refetch};
 
@@ -87,7 +88,8 @@ fn observations(state: State, end: i64, progress: &Progress) -> Observations {
     })
 }
 
-/// Returns the first verdict that is a problem, and its time in minutes. The coordinator changes after 40 minutes.
+/// Returns the first verdict that is a problem, and its time in minutes. The coordinator changes
+/// after 40 minutes.
 fn first_problem(workload: impl Fn(i64) -> State) -> Option<(&'static str, i64)> {
     let mut progress = Progress::default();
     (0..3600).find_map(|end| {
@@ -154,7 +156,10 @@ fn prefetching_hides_no_problem() {
     assert_eq!(with(|end| (end - end % 180).min(900)), Some(("stuck", 24)));
     assert_eq!(with(|_| 0), Some(("not committing", 15)));
     assert_eq!(with(|end| end / 2), Some(("falling behind", 2)));
-    assert_eq!(with(|end| (end - end % 180) / 2), Some(("falling behind", 6)));
+    assert_eq!(
+        with(|end| (end - end % 180) / 2),
+        Some(("falling behind", 6))
+    );
 }
 
 #[test]
@@ -257,7 +262,10 @@ fn a_retried_record_is_found_after_the_committed_offset_and_without_one() {
         let mut group = view(state, 90);
         (group.partitions[0].offset, group.partitions[0].first_unread) = (committed, committed);
         let diagnosis = observations(state, 90, &Progress::default()).diagnose(&mut group, &[]);
-        assert!(matches!(diagnosis.verdict, Verdict::Stuck { offset: 13, .. }));
+        assert!(matches!(
+            diagnosis.verdict,
+            Verdict::Stuck { offset: 13, .. }
+        ));
     }
 }
 

@@ -47,7 +47,8 @@ pub struct Health {
     #[serde(flatten)]
     pub repairs: RepairSummary,
     pub required_nodes: Vec<RequiredNode>,
-    /// Parts of the cluster that could not be checked. If there are any, `required_nodes` may be incomplete.
+    /// Parts of the cluster that could not be checked. If there are any, `required_nodes` may be
+    /// incomplete.
     pub unchecked: Vec<String>,
 }
 
@@ -55,7 +56,8 @@ pub struct Health {
 pub struct Problem {
     pub kind: ProblemKind,
     pub message: String,
-    /// The nodes that cause the problem. For partitions, these are the brokers of the missing replicas.
+    /// The nodes that cause the problem. For partitions, these are the brokers of the missing
+    /// replicas.
     pub nodes: Vec<i32>,
     pub partitions: Vec<TopicPartition>,
     /// The problems that this one causes.
@@ -118,7 +120,8 @@ fn messages<S: Serializer>(problems: &[Problem], serializer: S) -> Result<S::Ok,
     serializer.collect_seq(problems.iter().map(Problem::text))
 }
 
-/// A node that cannot be stopped now without making partitions or the controller quorum unavailable.
+/// A node that cannot be stopped now without making partitions or the controller quorum
+/// unavailable.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct RequiredNode {
@@ -146,13 +149,15 @@ pub struct State {
     pub unwritable_dirs: Vec<(i32, String)>,
     /// The replicas in these directories, with their brokers.
     pub unwritable_replicas: BTreeSet<(i32, TopicPartition)>,
-    /// Maintenance and decommissions. Empty if the user may not describe the configs of the cluster.
+    /// Maintenance and decommissions. Empty if the user may not describe the configs of the
+    /// cluster.
     pub directives: BTreeSet<Directive>,
     /// `None` if it is unknown. ZooKeeper-based clusters have no quorum.
     pub quorum: Option<Quorum>,
     /// Whether the brokers cannot reach an active controller.
     pub has_no_controller: bool,
-    /// Addresses of controllers that this client cannot connect to. Only checked if there is no active controller.
+    /// Addresses of controllers that this client cannot connect to. Only checked if there is no
+    /// active controller.
     pub unreachable_controllers: Vec<String>,
     /// Whether the user may not describe the quorum.
     pub is_quorum_denied: bool,
@@ -193,7 +198,8 @@ impl State {
 
     /// Replaces the partitions that are in sync in the newer metadata.
     fn update_recovered(&mut self, newer: &[Topic]) {
-        let newer: BTreeMap<&String, &Topic> = newer.iter().map(|topic| (&topic.name, topic)).collect();
+        let newer: BTreeMap<&String, &Topic> =
+            newer.iter().map(|topic| (&topic.name, topic)).collect();
         for topic in &mut self.topics {
             for partition in &mut topic.partitions {
                 let found = newer
@@ -206,26 +212,33 @@ impl State {
         }
     }
 
-    /// Reads everything except `topics`, `min_insync` and `directives`, for a caller that has the metadata.
+    /// Reads everything except `topics`, `min_insync` and `directives`, for a caller that has the
+    /// metadata.
     pub async fn read_nodes(client: &Client) -> Result<Self, ClientError> {
         let nodes = client.describe_nodes(true).await?;
         let with_state = |is_fenced: bool| -> Vec<i32> {
             let nodes = nodes.iter().filter(move |(_, fenced)| *fenced == is_fenced);
             nodes.map(|(node, _)| node.id).collect()
         };
-        // Brokers forward this request to the active controller, and answer late or not at all if there is none.
+        // Brokers forward this request to the active controller, and answer late or not at all if
+        // there is none.
         let quorum = timeout(RESPONSE_TIMEOUT, client.describe_quorum()).await;
         let has_no_controller = matches!(
             quorum,
             Err(_) | Ok(Err(ClientError::TimedOut { .. } | ClientError::NoController))
         );
-        let error = quorum.as_ref().ok().and_then(|quorum| quorum.as_ref().err());
+        let error = quorum
+            .as_ref()
+            .ok()
+            .and_then(|quorum| quorum.as_ref().err());
         let is_quorum_denied =
             error.and_then(ClientError::code) == Some(ErrorCode::ClusterAuthorizationFailed);
         let quorum = quorum.ok().and_then(Result::ok);
         let brokers = with_state(false);
-        // Brokers also forward ListPartitionReassignments, so skip it if there is no active controller.
-        let reassignments = (!has_no_controller).then(|| timeout(RESPONSE_TIMEOUT, client.reassignments()));
+        // Brokers also forward ListPartitionReassignments, so skip it if there is no active
+        // controller.
+        let reassignments =
+            (!has_no_controller).then(|| timeout(RESPONSE_TIMEOUT, client.reassignments()));
         let (unresponsive, silent_voters, reassignments, dirs, (repairs, without_repairs)) = tokio::join!(
             unresponsive_brokers(client, &brokers),
             silent_voters(client, quorum.as_ref()),
@@ -261,13 +274,17 @@ impl State {
     pub fn has_node(&self, id: i32) -> bool {
         let quorum = self.quorum.iter();
         let mut replicas = quorum.flat_map(|quorum| quorum.voters.iter().chain(&quorum.observers));
-        self.brokers.contains(&id) || self.fenced.contains(&id) || replicas.any(|replica| replica.id == id)
+        self.brokers.contains(&id)
+            || self.fenced.contains(&id)
+            || replicas.any(|replica| replica.id == id)
     }
 
     /// Returns whether a voter has fetched during this check, and does not lag behind the leader.
     pub(crate) fn is_caught_up(&self, voter: &QuorumReplica) -> bool {
         let leader = self.quorum.as_ref().and_then(Quorum::leader);
-        leader.is_some_and(|leader| !self.silent_voters.contains(&voter.id) && !is_lagging(voter, leader))
+        leader.is_some_and(|leader| {
+            !self.silent_voters.contains(&voter.id) && !is_lagging(voter, leader)
+        })
     }
 
     /// Returns the effective `min.insync.replicas`, which brokers cap at the number of replicas.
@@ -284,7 +301,11 @@ impl State {
             .get(&name)
             .map_or(&[][..], |change| &change.adding);
         let is_pending = |id: &&i32| adding.contains(id) && !partition.isr.contains(id);
-        partition.replicas.iter().filter(|id| !is_pending(id)).count()
+        partition
+            .replicas
+            .iter()
+            .filter(|id| !is_pending(id))
+            .count()
     }
 
     pub(crate) fn has_replicas_on(&self, broker: i32) -> bool {
@@ -308,7 +329,9 @@ impl State {
             unchecked.push("other topics (requires describe on the topics)".to_owned());
         }
         if self.is_quorum_denied {
-            unchecked.push("the controllers and log directories (requires describe on cluster)".to_owned());
+            unchecked.push(
+                "the controllers and log directories (requires describe on cluster)".to_owned(),
+            );
         } else {
             let brokers = self
                 .without_repairs
@@ -332,7 +355,8 @@ async fn visible_directives(client: &Client) -> Result<BTreeSet<Directive>, Clie
     }
 }
 
-/// Returns the brokers that do not answer a request. A failed broker stays in the ISR until its session has expired.
+/// Returns the brokers that do not answer a request. A failed broker stays in the ISR until its
+/// session has expired.
 async fn unresponsive_brokers(client: &Client, brokers: &[i32]) -> Vec<i32> {
     let check = |id: i32| async move {
         let response = timeout(RESPONSE_TIMEOUT, client.features(Some(id))).await;
@@ -347,10 +371,11 @@ async fn unresponsive_brokers(client: &Client, brokers: &[i32]) -> Vec<i32> {
     results.into_iter().flatten().collect()
 }
 
-/// Waits for the next Fetch request of each voter, and returns the voters that send none. A single DescribeQuorum
-/// response does not distinguish a voter that has just stopped from a running one.
+/// Waits for the next Fetch request of each voter, and returns the voters that send none. A single
+/// DescribeQuorum response does not distinguish a voter that has just stopped from a running one.
 async fn silent_voters(client: &Client, quorum: Option<&Quorum>) -> BTreeSet<i32> {
-    // The leader reports its current time as its own last fetch time. Kafka before 3.3 reports no fetch times.
+    // The leader reports its current time as its own last fetch time. Kafka before 3.3 reports no
+    // fetch times.
     let start_ms = quorum.and_then(|quorum| quorum.leader()?.last_fetch_ms);
     let (Some(quorum), Some(start_ms)) = (quorum, start_ms) else {
         return BTreeSet::new();
@@ -388,7 +413,10 @@ impl Affected {
             }
             _ => "under-replicated",
         };
-        let (number, names) = (count(self.partitions.len(), "partition"), names(&self.partitions));
+        let (number, names) = (
+            count(self.partitions.len(), "partition"),
+            names(&self.partitions),
+        );
         Problem {
             nodes: Vec::from_iter(self.brokers),
             partitions: self.partitions,
@@ -398,7 +426,8 @@ impl Affected {
 }
 
 impl Health {
-    /// Returns a node in maintenance that is stopped or catching up. The cluster is healthy, but lacks redundancy.
+    /// Returns a node in maintenance that is stopped or catching up. The cluster is healthy, but
+    /// lacks redundancy.
     pub fn restarting_node(&self) -> Option<i32> {
         let restart = self
             .warnings
@@ -410,12 +439,13 @@ impl Health {
     pub fn of(state: &State) -> Self {
         let mut problems = Vec::new();
         if state.has_no_controller {
-            let message =
-                "There is no active controller, or the broker that answered this check cannot reach it.";
+            let message = "There is no active controller, or the broker that answered this check \
+                           cannot reach it.";
             problems.push(Problem::new(ProblemKind::NoController, None, message));
         }
         for address in &state.unreachable_controllers {
-            let message = format!("Controller {address} is down or cannot be reached from this machine.");
+            let message =
+                format!("Controller {address} is down or cannot be reached from this machine.");
             problems.push(Problem::new(ProblemKind::Controller, None, message));
         }
         check_brokers(state, &mut problems);
@@ -438,8 +468,9 @@ impl Health {
         warnings.extend(repairs::remote_waits(&state.repairs));
         warnings.extend(replica_states::warnings(state));
         for restart in causes::take_restarts(state, &mut problems) {
-            warnings
-                .retain(|warning| warning.kind != ProblemKind::Maintenance || warning.nodes != restart.nodes);
+            warnings.retain(|warning| {
+                warning.kind != ProblemKind::Maintenance || warning.nodes != restart.nodes
+            });
             warnings.push(restart);
         }
         let required_nodes = required
@@ -507,11 +538,20 @@ fn check_partitions(
                     .get(&name)
                     .is_some_and(|change| change.adding.contains(id))
             };
-            let is_missing =
-                |id: &i32| partition.leader.is_none() || !(partition.isr.contains(id) || is_added(id));
-            let missing: Vec<i32> = partition.replicas.iter().copied().filter(is_missing).collect();
+            let is_missing = |id: &i32| {
+                partition.leader.is_none() || !(partition.isr.contains(id) || is_added(id))
+            };
+            let missing: Vec<i32> = partition
+                .replicas
+                .iter()
+                .copied()
+                .filter(is_missing)
+                .collect();
             // A missing replica without a cause is a problem of its own.
-            let explained: Option<Vec<_>> = missing.iter().map(|id| Some((*id, *causes.get(id)?))).collect();
+            let explained: Option<Vec<_>> = missing
+                .iter()
+                .map(|id| Some((*id, *causes.get(id)?)))
+                .collect();
             let cause = explained
                 .into_iter()
                 .flatten()
@@ -544,14 +584,21 @@ fn check_quorum(
         .filter(|voter| state.silent_voters.contains(&voter.id) || is_lagging(voter, leader))
         .map(|voter| voter.id)
         .collect();
-    for voter in quorum.voters.iter().filter(|voter| lagging.contains(&voter.id)) {
+    for voter in quorum
+        .voters
+        .iter()
+        .filter(|voter| lagging.contains(&voter.id))
+    {
         let (id, mut observers) = (voter.id, quorum.observers.iter());
-        // A controller with a new disk fetches as an observer with the voter's node id. Compare the fetch times, because
-        // an observer entry with the old directory id remains after the voter has been replaced.
-        let has_new_disk = observers.any(|other| other.id == id && other.last_fetch_ms > voter.last_fetch_ms);
+        // A controller with a new disk fetches as an observer with the voter's node id. Compare the
+        // fetch times, because an observer entry with the old directory id remains after the voter
+        // has been replaced.
+        let has_new_disk =
+            observers.any(|other| other.id == id && other.last_fetch_ms > voter.last_fetch_ms);
         let message = if has_new_disk {
             format!(
-                "Controller {id} has a new disk and cannot vote. See \"Replace a disk\" in docs/operating/replace-disk.md."
+                "Controller {id} has a new disk and cannot vote. See \"Replace a disk\" in \
+                 docs/operating/replace-disk.md."
             )
         } else {
             format!(
@@ -562,7 +609,10 @@ fn check_quorum(
         problems.push(Problem::new(ProblemKind::Controller, Some(id), message));
     }
     let majority = quorum.voters.len() / 2 + 1;
-    let running = quorum.voters.iter().filter(|voter| !lagging.contains(&voter.id));
+    let running = quorum
+        .voters
+        .iter()
+        .filter(|voter| !lagging.contains(&voter.id));
     let staying = running
         .clone()
         .filter(|voter| state.in_maintenance().all(|id| id != voter.id));

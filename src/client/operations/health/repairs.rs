@@ -1,4 +1,5 @@
-//! The part of the health check about damaged records, scrubs and tiered storage, which only Ottla's brokers report.
+//! The part of the health check about damaged records, scrubs and tiered storage, which only
+//! Ottla's brokers report.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +18,8 @@ use crate::groups::duration_text;
 pub struct RepairSummary {
     /// Segments that the running brokers have repaired since they started.
     pub repaired_segments: u64,
-    /// Time since the least recent scrub of a log directory. `None` unless all Ottla brokers scrub in the background and have
-    /// completed a pass.
+    /// Time since the least recent scrub of a log directory. `None` unless all Ottla brokers scrub
+    /// in the background and have completed a pass.
     pub scrub_age_ms: Option<i64>,
 }
 
@@ -27,7 +28,10 @@ impl RepairSummary {
         let age_ms = |status: &Status| status.pass_age_ms.filter(|_| status.has_complete_pass);
         let ages: Option<Vec<i64>> = brokers.values().map(age_ms).collect();
         Self {
-            repaired_segments: brokers.values().map(|status| status.repaired_segments).sum(),
+            repaired_segments: brokers
+                .values()
+                .map(|status| status.repaired_segments)
+                .sum(),
             scrub_age_ms: ages.and_then(|ages| ages.into_iter().max()),
         }
     }
@@ -51,7 +55,8 @@ pub(super) fn damage(brokers: &BTreeMap<i32, Status>) -> Vec<Problem> {
     let mut worst: BTreeMap<(i32, TopicPartition), &Damage> = BTreeMap::new();
     for (broker, status) in brokers {
         for damage in &status.damage {
-            let partition = TopicPartition::new(damage.offsets.topic.as_str(), damage.offsets.partition);
+            let partition =
+                TopicPartition::new(damage.offsets.topic.as_str(), damage.offsets.partition);
             let known = worst.entry((*broker, partition)).or_insert(damage);
             if damage.state > known.state {
                 *known = damage;
@@ -71,8 +76,9 @@ pub(super) fn damage(brokers: &BTreeMap<i32, Status>) -> Vec<Problem> {
             ),
         };
         let offset = damage.offsets.first_offset;
-        let message =
-            format!("The replica of {partition} on broker {broker} is damaged at offset {offset}. {state}");
+        let message = format!(
+            "The replica of {partition} on broker {broker} is damaged at offset {offset}. {state}"
+        );
         Problem {
             partitions: vec![partition],
             ..Problem::new(kind, Some(broker), message)
@@ -81,14 +87,20 @@ pub(super) fn damage(brokers: &BTreeMap<i32, Status>) -> Vec<Problem> {
     worst.into_iter().map(problem).collect()
 }
 
-/// Returns one problem for each broker with followers that do not catch up. It describes the first of them.
+/// Returns one problem for each broker with followers that do not catch up. It describes the first
+/// of them.
 pub(super) fn stalls(brokers: &BTreeMap<i32, Status>) -> impl Iterator<Item = Problem> {
     brokers.iter().filter_map(|(broker, status)| {
         let first = status.stalls.first()?;
         let cause = match first.later_epoch {
-            Some(epoch) => format!("the next batch has leader epoch {epoch}, which the partition has not reached. It continues once retention has \
-                 deleted the batch, or once leader changes have raised the epoch that far"),
-            None => "it truncates the records that it has just fetched. Check the leader with: ottla scrub".to_owned(),
+            Some(epoch) => format!(
+                "the next batch has leader epoch {epoch}, which the partition has not reached. It \
+                 continues once retention has deleted the batch, or once leader changes have \
+                 raised the epoch that far"
+            ),
+            None => "it truncates the records that it has just fetched. Check the leader with: \
+                     ottla scrub"
+                .to_owned(),
         };
         let message = format!(
             "Broker {broker} cannot catch up with {}. {}-{} stops at offset {}: {cause}",
@@ -100,7 +112,9 @@ pub(super) fn stalls(brokers: &BTreeMap<i32, Status>) -> impl Iterator<Item = Pr
 
         let stalls = status.stalls.iter();
         Some(Problem {
-            partitions: stalls.map(|stall| TopicPartition::new(&*stall.topic, stall.partition)).collect(),
+            partitions: stalls
+                .map(|stall| TopicPartition::new(&*stall.topic, stall.partition))
+                .collect(),
             ..Problem::new(ProblemKind::StalledReplica, Some(*broker), message)
         })
     })
@@ -110,7 +124,8 @@ pub(super) fn overdue_scrubs(brokers: &BTreeMap<i32, Status>) -> Vec<Problem> {
     let overdue = brokers.iter().filter(|(_, status)| status.is_pass_overdue);
     let problem = |(broker, status): (&i32, &Status)| {
         let message = format!(
-            "Broker {broker} has not completed a scrub for {}. Increase ottla.scrub.io.max.bytes.per.second.",
+            "Broker {broker} has not completed a scrub for {}. Increase \
+             ottla.scrub.io.max.bytes.per.second.",
             duration_text(status.pass_age_ms.unwrap_or_default())
         );
         Problem::new(ProblemKind::ScrubOverdue, Some(*broker), message)
@@ -128,12 +143,17 @@ pub(super) fn remote_failures(brokers: &BTreeMap<i32, Status>) -> Vec<Problem> {
             .collect();
         let (first, topics) = (errors.first()?, count(errors.len(), "topic"));
         let message = format!("Tiered storage fails for {topics} on broker {broker}. {first}");
-        Some(Problem::new(ProblemKind::RemoteStorage, Some(*broker), message))
+        Some(Problem::new(
+            ProblemKind::RemoteStorage,
+            Some(*broker),
+            message,
+        ))
     };
     brokers.iter().filter_map(problem).collect()
 }
 
-/// Returns one warning for each broker and kind of work that waits, unless it is the error of its topic.
+/// Returns one warning for each broker and kind of work that waits, unless it is the error of its
+/// topic.
 pub(super) fn remote_waits(brokers: &BTreeMap<i32, Status>) -> Vec<Problem> {
     let mut groups = BTreeMap::<_, (u64, &str)>::new();
     for (broker, status) in brokers {
@@ -145,7 +165,9 @@ pub(super) fn remote_waits(brokers: &BTreeMap<i32, Status>) -> Vec<Problem> {
                 .filter(|wait| topic.error.as_ref() != Some(&wait.message))
         });
         for wait in waits {
-            let (partitions, _) = groups.entry((*broker, &wait.kind)).or_insert((0, &wait.message));
+            let (partitions, _) = groups
+                .entry((*broker, &wait.kind))
+                .or_insert((0, &wait.message));
             *partitions = partitions.saturating_add(wait.partitions);
         }
     }

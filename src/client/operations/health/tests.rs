@@ -99,7 +99,10 @@ fn replicas_that_a_reassignment_adds_are_not_missing() {
         };
         Health::of(&state).healthy
     };
-    assert_eq!([&[1, 2][..], &[1], &[1, 3]].map(is_healthy), [true, false, false]);
+    assert_eq!(
+        [&[1, 2][..], &[1], &[1, 3]].map(is_healthy),
+        [true, false, false]
+    );
 }
 
 #[test]
@@ -121,7 +124,12 @@ fn a_voter_with_a_new_disk_is_not_reported_as_down() {
         quorum.observers.push(quorum.voters[2].clone());
         quorum.observers[0].last_fetch_ms = Some(observer_ms);
         let mut problems = Vec::new();
-        check_quorum(&quorum, &State::default(), &mut problems, &mut BTreeMap::new());
+        check_quorum(
+            &quorum,
+            &State::default(),
+            &mut problems,
+            &mut BTreeMap::new(),
+        );
         assert!(problems[0].message.contains(expected), "{problems:?}");
     }
 }
@@ -172,7 +180,8 @@ fn everything_that_is_wrong_is_reported() {
         [
             "Broker 3 is fenced: the controller receives no heartbeats from it.",
             "1 partition offline (no reads and writes): a-0",
-            "1 partition with fewer in-sync replicas than min.insync.replicas (no writes with acks=all): c-0",
+            "1 partition with fewer in-sync replicas than min.insync.replicas (no writes with \
+             acks=all): c-0",
             "1 partition under-replicated: b-0",
             "Controller 3 is down or lags behind the active controller 1.",
         ]
@@ -204,8 +213,10 @@ fn damage_is_a_problem_and_an_overdue_scrub_is_a_warning() {
     assert!(health.healthy && health.warnings[0].message.contains("for 15 d"));
     assert_eq!(health.repairs.scrub_age_ms, None);
 
-    state.repairs.entry(2).or_default().damage =
-        vec![damage(3, DamageState::Waiting), damage(7, DamageState::Lost)];
+    state.repairs.entry(2).or_default().damage = vec![
+        damage(3, DamageState::Waiting),
+        damage(7, DamageState::Lost),
+    ];
     let health = Health::of(&state);
     let [problem] = health.problems.as_slice() else {
         panic!("{health:?}")
@@ -253,7 +264,9 @@ fn a_broker_is_required_while_the_other_replica_has_a_fault() {
         );
     };
     assert_eq!(required(&Health::of(&pair())), [0; 0]);
-    check(ProblemKind::Unresponsive, &|state| state.unresponsive.push(2));
+    check(ProblemKind::Unresponsive, &|state| {
+        state.unresponsive.push(2)
+    });
     check(ProblemKind::HangingDir, &|state| {
         state
             .repairs
@@ -264,11 +277,18 @@ fn a_broker_is_required_while_the_other_replica_has_a_fault() {
     });
     check(ProblemKind::UnwritableDir, &|state| {
         state.unwritable_dirs.push((2, "/data".to_owned()));
-        state.unwritable_replicas.insert((2, TopicPartition::new("t", 0)));
+        state
+            .unwritable_replicas
+            .insert((2, TopicPartition::new("t", 0)));
     });
     for repair in [DamageState::Repairing, DamageState::Waiting] {
         check(ProblemKind::DamagedReplica, &|state| {
-            state.repairs.entry(2).or_default().damage.push(damage(repair))
+            state
+                .repairs
+                .entry(2)
+                .or_default()
+                .damage
+                .push(damage(repair))
         });
     }
 }

@@ -8,7 +8,8 @@ use super::{Direction, Flow, Lineage, Node, NodeKind};
 
 const NODES_MAX: usize = 100;
 
-/// A graph in which each edge leads to the next column. A node can therefore appear on both sides of the topic.
+/// A graph in which each edge leads to the next column. A node can therefore appear on both sides
+/// of the topic.
 #[derive(Debug, Default, Serialize)]
 #[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Graph {
@@ -39,8 +40,8 @@ pub struct Edge {
 }
 
 impl Lineage {
-    /// Follows the flows from a topic in both directions. The first step reaches its writers and readers, the second step
-    /// their other topics.
+    /// Follows the flows from a topic in both directions. The first step reaches its writers and
+    /// readers, the second step their other topics.
     pub fn around(&self, topic: &str, steps: u8) -> Graph {
         let mut graph = Graph::default();
         graph.nodes.push(PlacedNode {
@@ -55,9 +56,13 @@ impl Lineage {
         graph
     }
 
-    /// Adds the neighbours of the nodes in `column` to the next column on this side, which is 1 or -1.
+    /// Adds the neighbours of the nodes in `column` to the next column on this side, which is 1 or
+    /// -1.
     fn add_column(&self, graph: &mut Graph, column: i32, side: i32) {
-        let on_side = graph.nodes.iter().filter(|placed| placed.column * side >= 0);
+        let on_side = graph
+            .nodes
+            .iter()
+            .filter(|placed| placed.column * side >= 0);
         let earlier: BTreeSet<Node> = on_side.map(|placed| placed.node.clone()).collect();
         let (mut added, mut omitted) = (BTreeMap::new(), BTreeSet::new());
         for origin in 0..graph.nodes.len() {
@@ -97,7 +102,9 @@ impl Lineage {
         };
         if is_topic {
             let users = self.users(&node.name, direction);
-            return users.map(|(user, flow)| (user.clone(), flow.clone())).collect();
+            return users
+                .map(|(user, flow)| (user.clone(), flow.clone()))
+                .collect();
         }
         let key = (direction, node.clone());
         let topics = self.by_topic.iter().filter_map(|(topic, flows)| {

@@ -1,6 +1,7 @@
 //! Lineage: which applications, groups and connectors write and read which topics.
 //!
-//! The caller collects the sources and removes the names that its user may not see. This module only joins them.
+//! The caller collects the sources and removes the names that its user may not see. This module
+//! only joins them.
 
 mod graph;
 #[cfg(test)]
@@ -14,7 +15,8 @@ use serde::Serialize;
 pub use self::graph::{Edge, Graph, PlacedNode};
 use crate::clients::Application;
 
-/// Prefixes of the client ids of Connect's tasks. The name of the connector and the number of the task follow.
+/// Prefixes of the client ids of Connect's tasks. The name of the connector and the number of the
+/// task follow.
 const TASK_PREFIXES: [&str; 3] = [
     "connector-producer-",
     "connector-consumer-",
@@ -156,16 +158,21 @@ impl Lineage {
     pub fn new(applications: &[Application], connectors: &[Connector]) -> Self {
         let mut lineage = Self::default();
         for connector in connectors {
-            let node = Node::new(NodeKind::Connector, &connector.name, Some(&connector.cluster));
+            let node = Node::new(
+                NodeKind::Connector,
+                &connector.name,
+                Some(&connector.cluster),
+            );
             for (direction, topic) in &connector.topics {
                 lineage.add(topic, *direction, &node, Evidence::Connect);
             }
             lineage.add_member(&connector.group, &node);
         }
-        // A producer that commits the offsets of a group in its transactions is part of the group's application.
-        let (producers, others): (Vec<_>, Vec<_>) = applications
-            .iter()
-            .partition(|one| one.reads.is_empty() && one.writes.iter().any(|row| row.is_transactional));
+        // A producer that commits the offsets of a group in its transactions is part of the group's
+        // application.
+        let (producers, others): (Vec<_>, Vec<_>) = applications.iter().partition(|one| {
+            one.reads.is_empty() && one.writes.iter().any(|row| row.is_transactional)
+        });
         for application in others {
             let node = Node::of(application, connectors);
             lineage.add_application(application, &node);
@@ -201,7 +208,8 @@ impl Lineage {
         }
     }
 
-    /// Adds a topic of a group to the group's applications that read it. If there is none, the group gets its own node.
+    /// Adds a topic of a group to the group's applications that read it. If there is none, the
+    /// group gets its own node.
     pub fn add_group(&mut self, group: &str, topic: &str) {
         let members = self.by_group.get(group).into_iter().flatten();
         let is_reader = |node: &&Node| {
@@ -230,7 +238,13 @@ impl Lineage {
         self.add(topic, direction, &node, Evidence::Acl);
     }
 
-    fn add(&mut self, topic: &str, direction: Direction, node: &Node, evidence: Evidence) -> &mut Flow {
+    fn add(
+        &mut self,
+        topic: &str,
+        direction: Direction,
+        node: &Node,
+        evidence: Evidence,
+    ) -> &mut Flow {
         let flows = self.by_topic.entry(topic.to_owned()).or_default();
         let flow = flows.entry((direction, node.clone())).or_default();
         flow.evidence.insert(evidence);
@@ -256,8 +270,11 @@ impl Lineage {
     }
 }
 
-/// Returns the direction, topic, rate in bytes per second and last time of the writes and reads that have not all failed.
-pub fn successful_rows(application: &Application) -> impl Iterator<Item = (Direction, &str, f64, i64)> {
+/// Returns the direction, topic, rate in bytes per second and last time of the writes and reads
+/// that have not all failed.
+pub fn successful_rows(
+    application: &Application,
+) -> impl Iterator<Item = (Direction, &str, f64, i64)> {
     let writes = application.writes.iter().filter(|row| row.batches > 0);
     let writes = writes.map(|row| {
         (
@@ -278,5 +295,7 @@ pub fn successful_rows(application: &Application) -> impl Iterator<Item = (Direc
         )
     });
     let rows = writes.chain(reads);
-    rows.filter_map(|(direction, topic, rate, time_ms)| Some((direction, topic.as_deref()?, rate, time_ms)))
+    rows.filter_map(|(direction, topic, rate, time_ms)| {
+        Some((direction, topic.as_deref()?, rate, time_ms))
+    })
 }

@@ -35,7 +35,10 @@ fn edges(graph: &Graph) -> Vec<String> {
         )
     };
     for edge in &graph.edges {
-        assert_eq!(graph.nodes[edge.from].column + 1, graph.nodes[edge.to].column);
+        assert_eq!(
+            graph.nodes[edge.from].column + 1,
+            graph.nodes[edge.to].column
+        );
     }
     let edges = graph.edges.iter();
     edges
@@ -84,7 +87,8 @@ fn a_cycle_appears_on_both_sides() {
 
 #[test]
 fn a_graph_has_at_most_100_nodes() {
-    let readers = Vec::from_iter((0..150).map(|n| application(&format!("{n}-reader"), &["t"], &[], &[])));
+    let readers =
+        Vec::from_iter((0..150).map(|n| application(&format!("{n}-reader"), &["t"], &[], &[])));
     let graph = Lineage::new(&readers, &[]).around("t", 2);
     assert_eq!((graph.nodes.len(), graph.omitted), (100, 51));
 }

@@ -1,7 +1,8 @@
 //! Maintenance of nodes, and rolling restarts (decision 32).
 //!
-//! Ottla's controller checks a maintenance directive atomically, moves the leaders away and returns them. Apache Kafka's controller
-//! only stores the directive. These operations therefore run the same check first, and elect the leaders if the controller does not.
+//! Ottla's controller checks a maintenance directive atomically, moves the leaders away and returns
+//! them. Apache Kafka's controller only stores the directive. These operations therefore run the
+//! same check first, and elect the leaders if the controller does not.
 
 mod restart;
 pub mod roll;
@@ -31,8 +32,9 @@ pub const DURATIONS_MS: RangeInclusive<i64> = 1000..=30 * 24 * 3_600_000;
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Shorter waits are not reported.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
-/// Maximum number of leaders that return to a broker at once, and the time between two batches. The time is longer than that of
-/// Ottla's controller, so that its progress is visible in each interval.
+/// Maximum number of leaders that return to a broker at once, and the time between two batches. The
+/// time is longer than that of Ottla's controller, so that its progress is visible in each
+/// interval.
 const RETURNED_MAX: usize = 50;
 const RETURN_INTERVAL: Duration = Duration::from_millis(1200);
 
@@ -46,7 +48,8 @@ pub enum MaintenanceError {
     /// Partitions or the quorum have too few members to survive a restart. Waiting does not help.
     #[error("{0}")]
     Unavailable(String),
-    /// The awaited condition does not hold at the end of the waiting time. The message describes the last state.
+    /// The awaited condition does not hold at the end of the waiting time. The message describes
+    /// the last state.
     #[error("{0}")]
     Pending(String),
 }
@@ -65,7 +68,8 @@ pub struct Waiting<'a> {
 pub struct Terms {
     /// The directive expires after this time.
     pub duration: Duration,
-    /// Accepts the interruption of partitions, and of a quorum, that have too few members to survive any restart.
+    /// Accepts the interruption of partitions, and of a quorum, that have too few members to
+    /// survive any restart.
     pub allows_unavailable: bool,
 }
 
@@ -73,7 +77,8 @@ pub struct Terms {
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct InMaintenance {
     pub id: i32,
-    /// Milliseconds since the epoch. `None` if a broker of Apache Kafka has answered, which hides the value.
+    /// Milliseconds since the epoch. `None` if a broker of Apache Kafka has answered, which hides
+    /// the value.
     pub expiry_ms: Option<i64>,
 }
 
@@ -97,7 +102,8 @@ pub async fn list(client: &Client) -> Result<Vec<InMaintenance>, ClientError> {
     Ok(nodes.collect())
 }
 
-/// Begins or renews the maintenance of all these nodes, as soon as they can be stopped together. Returns the expiry time.
+/// Begins or renews the maintenance of all these nodes, as soon as they can be stopped together.
+/// Returns the expiry time.
 pub async fn begin(
     client: &Client,
     nodes: &[i32],
@@ -118,15 +124,16 @@ pub async fn check(client: &Client, nodes: &[i32], terms: Terms) -> Result<(), M
     view.check(nodes, terms.allows_unavailable)
 }
 
-/// Deletes the directives of these nodes. Ottla's controller returns their leaders when they are back in all ISRs.
+/// Deletes the directives of these nodes. Ottla's controller returns their leaders when they are
+/// back in all ISRs.
 pub async fn end(client: &Client, nodes: &[i32]) -> Result<(), ClientError> {
     client
         .alter_configs(&defaults(), &directives(nodes, None), false)
         .await
 }
 
-/// Waits until the brokers among these nodes are in all their ISRs, ends the maintenance, and waits until their leaders have
-/// returned.
+/// Waits until the brokers among these nodes are in all their ISRs, ends the maintenance, and waits
+/// until their leaders have returned.
 pub async fn end_when_in_sync(
     client: &Client,
     nodes: &[i32],
@@ -140,7 +147,8 @@ pub async fn end_when_in_sync(
     finish(client, nodes, &brokers, waiting).await
 }
 
-/// Returns whether the active controller checks maintenance directives. Only then does it reject the directive of an unknown node.
+/// Returns whether the active controller checks maintenance directives. Only then does it reject
+/// the directive of an unknown node.
 pub async fn is_enforced(client: &Client) -> Result<bool, ClientError> {
     let directive = directives(&[i32::MAX], Some(i64::MAX.to_string()));
     match client.alter_configs(&defaults(), &directive, true).await {
@@ -163,11 +171,14 @@ async fn finish(
     waiting
         .until(CHECK_INTERVAL, || async { Ok(end(client, nodes).await?) })
         .await?;
-    let returns = brokers.iter().map(|id| return_leaders(client, *id, waiting));
+    let returns = brokers
+        .iter()
+        .map(|id| return_leaders(client, *id, waiting));
     futures::future::try_join_all(returns).await.map(drop)
 }
 
-/// Writes the directives without a check of its own. No directive expires before its time in `kept_ms`.
+/// Writes the directives without a check of its own. No directive expires before its time in
+/// `kept_ms`.
 async fn lock(
     client: &Client,
     nodes: &[i32],
@@ -175,12 +186,15 @@ async fn lock(
     kept_ms: &BTreeMap<i32, i64>,
 ) -> Result<i64, MaintenanceError> {
     let value = Maintenance {
-        expiry_ms: now_ms().saturating_add(i64::try_from(terms.duration.as_millis()).unwrap_or(i64::MAX)),
+        expiry_ms: now_ms()
+            .saturating_add(i64::try_from(terms.duration.as_millis()).unwrap_or(i64::MAX)),
         allows_unavailable: terms.allows_unavailable,
     };
     let changes = nodes.iter().flat_map(|id| {
         // The controller checks only values that change.
-        let kept_ms = kept_ms.get(id).map_or(0, |kept_ms| kept_ms.saturating_add(1));
+        let kept_ms = kept_ms
+            .get(id)
+            .map_or(0, |kept_ms| kept_ms.saturating_add(1));
         let expiry_ms = value.expiry_ms.max(kept_ms);
         directives(&[*id], Some(Maintenance { expiry_ms, ..value }.to_string()))
     });
@@ -189,7 +203,13 @@ async fn lock(
         Ok(()) => Ok(value.expiry_ms),
         Err(ClientError::Api(error)) if error.code == ErrorCode::PolicyViolation => {
             let (is_permanent, reason) = (false, error.message);
-            Err(refusal(nodes, &Obstacle { is_permanent, reason }))
+            Err(refusal(
+                nodes,
+                &Obstacle {
+                    is_permanent,
+                    reason,
+                },
+            ))
         }
         Err(error) => Err(error.into()),
     }
@@ -221,16 +241,22 @@ fn directives(nodes: &[i32], value: Option<String>) -> Vec<(String, Option<Strin
     nodes.iter().map(directive).collect()
 }
 
-/// Returns the partitions that a broker selects from its own metadata. Other brokers may not have applied its restart yet.
+/// Returns the partitions that a broker selects from its own metadata. Other brokers may not have
+/// applied its restart yet.
 async fn partitions_at(
     client: &Client,
     broker: i32,
     select: impl Fn(&Partition) -> bool,
 ) -> Result<Vec<TopicPartition>, MaintenanceError> {
-    let topics = client.all_topics_at(broker).await.map_err(|error| match error {
-        ClientError::NoBroker(_) => MaintenanceError::Pending(format!("broker {broker} is not running")),
-        error => error.into(),
-    })?;
+    let topics = client
+        .all_topics_at(broker)
+        .await
+        .map_err(|error| match error {
+            ClientError::NoBroker(_) => {
+                MaintenanceError::Pending(format!("broker {broker} is not running"))
+            }
+            error => error.into(),
+        })?;
     let partitions = topics.iter().flat_map(Topic::named_partitions);
     Ok(partitions
         .filter(|(_, partition)| select(partition))
@@ -238,15 +264,22 @@ async fn partitions_at(
         .collect())
 }
 
-/// Succeeds if the broker is in the ISRs of all its partitions, except for those without a leader and those that are moving to it.
+/// Succeeds if the broker is in the ISRs of all its partitions, except for those without a leader
+/// and those that are moving to it.
 async fn check_in_sync(client: &Client, id: i32) -> Result<(), MaintenanceError> {
     let is_behind = |partition: &Partition| {
-        partition.leader.is_some() && partition.replicas.contains(&id) && !partition.isr.contains(&id)
+        partition.leader.is_some()
+            && partition.replicas.contains(&id)
+            && !partition.isr.contains(&id)
     };
     let mut behind = partitions_at(client, id, is_behind).await?;
     if !behind.is_empty() {
         let moves = client.reassignments().await?;
-        behind.retain(|name| moves.get(name).is_none_or(|change| !change.adding.contains(&id)));
+        behind.retain(|name| {
+            moves
+                .get(name)
+                .is_none_or(|change| !change.adding.contains(&id))
+        });
     }
     if behind.is_empty() {
         return Ok(());
@@ -257,12 +290,20 @@ async fn check_in_sync(client: &Client, id: i32) -> Result<(), MaintenanceError>
     )))
 }
 
-/// Waits until the broker leads the partitions that prefer it. Elects a batch in each interval in which the controller has not.
+/// Waits until the broker leads the partitions that prefer it. Elects a batch in each interval in
+/// which the controller has not.
 ///
-/// It does not wait for elections that the controller refuses, for example because the broker is being decommissioned.
-async fn return_leaders(client: &Client, id: i32, waiting: Waiting<'_>) -> Result<(), MaintenanceError> {
+/// It does not wait for elections that the controller refuses, for example because the broker is
+/// being decommissioned.
+async fn return_leaders(
+    client: &Client,
+    id: i32,
+    waiting: Waiting<'_>,
+) -> Result<(), MaintenanceError> {
     let is_away = |partition: &Partition| {
-        partition.replicas.first() == Some(&id) && partition.leader != Some(id) && partition.isr.contains(&id)
+        partition.replicas.first() == Some(&id)
+            && partition.leader != Some(id)
+            && partition.isr.contains(&id)
     };
     let (mut wait, mut expected) = (waiting.start(), usize::MAX);
     let mut refused = BTreeSet::new();
@@ -276,7 +317,10 @@ async fn return_leaders(client: &Client, id: i32, waiting: Waiting<'_>) -> Resul
             let is_stalled = away.len() >= expected;
             expected = away.len();
             if let Some(batch) = away.chunks(RETURNED_MAX).next().filter(|_| is_stalled) {
-                for (name, result) in client.elect_leaders(Election::Preferred, Some(batch)).await? {
+                for (name, result) in client
+                    .elect_leaders(Election::Preferred, Some(batch))
+                    .await?
+                {
                     match result {
                         Ok(()) => {}
                         Err(error) if error.code == ErrorCode::PreferredLeaderNotAvailable => {
@@ -334,8 +378,13 @@ impl<'a> Waiting<'a> {
 }
 
 impl Wait<'_> {
-    /// Sleeps before the next attempt. Returns the error if waiting does not help, or the time is up.
-    async fn pause(&mut self, error: MaintenanceError, interval: Duration) -> Result<(), MaintenanceError> {
+    /// Sleeps before the next attempt. Returns the error if waiting does not help, or the time is
+    /// up.
+    async fn pause(
+        &mut self,
+        error: MaintenanceError,
+        interval: Duration,
+    ) -> Result<(), MaintenanceError> {
         let may_pass = match &error {
             MaintenanceError::Pending(_) => true,
             MaintenanceError::Client(error) => {

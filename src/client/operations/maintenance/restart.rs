@@ -1,7 +1,8 @@
 //! Detects that a node has restarted.
 //!
-//! Ottla restarts faster than any polling can observe, so its brokers report the incarnation ids of all nodes. Apache Kafka's do not,
-//! but they take seconds to start, and the interruption is visible.
+//! Ottla restarts faster than any polling can observe, so its brokers report the incarnation ids of
+//! all nodes. Apache Kafka's do not, but they take seconds to start, and the interruption is
+//! visible.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -20,7 +21,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A voter fetches every 500 ms, so after this time without a fetch it has stopped.
 const SILENT_AFTER_MS: i64 = 2_000;
-/// A broker of Apache Kafka has stopped if all requests fail for this time. A single failure may be a closed connection.
+/// A broker of Apache Kafka has stopped if all requests fail for this time. A single failure may be
+/// a closed connection.
 const DOWN_AFTER: Duration = Duration::from_secs(2);
 const FENCED_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -86,8 +88,13 @@ impl Watch {
         })
     }
 
-    /// Waits until a new process of the node serves requests and, if it is a voter, has caught up with the metadata log.
-    pub async fn restarted(mut self, client: &Client, waiting: Waiting<'_>) -> Result<(), MaintenanceError> {
+    /// Waits until a new process of the node serves requests and, if it is a voter, has caught up
+    /// with the metadata log.
+    pub async fn restarted(
+        mut self,
+        client: &Client,
+        waiting: Waiting<'_>,
+    ) -> Result<(), MaintenanceError> {
         let (id, mut wait) = (self.id, waiting.start());
         while !self.has_restarted(client).await {
             let reason = match self.before {
@@ -117,7 +124,8 @@ impl Watch {
                 }
                 Err(ClientError::Peer(PeerError::TimedOut { .. })) => false,
                 Err(_) => {
-                    if before.is_none() && (self.failures.add(Instant::now()) || is_fenced(client, id).await)
+                    if before.is_none()
+                        && (self.failures.add(Instant::now()) || is_fenced(client, id).await)
                     {
                         self.before = Before::Down { is_broker: true };
                     }
@@ -130,7 +138,10 @@ impl Watch {
             Before::UnreportedController {
                 connection,
                 led_epoch,
-            } => connection.as_ref().is_some_and(is_closed) || has_left_quorum(client, id, *led_epoch).await,
+            } => {
+                connection.as_ref().is_some_and(is_closed)
+                    || has_left_quorum(client, id, *led_epoch).await
+            }
         }
     }
 }
@@ -180,7 +191,8 @@ async fn voter_state(client: &Client, id: i32) -> Option<(Quorum, i64, QuorumRep
     Some((quorum, now_ms, voter))
 }
 
-/// Returns whether the voter has lost the leadership that it had in `led_epoch`, or has stopped fetching.
+/// Returns whether the voter has lost the leadership that it had in `led_epoch`, or has stopped
+/// fetching.
 async fn has_left_quorum(client: &Client, id: i32, led_epoch: Option<i32>) -> bool {
     let state = voter_state(client, id).await;
     state.is_some_and(|(quorum, now_ms, voter)| match led_epoch {
@@ -189,10 +201,13 @@ async fn has_left_quorum(client: &Client, id: i32, led_epoch: Option<i32>) -> bo
     })
 }
 
-/// Returns whether the voter has caught up after `since_ms`, which the first call sets to the leader's time.
+/// Returns whether the voter has caught up after `since_ms`, which the first call sets to the
+/// leader's time.
 async fn has_caught_up(client: &Client, id: i32, since_ms: &mut Option<i64>) -> bool {
     let state = voter_state(client, id).await;
-    state.is_some_and(|(_, now_ms, voter)| voter.last_caught_up_ms > Some(*since_ms.get_or_insert(now_ms)))
+    state.is_some_and(|(_, now_ms, voter)| {
+        voter.last_caught_up_ms > Some(*since_ms.get_or_insert(now_ms))
+    })
 }
 
 #[cfg(test)]
@@ -202,7 +217,8 @@ mod tests {
     #[test]
     fn a_brief_failure_is_no_restart() {
         let (mut failures, start) = (Failures::default(), Instant::now());
-        let results = [Duration::ZERO, POLL_INTERVAL, DOWN_AFTER].map(|time| failures.add(start + time));
+        let results =
+            [Duration::ZERO, POLL_INTERVAL, DOWN_AFTER].map(|time| failures.add(start + time));
         assert_eq!(results, [false, false, true]);
     }
 }

@@ -1,10 +1,12 @@
-//! Rolling restart. The caller restarts the nodes; this module decides which ones are next, and when they are back.
+//! Rolling restart. The caller restarts the nodes; this module decides which ones are next, and
+//! when they are back.
 //!
 //! ```text
 //! Roll::plan -> while nodes are pending: Roll::begin_step -> restart, and Step::restarted -> Roll::end_step
 //! ```
 //!
-//! The only state in the cluster is the maintenance directive of the current step. A new roll begins with the nodes that have one.
+//! The only state in the cluster is the maintenance directive of the current step. A new roll
+//! begins with the nodes that have one.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -34,7 +36,8 @@ pub struct RollOptions {
 #[derive(Clone, Debug, Serialize)]
 pub struct RollNode {
     pub id: i32,
-    /// The advertised host of the broker, or else of the controller. Apache Kafka before 3.9 does not report the latter.
+    /// The advertised host of the broker, or else of the controller. Apache Kafka before 3.9 does
+    /// not report the latter.
     pub host: Option<String>,
     pub rack: Option<String>,
     pub is_broker: bool,
@@ -45,7 +48,8 @@ pub struct Roll {
     options: RollOptions,
     /// The nodes that are not done, in the expected order.
     pub pending: Vec<RollNode>,
-    /// Fenced brokers without replicas or a vote. They were probably removed, so they are restarted only if they are named.
+    /// Fenced brokers without replicas or a vote. They were probably removed, so they are restarted
+    /// only if they are named.
     pub skipped: Vec<i32>,
     /// Nodes whose directive this roll may have written, and that had none before.
     locked: Vec<i32>,
@@ -69,7 +73,8 @@ impl Roll {
         let mut pending = all_nodes(&view, client.describe_nodes(true).await?);
         let mut skipped = Vec::new();
         if options.nodes.is_empty() {
-            let is_unused = |id: &i32| !view.voters.all.contains(id) && !view.state.has_replicas_on(*id);
+            let is_unused =
+                |id: &i32| !view.voters.all.contains(id) && !view.state.has_replicas_on(*id);
             skipped.extend(view.state.fenced.iter().copied().filter(is_unused));
             pending.retain(|node| !skipped.contains(&node.id));
         } else {
@@ -91,7 +96,8 @@ impl Roll {
         })
     }
 
-    /// Waits until the next nodes can be stopped, and begins their maintenance. At least one node must be pending.
+    /// Waits until the next nodes can be stopped, and begins their maintenance. At least one node
+    /// must be pending.
     pub async fn begin_step(
         &mut self,
         client: &Client,
@@ -106,7 +112,8 @@ impl Roll {
         }
     }
 
-    /// Waits until the restarted brokers are in all ISRs, ends the maintenance, and returns their leaders.
+    /// Waits until the restarted brokers are in all ISRs, ends the maintenance, and returns their
+    /// leaders.
     pub async fn end_step(
         &mut self,
         client: &Client,
@@ -125,7 +132,8 @@ impl Roll {
         Ok(())
     }
 
-    /// Ends the maintenance that this roll has begun. Call it after a failure, when no restart is in progress.
+    /// Ends the maintenance that this roll has begun. Call it after a failure, when no restart is
+    /// in progress.
     pub async fn abandon(&self, client: &Client) -> Result<(), ClientError> {
         if self.locked.is_empty() {
             return Ok(());
@@ -146,7 +154,8 @@ impl Roll {
         view.check(&ids, terms.allows_unavailable)?;
         let rack = nodes.first().and_then(|node| node.rack.clone());
         let is_grouped = self.options.by_rack && rack.is_some() && !*is_group_refused;
-        let may_join = |node: &&RollNode| is_grouped && node.rack == rack && node.id != view.quorum.leader;
+        let may_join =
+            |node: &&RollNode| is_grouped && node.rack == rack && node.id != view.quorum.leader;
         for node in self.pending.iter().skip(1).filter(may_join) {
             if view
                 .check(&[&ids[..], &[node.id]].concat(), terms.allows_unavailable)
@@ -157,7 +166,8 @@ impl Roll {
             }
         }
         let watches = try_join_all(ids.iter().map(|id| Watch::start(client, &view, *id))).await?;
-        // Record the nodes first, because the controller may accept a request whose response is lost.
+        // Record the nodes first, because the controller may accept a request whose response is
+        // lost.
         let count_before = self.locked.len();
         let is_new = |id: &&i32| !view.in_maintenance.contains(id) && !self.locked.contains(id);
         let new: Vec<i32> = ids.iter().filter(is_new).copied().collect();
@@ -177,9 +187,13 @@ impl Step {
         self.nodes.iter().map(|node| node.id).collect()
     }
 
-    /// Waits until each node runs in a new process. Poll this during the restart, because the only sign of the restart of Apache
-    /// Kafka is the interruption.
-    pub async fn restarted(&mut self, client: &Client, waiting: Waiting<'_>) -> Result<(), MaintenanceError> {
+    /// Waits until each node runs in a new process. Poll this during the restart, because the only
+    /// sign of the restart of Apache Kafka is the interruption.
+    pub async fn restarted(
+        &mut self,
+        client: &Client,
+        waiting: Waiting<'_>,
+    ) -> Result<(), MaintenanceError> {
         let restarts = self
             .watches
             .drain(..)
@@ -215,16 +229,21 @@ fn all_nodes(view: &View, brokers: Vec<(Node, bool)>) -> Vec<RollNode> {
     brokers.chain(controllers).collect()
 }
 
-/// Nodes that are in maintenance, are down, or have a failed, full or hanging log directory come first, because the others cannot be stopped without
-/// them. The active controller is last, so that the quorum elects a leader only once.
+/// Nodes that are in maintenance, are down, or have a failed, full or hanging log directory come
+/// first, because the others cannot be stopped without them. The active controller is last, so that
+/// the quorum elects a leader only once.
 fn sort(nodes: &mut [RollNode], view: &View, by_rack: bool) {
     let partitions = view.state.topics.iter().flat_map(|topic| &topic.partitions);
-    let offline: BTreeSet<&i32> = partitions.flat_map(|partition| &partition.offline).collect();
+    let offline: BTreeSet<&i32> = partitions
+        .flat_map(|partition| &partition.offline)
+        .collect();
     nodes.sort_by_cached_key(|node| {
         let id = &node.id;
         let status = view.state.repairs.get(id);
         let is_down = view.state.fenced.contains(id)
-            || status.is_some_and(|status| !status.full_dirs.is_empty() || !status.hanging_dirs.is_empty())
+            || status.is_some_and(|status| {
+                !status.full_dirs.is_empty() || !status.hanging_dirs.is_empty()
+            })
             || offline.contains(id)
             || !node.is_broker && !view.voters.caught_up.contains(id);
         let is_present = !is_down && !view.in_maintenance.contains(id);

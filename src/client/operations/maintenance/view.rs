@@ -23,7 +23,8 @@ pub(super) struct View {
 }
 
 impl View {
-    /// Fails unless the state of the quorum and `min.insync.replicas` of all visible topics are known.
+    /// Fails unless the state of the quorum and `min.insync.replicas` of all visible topics are
+    /// known.
     pub async fn read(client: &Client) -> Result<Self, MaintenanceError> {
         let listed = list(client).await?;
         let mut state = State::read(client).await?;
@@ -32,7 +33,10 @@ impl View {
             return Err(ClientError::from(denied).into());
         }
         let pending = |reason: String| MaintenanceError::Pending(reason);
-        let quorum = state.quorum.clone().filter(|quorum| quorum.leader().is_some());
+        let quorum = state
+            .quorum
+            .clone()
+            .filter(|quorum| quorum.leader().is_some());
         let quorum = quorum.ok_or_else(|| pending("there is no active controller".to_owned()))?;
         // The topic may also have been deleted between two requests.
         if let Some(topic) = state
@@ -42,11 +46,15 @@ impl View {
         {
             let name = &topic.name;
             return Err(pending(format!(
-                "min.insync.replicas of {name} is unknown; it requires describe-configs on the topic"
+                "min.insync.replicas of {name} is unknown; it requires describe-configs on the \
+                 topic"
             )));
         }
         add_elrs(client, &mut state).await?;
-        let caught_up = quorum.voters.iter().filter(|voter| state.is_caught_up(voter));
+        let caught_up = quorum
+            .voters
+            .iter()
+            .filter(|voter| state.is_caught_up(voter));
         let voters = Voters {
             all: quorum.voters.iter().map(|voter| voter.id).collect(),
             caught_up: caught_up.map(|voter| voter.id).collect(),
@@ -126,9 +134,14 @@ async fn add_elrs(client: &Client, state: &mut State) -> Result<(), ClientError>
     if names.is_empty() {
         return Ok(());
     }
-    for (name, described) in client.topics_with_elr(&names, PARTITIONS_PER_RESPONSE).await? {
+    for (name, described) in client
+        .topics_with_elr(&names, PARTITIONS_PER_RESPONSE)
+        .await?
+    {
         let at = state.topics.binary_search_by(|topic| topic.name.cmp(&name));
-        if let (Some(topic), Ok(described)) = (at.ok().and_then(|at| state.topics.get_mut(at)), described) {
+        if let (Some(topic), Ok(described)) =
+            (at.ok().and_then(|at| state.topics.get_mut(at)), described)
+        {
             *topic = described;
         }
     }

@@ -47,14 +47,17 @@ pub struct Origin {
     pub offset: Option<i64>,
     /// Why processing has failed.
     pub reason: Option<String>,
-    /// Whether the queue may have left out the value, so that the dead letter cannot replace the original.
+    /// Whether the queue may have left out the value, so that the dead letter cannot replace the
+    /// original.
     pub lacks_value: bool,
 }
 
 impl Origin {
     /// Returns `None` if the record is not a dead letter.
     pub fn of(record: &Record) -> Option<Self> {
-        CONVENTIONS.iter().find_map(|convention| convention.read(record))
+        CONVENTIONS
+            .iter()
+            .find_map(|convention| convention.read(record))
     }
 }
 
@@ -69,27 +72,34 @@ impl Convention {
     }
 
     fn read(&self, record: &Record) -> Option<Origin> {
-        // A record that has failed repeatedly has each header several times. The last one is the newest.
+        // A record that has failed repeatedly has each header several times. The last one is the
+        // newest.
         let header = |prefix: &str, name: &str| {
             let headers = record.headers.slices();
-            let named =
-                headers.filter(|(key, _)| key.strip_prefix(prefix.as_bytes()) == Some(name.as_bytes()));
+            let named = headers
+                .filter(|(key, _)| key.strip_prefix(prefix.as_bytes()) == Some(name.as_bytes()));
             named.last()?.1
         };
         let topic = header(self.prefix, "topic").filter(|name| name.len() <= TOPIC_BYTES_MAX)?;
-        let shortened =
-            |text: &[u8]| String::from_utf8_lossy(text.get(..REASON_BYTES_MAX).unwrap_or(text)).into_owned();
+        let shortened = |text: &[u8]| {
+            String::from_utf8_lossy(text.get(..REASON_BYTES_MAX).unwrap_or(text)).into_owned()
+        };
         Some(Origin {
             topic: str::from_utf8(topic).ok()?.to_owned(),
             partition: header(self.prefix, "partition")
                 .and_then(|bytes| self.number(bytes, i32::from_be_bytes)),
-            offset: header(self.prefix, "offset").and_then(|bytes| self.number(bytes, i64::from_be_bytes)),
+            offset: header(self.prefix, "offset")
+                .and_then(|bytes| self.number(bytes, i64::from_be_bytes)),
             reason: header("", self.reason).map(shortened),
             lacks_value: self.may_omit_value && record.value.is_none(),
         })
     }
 
-    fn number<T: FromStr, const N: usize>(&self, bytes: &[u8], from_be_bytes: fn([u8; N]) -> T) -> Option<T> {
+    fn number<T: FromStr, const N: usize>(
+        &self,
+        bytes: &[u8],
+        from_be_bytes: fn([u8; N]) -> T,
+    ) -> Option<T> {
         if self.is_binary {
             bytes.try_into().ok().map(from_be_bytes)
         } else {
@@ -105,11 +115,14 @@ mod tests {
     use super::*;
 
     fn origin(headers: &[(&str, &[u8])]) -> Option<(String, Option<i32>, bool)> {
-        let headers = headers.iter().map(|(key, value)| (key.as_bytes(), Some(*value)));
+        let headers = headers
+            .iter()
+            .map(|(key, value)| (key.as_bytes(), Some(*value)));
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.append(1, None, None, &headers.collect::<Vec<_>>());
         let record = records_shared(&builder.build(), 1000).unwrap().next();
-        Origin::of(&record.unwrap().unwrap()).map(|found| (found.topic, found.partition, found.lacks_value))
+        Origin::of(&record.unwrap().unwrap())
+            .map(|found| (found.topic, found.partition, found.lacks_value))
     }
 
     #[test]
@@ -120,8 +133,14 @@ mod tests {
             ("kafka_dlt-original-partition", &[0, 0, 1, 0]),
         ]);
         assert_eq!(of_spring, Some(("b".to_owned(), Some(256), false)));
-        let of_share_group = origin(&[("__dlq.errors.topic", b"a"), ("__dlq.errors.partition", b"1000")]);
+        let of_share_group = origin(&[
+            ("__dlq.errors.topic", b"a"),
+            ("__dlq.errors.partition", b"1000"),
+        ]);
         assert_eq!(of_share_group, Some(("a".to_owned(), Some(1000), true)));
-        assert_eq!(origin(&[("topic", b"a"), ("dead-letter-topic", b"\xff")]), None);
+        assert_eq!(
+            origin(&[("topic", b"a"), ("dead-letter-topic", b"\xff")]),
+            None
+        );
     }
 }

@@ -15,15 +15,20 @@ pub trait RecordMatcher {
         false
     }
 
-    /// Tests a record, possibly more than once. An error, such as an unavailable schema registry, ends the search.
-    fn check(&mut self, record: &ConsumedRecord) -> impl Future<Output = Result<Verdict, Self::Error>>;
+    /// Tests a record, possibly more than once. An error, such as an unavailable schema registry,
+    /// ends the search.
+    fn check(
+        &mut self,
+        record: &ConsumedRecord,
+    ) -> impl Future<Output = Result<Verdict, Self::Error>>;
 }
 
 /// Result of a [`RecordMatcher`] for one record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Verdict {
     pub is_match: bool,
-    /// Whether the key or the value could not be decoded. A search counts these records, whether they match or not.
+    /// Whether the key or the value could not be decoded. A search counts these records, whether
+    /// they match or not.
     pub is_undecodable: bool,
 }
 
@@ -76,9 +81,12 @@ impl RecordFilter {
     pub fn matches(&self, consumed: &ConsumedRecord, undecodable: Undecodable) -> bool {
         let record = &consumed.record;
         let is_match = |pattern: &JavaPattern, bytes: &Option<bytes::Bytes>| {
-            bytes.as_ref().is_some_and(|bytes| may_match(pattern, bytes))
+            bytes
+                .as_ref()
+                .is_some_and(|bytes| may_match(pattern, bytes))
         };
-        // Treat a key or value that cannot be decoded as a match, so that the filter does not hide the record.
+        // Treat a key or value that cannot be decoded as a match, so that the filter does not hide
+        // the record.
         let is_key_match = |pattern| undecodable.key || is_match(pattern, &record.key);
         let is_value_match = |pattern| undecodable.value || is_match(pattern, &record.value);
         let has_header = |filter: &HeaderFilter| {
@@ -118,7 +126,8 @@ impl RecordMatcher for RecordFilter {
     }
 }
 
-/// Returns whether the pattern matches. A match that exceeds the regex limits counts as a match, so that no record is hidden.
+/// Returns whether the pattern matches. A match that exceeds the regex limits counts as a match, so
+/// that no record is hidden.
 fn may_match(pattern: &JavaPattern, bytes: &[u8]) -> bool {
     pattern.is_match(&String::from_utf8_lossy(bytes)) != Ok(false)
 }

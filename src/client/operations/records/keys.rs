@@ -1,7 +1,8 @@
 //! Partitioners and binary encodings of keys.
 //!
-//! Kafka's clients have different default partitioners. Compaction works within a partition, so a tombstone or a new value
-//! replaces only the records that have the same bytes as their key and are in the same partition.
+//! Kafka's clients have different default partitioners. Compaction works within a partition, so a
+//! tombstone or a new value replaces only the records that have the same bytes as their key and are
+//! in the same partition.
 
 use std::fmt;
 
@@ -34,9 +35,14 @@ impl Partitioner {
 
     /// Returns a sentence with the partitions of a key, if the partitioners disagree about it.
     pub fn disagreement(key: &[u8], partitions: usize) -> Option<String> {
-        let [java, librdkafka] = Self::ALL.map(|partitioner| partitioner.partition(key, partitions));
-        (java != librdkafka)
-            .then(|| format!("The Java client writes this key to partition {java}, and librdkafka to partition {librdkafka}."))
+        let [java, librdkafka] =
+            Self::ALL.map(|partitioner| partitioner.partition(key, partitions));
+        (java != librdkafka).then(|| {
+            format!(
+                "The Java client writes this key to partition {java}, and librdkafka to partition \
+                 {librdkafka}."
+            )
+        })
     }
 }
 

@@ -11,8 +11,8 @@ use crate::OperationError;
 /// Limit for the decompressed size of a batch, as in the consumer.
 const BATCH_BYTES_MAX: usize = 1 << 30;
 
-/// Returns the `last` newest records that the matcher accepts, oldest first and undecoded. Unlike a [`Search`], this
-/// fails if any partition cannot be read.
+/// Returns the `last` newest records that the matcher accepts, oldest first and undecoded. Unlike a
+/// [`Search`], this fails if any partition cannot be read.
 pub async fn last<M: RecordMatcher>(
     client: &Arc<Client>,
     settings: &ConsumerSettings,
@@ -28,7 +28,10 @@ pub async fn last<M: RecordMatcher>(
         settings.isolation,
     )
     .await?;
-    let mut request = SearchRequest::new(partitions.to_vec(), usize::try_from(last).unwrap_or(usize::MAX));
+    let mut request = SearchRequest::new(
+        partitions.to_vec(),
+        usize::try_from(last).unwrap_or(usize::MAX),
+    );
     request.options = ScanOptions {
         isolation: settings.isolation,
         leader_timeout: client

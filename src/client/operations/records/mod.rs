@@ -1,4 +1,5 @@
-//! Reads records: a range in the order of arrival ([`RangeReader`]), a [`Search`] in pages, or a live [`Tail`].
+//! Reads records: a range in the order of arrival ([`RangeReader`]), a [`Search`] in pages, or a
+//! live [`Tail`].
 
 mod dead_letter;
 mod filter;
@@ -17,7 +18,8 @@ use std::time::Duration;
 use ottla_base::TopicPartition;
 use ottla_client::time::now_ms;
 use ottla_client::{
-    Client, ClientError, ConsumedRecord, Consumer, ConsumerSettings, Isolation, Position, Subscription, Topic,
+    Client, ClientError, ConsumedRecord, Consumer, ConsumerSettings, Isolation, Position,
+    Subscription, Topic,
 };
 use serde::Serialize;
 use tokio::sync::mpsc;
@@ -73,9 +75,11 @@ impl RecordRange {
         };
         let is_reversed = match (from, until) {
             (Bound::At(Position::Offset(start)), Some(Bound::At(Position::Offset(stop))))
-            | (Bound::At(Position::Time(start)), Some(Bound::At(Position::Time(stop)))) => start > stop,
-            // With bounds of different kinds, the order can differ between partitions. Reject the range only if it is
-            // empty in all of them and reversed in at least one.
+            | (Bound::At(Position::Time(start)), Some(Bound::At(Position::Time(stop)))) => {
+                start > stop
+            }
+            // With bounds of different kinds, the order can differ between partitions. Reject the
+            // range only if it is empty in all of them and reversed in at least one.
             _ => {
                 !stops.is_empty()
                     && starts != stops
@@ -106,8 +110,8 @@ pub struct RangeReader {
 }
 
 impl RangeReader {
-    /// Creates a reader. If the range has no stop offsets, the reader also reads partitions that are later added to the
-    /// subscription `growing`, from their start.
+    /// Creates a reader. If the range has no stop offsets, the reader also reads partitions that
+    /// are later added to the subscription `growing`, from their start.
     pub fn new(
         client: Arc<Client>,
         settings: ConsumerSettings,
@@ -139,7 +143,8 @@ impl RangeReader {
         }
     }
 
-    /// Returns a receiver that holds a partition whose leader does not respond. See [`watch_outages`].
+    /// Returns a receiver that holds a partition whose leader does not respond. See
+    /// [`watch_outages`].
     pub fn outage(&self) -> tokio::sync::watch::Receiver<Option<TopicPartition>> {
         self.consumer.outage()
     }
@@ -190,15 +195,27 @@ pub struct OutOfRange {
 }
 
 impl OutOfRange {
-    /// Returns `None` if `offset` is between the lowest start offset and the highest end offset of the partitions.
+    /// Returns `None` if `offset` is between the lowest start offset and the highest end offset of
+    /// the partitions.
     pub async fn check(
         client: &Client,
         partitions: &[TopicPartition],
         offset: i64,
     ) -> Result<Option<Self>, ClientError> {
-        let starts =
-            find_position(client, partitions, Position::Earliest, Isolation::ReadUncommitted).await?;
-        let ends = find_position(client, partitions, Position::Latest, Isolation::ReadUncommitted).await?;
+        let starts = find_position(
+            client,
+            partitions,
+            Position::Earliest,
+            Isolation::ReadUncommitted,
+        )
+        .await?;
+        let ends = find_position(
+            client,
+            partitions,
+            Position::Latest,
+            Isolation::ReadUncommitted,
+        )
+        .await?;
         let limits = starts.into_values().min().zip(ends.into_values().max());
         let outside = limits.filter(|(start, end)| !(*start..=*end).contains(&offset));
         let partition = match partitions {
@@ -222,14 +239,19 @@ impl fmt::Display for OutOfRange {
         let owner = self.partition.as_deref().unwrap_or("the partitions");
         write!(
             f,
-            "offset {offset} is out of range: the offsets of {owner} start at {start} and end at {end}"
+            "offset {offset} is out of range: the offsets of {owner} start at {start} and end at \
+             {end}"
         )
     }
 }
 
 /// Returns the partitions of the topics that have one of the indexes. An empty list selects all.
-pub fn select_partitions(topics: &[Topic], indexes: &[i32]) -> Result<Vec<TopicPartition>, OperationError> {
-    let mut partitions: Vec<TopicPartition> = topics.iter().flat_map(Topic::topic_partitions).collect();
+pub fn select_partitions(
+    topics: &[Topic],
+    indexes: &[i32],
+) -> Result<Vec<TopicPartition>, OperationError> {
+    let mut partitions: Vec<TopicPartition> =
+        topics.iter().flat_map(Topic::topic_partitions).collect();
     partitions.retain(|found| indexes.is_empty() || indexes.contains(&found.partition));
     match indexes
         .iter()
@@ -242,7 +264,8 @@ pub fn select_partitions(topics: &[Topic], indexes: &[i32]) -> Result<Vec<TopicP
     }
 }
 
-/// Resolves a bound to an offset in each partition, clamped to the partition's start and end offsets.
+/// Resolves a bound to an offset in each partition, clamped to the partition's start and end
+/// offsets.
 pub async fn offsets(
     client: &Client,
     partitions: &[TopicPartition],
@@ -255,7 +278,10 @@ pub async fn offsets(
         Bound::BeforeEnd(count) => (count, true),
         Bound::At(position) => return Ok(find(position).await?),
     };
-    let (first, mut offsets) = (find(Position::Earliest).await?, find(Position::Latest).await?);
+    let (first, mut offsets) = (
+        find(Position::Earliest).await?,
+        find(Position::Latest).await?,
+    );
     for (partition, offset) in &mut offsets {
         let start = if is_from_end {
             offset.saturating_sub(requested)

@@ -1,4 +1,5 @@
-//! Parts that a search and a live tail share: the selection of records, and the records in a Fetch response.
+//! Parts that a search and a live tail share: the selection of records, and the records in a Fetch
+//! response.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -30,9 +31,11 @@ pub struct ScanOptions {
     pub key: Option<Bytes>,
     /// Time after which the partitions of a leader that does not respond are reported as missing.
     pub leader_timeout: Duration,
-    /// Limit for the decompressed size of a batch. The records of a larger batch count as undecodable.
+    /// Limit for the decompressed size of a batch. The records of a larger batch count as
+    /// undecodable.
     pub batch_bytes_max: usize,
-    /// Limit for the decompressed batch and for the matches. A search or tail that exceeds it fails.
+    /// Limit for the decompressed batch and for the matches. A search or tail that exceeds it
+    /// fails.
     pub memory: Memory,
 }
 
@@ -54,17 +57,24 @@ impl ScanOptions {
         &self,
         request: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
-        timeout(self.leader_timeout, request).await.unwrap_or_else(|_| {
-            let message = format!("no successful response within {:?}", self.leader_timeout);
-            Err(ClientError::from(ApiError::new(ErrorCode::RequestTimedOut, Some(&message))).into())
-        })
+        timeout(self.leader_timeout, request)
+            .await
+            .unwrap_or_else(|_| {
+                let message = format!("no successful response within {:?}", self.leader_timeout);
+                Err(
+                    ClientError::from(ApiError::new(ErrorCode::RequestTimedOut, Some(&message)))
+                        .into(),
+                )
+            })
     }
 }
 
-/// Returns the one or two partitions to which the default partitioners write a key: murmur2 in Kafka's Java client, and
-/// CRC-32 in librdkafka. Records can be elsewhere if partitions were added, or if the producer has another partitioner.
+/// Returns the one or two partitions to which the default partitioners write a key: murmur2 in
+/// Kafka's Java client, and CRC-32 in librdkafka. Records can be elsewhere if partitions were
+/// added, or if the producer has another partitioner.
 pub fn partitions_of_key(topic: &Topic, key: &[u8]) -> Vec<TopicPartition> {
-    let indexes = Partitioner::ALL.map(|partitioner| partitioner.partition(key, topic.partitions.len()));
+    let indexes =
+        Partitioner::ALL.map(|partitioner| partitioner.partition(key, topic.partitions.len()));
     let partitions = topic.topic_partitions();
     partitions
         .filter(|partition| indexes.contains(&partition.partition))
@@ -96,22 +106,29 @@ pub struct BatchSummary {
 impl FoundRecord {
     pub fn batch(&self) -> BatchSummary {
         let (attributes, with_producer) = match &self.consumed.batch {
-            AnyBatch::Current(header) => (header.attributes, Some(header).filter(|h| h.has_producer_id())),
+            AnyBatch::Current(header) => (
+                header.attributes,
+                Some(header).filter(|h| h.has_producer_id()),
+            ),
             AnyBatch::Legacy(header) => (header.attributes.into(), None),
         };
         BatchSummary {
             producer_id: with_producer.map(|header| header.producer_id),
             producer_epoch: with_producer.map(|header| header.producer_epoch),
-            compression: Codec::from_attributes(attributes).unwrap_or_default().name(),
+            compression: Codec::from_attributes(attributes)
+                .unwrap_or_default()
+                .name(),
             transaction: self.transaction,
         }
     }
 
-    /// Copies the data of the record, so that it does not keep its whole response or batch in memory. A record that is most of
-    /// its decompressed batch needs no copy.
+    /// Copies the data of the record, so that it does not keep its whole response or batch in
+    /// memory. A record that is most of its decompressed batch needs no copy.
     pub(super) fn detached(mut self, memory: &Memory) -> Result<Self, MemoryExhausted> {
-        let (batch_bytes, data_bytes) = (self.reservation.bytes(), self.consumed.record.data_bytes());
-        if data_bytes < SHARED_BYTES_MIN || !(data_bytes..data_bytes + data_bytes / 8).contains(&batch_bytes)
+        let (batch_bytes, data_bytes) =
+            (self.reservation.bytes(), self.consumed.record.data_bytes());
+        if data_bytes < SHARED_BYTES_MIN
+            || !(data_bytes..data_bytes + data_bytes / 8).contains(&batch_bytes)
         {
             self.reservation = Arc::new(memory.reserve(self.memory_bytes())?);
             self.consumed.record = self.consumed.record.detached();
@@ -165,8 +182,8 @@ pub(super) enum ScanError {
     Memory(MemoryExhausted),
 }
 
-/// Iterator over the records of fetched batches that are in a range of offsets and that the options select. It
-/// decompresses one batch at a time.
+/// Iterator over the records of fetched batches that are in a range of offsets and that the options
+/// select. It decompresses one batch at a time.
 pub(super) struct Scan<'a> {
     partition: TopicPartition,
     /// Offsets that have not been returned yet.
@@ -202,8 +219,8 @@ impl<'a> Scan<'a> {
 
     /// Skips the rest of a batch.
     fn unreadable(&mut self, header: AnyBatch, error: BatchError) -> ScanError {
-        let offsets =
-            self.offsets.start.max(base_offset(&header))..self.offsets.end.min(header.next_offset());
+        let offsets = self.offsets.start.max(base_offset(&header))
+            ..self.offsets.end.min(header.next_offset());
         self.offsets.start = self.offsets.start.max(offsets.end);
         self.current = None;
         ScanError::Unreadable { offsets, error }
@@ -217,7 +234,11 @@ impl<'a> Scan<'a> {
             AnyBatch::Current(header) if header.codec() == Ok(Codec::None) => 0,
             _ => records.memory_bytes(),
         };
-        let reservation = self.options.memory.reserve(bytes).map_err(ScanError::Memory)?;
+        let reservation = self
+            .options
+            .memory
+            .reserve(bytes)
+            .map_err(ScanError::Memory)?;
         self.current = Some((batch, records, Arc::new(reservation)));
         Ok(())
     }
@@ -267,7 +288,8 @@ impl Iterator for Scan<'_> {
     }
 }
 
-/// Returns a lower bound for the offsets of a batch. The header of magic 0 and 1 has only the last offset.
+/// Returns a lower bound for the offsets of a batch. The header of magic 0 and 1 has only the last
+/// offset.
 fn base_offset(header: &AnyBatch) -> i64 {
     match header {
         AnyBatch::Current(header) => header.base_offset,

@@ -1,6 +1,8 @@
-//! Live tail: the new records of a topic that match a filter, sampled to a rate that a person can follow.
+//! Live tail: the new records of a topic that match a filter, sampled to a rate that a person can
+//! follow.
 //!
-//! Each leader has one Fetch request at a time, in a task of its own, so a leader that does not respond delays no other.
+//! Each leader has one Fetch request at a time, in a task of its own, so a leader that does not
+//! respond delays no other.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -13,7 +15,9 @@ use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::scan::{Scan, ScanError};
-use super::{FoundRecord, METADATA_INTERVAL, Missing, RecordMatcher, ScanOptions, select_partitions};
+use super::{
+    FoundRecord, METADATA_INTERVAL, Missing, RecordMatcher, ScanOptions, select_partitions,
+};
 use crate::OperationError;
 use crate::lookup::find_topic;
 
@@ -23,7 +27,8 @@ const QUEUED_BYTES_MAX: usize = 16 << 20;
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between two metadata requests while partitions are missing.
 const METADATA_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Pause after each request to a leader. Together with the size of a response, it limits the load on the leader.
+/// Pause after each request to a leader. Together with the size of a response, it limits the load
+/// on the leader.
 const FETCH_PAUSE: Duration = Duration::from_millis(50);
 const FETCH_BYTES_MAX: i32 = 4 << 20;
 const FETCH_WAIT_MS: u16 = 500;
@@ -38,12 +43,14 @@ pub enum TailEvent {
 /// State of a live tail. The counts are totals since its start.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct TailStatus {
-    /// Whether the start offsets of all partitions that are not missing are known, so that no later record is missed.
+    /// Whether the start offsets of all partitions that are not missing are known, so that no later
+    /// record is missed.
     pub is_ready: bool,
     /// Matches that sampling has left out.
     pub skipped: u64,
     pub undecodable: u64,
-    /// Number of offsets between the positions of the tail and the high watermarks, as of the last responses.
+    /// Number of offsets between the positions of the tail and the high watermarks, as of the last
+    /// responses.
     pub lag: u64,
     /// Partitions whose last request has failed, by index. They are tried again.
     pub missing: BTreeMap<i32, Missing>,
@@ -54,7 +61,8 @@ struct TailPartition {
     position: Position,
     lag: u64,
     is_in_flight: bool,
-    /// Time of the last response with records. Leaders fill a response in request order, so the oldest comes first.
+    /// Time of the last response with records. Leaders fill a response in request order, so the
+    /// oldest comes first.
     last_data: Instant,
 }
 
@@ -90,8 +98,8 @@ pub struct Tail {
 }
 
 impl Tail {
-    /// Starts at the current end of the partitions with these indexes. An empty list selects all. Fails if the topic or a
-    /// partition does not exist.
+    /// Starts at the current end of the partitions with these indexes. An empty list selects all.
+    /// Fails if the topic or a partition does not exist.
     pub async fn start(
         client: Arc<Client>,
         topic: &str,
@@ -121,8 +129,8 @@ impl Tail {
         Ok(tail)
     }
 
-    /// Returns the next event. Fails if the matcher fails or the topic is deleted. If this method fails or is cancelled, drop
-    /// the tail.
+    /// Returns the next event. Fails if the matcher fails or the topic is deleted. If this method
+    /// fails or is cancelled, drop the tail.
     pub async fn next<M: RecordMatcher>(&mut self, matcher: &mut M) -> Result<TailEvent, M::Error> {
         loop {
             if let Some(found) = self.queue.pop_front() {
@@ -190,8 +198,15 @@ impl Tail {
         }
         for (leader, mut partitions) in by_leader {
             partitions.sort_by_key(|(last_data, ..)| *last_data);
-            let mut positions: Vec<_> = partitions.into_iter().map(|(_, index, at)| (index, at)).collect();
-            let (client, topic, options) = (self.client.clone(), self.topic.clone(), self.options.clone());
+            let mut positions: Vec<_> = partitions
+                .into_iter()
+                .map(|(_, index, at)| (index, at))
+                .collect();
+            let (client, topic, options) = (
+                self.client.clone(),
+                self.topic.clone(),
+                self.options.clone(),
+            );
             self.busy_leaders.insert(leader);
             self.tasks.spawn(async move {
                 let result = fetch(&client, &topic, leader, &mut positions, &options).await;
@@ -211,7 +226,9 @@ impl Tail {
         let topic = match topic {
             Ok(topic) if topic.id == self.topic.id => topic,
             Ok(_) => return Err(deleted()),
-            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => return Err(deleted()),
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+                return Err(deleted());
+            }
             // The Fetch requests report the outage.
             Err(_) => return Ok(()),
         };
@@ -225,7 +242,8 @@ impl Tail {
         Ok(())
     }
 
-    /// Updates the positions and the missing partitions. Returns the index, fetch offset and batches of the others.
+    /// Updates the positions and the missing partitions. Returns the index, fetch offset and
+    /// batches of the others.
     fn accept_fetch(
         &mut self,
         leader: i32,
@@ -239,7 +257,10 @@ impl Tail {
                 continue;
             };
             (partition.position, partition.is_in_flight) = (position, false);
-            let missing = match (result.as_mut().map(|results| results.remove(&index)), position) {
+            let missing = match (
+                result.as_mut().map(|results| results.remove(&index)),
+                position,
+            ) {
                 (Ok(Some(Ok(fetched))), Position::Offset(offset)) => {
                     partition.advance(offset, &fetched);
                     self.status.missing.remove(&index);
@@ -269,14 +290,20 @@ impl Tail {
     ) -> Result<(), M::Error> {
         let name = TopicPartition::new(self.topic.name.as_str(), index);
         let mut queued_bytes: usize = self.queue.iter().map(FoundRecord::memory_bytes).sum();
-        for scanned in Scan::new(name, offset..fetched.next_offset, &self.options, fetched.batches) {
+        for scanned in Scan::new(
+            name,
+            offset..fetched.next_offset,
+            &self.options,
+            fetched.batches,
+        ) {
             let found = match scanned {
                 Ok(found) => found,
                 Err(ScanError::Memory(error)) => return Err(OperationError::from(error).into()),
                 Err(ScanError::Unreadable { offsets, .. }) => {
                     let count = offsets.size_hint().0 as u64;
                     self.status.undecodable = self.status.undecodable.saturating_add(count);
-                    // The batch may have been a compression bomb, and the response can have hundreds of them.
+                    // The batch may have been a compression bomb, and the response can have
+                    // hundreds of them.
                     yield_now().await;
                     continue;
                 }
@@ -292,7 +319,8 @@ impl Tail {
             if queued_bytes < QUEUED_BYTES_MAX && self.sampler.allows(Instant::now()) {
                 queued_bytes += found.memory_bytes();
                 let detached = found.detached(&self.options.memory);
-                self.queue.push_back(detached.map_err(OperationError::from)?);
+                self.queue
+                    .push_back(detached.map_err(OperationError::from)?);
             } else {
                 self.status.skipped += 1;
             }
@@ -313,7 +341,8 @@ impl TailPartition {
 
     fn advance(&mut self, offset: i64, fetched: &FetchedBatches) {
         self.position = Position::Offset(fetched.next_offset);
-        self.lag = u64::try_from(fetched.high_watermark.saturating_sub(fetched.next_offset)).unwrap_or(0);
+        self.lag =
+            u64::try_from(fetched.high_watermark.saturating_sub(fetched.next_offset)).unwrap_or(0);
         if fetched.next_offset > offset {
             self.last_data = Instant::now();
         }

@@ -25,7 +25,8 @@ pub(super) async fn find_new_partitions(
     while !added.is_closed() {
         sleep(METADATA_INTERVAL).await;
         let topics = subscription.topics(&client).await.unwrap_or_default();
-        let partitions: Vec<TopicPartition> = topics.iter().flat_map(Topic::topic_partitions).collect();
+        let partitions: Vec<TopicPartition> =
+            topics.iter().flat_map(Topic::topic_partitions).collect();
         for partition in partitions {
             if known.insert(partition.clone()) {
                 let _ = added.send(partition).await;
@@ -34,8 +35,8 @@ pub(super) async fn find_new_partitions(
     }
 }
 
-/// Calls `on_outage` for each outage that lasts longer than a normal leader change. Returns the name of a topic once it
-/// turns out to be deleted.
+/// Calls `on_outage` for each outage that lasts longer than a normal leader change. Returns the
+/// name of a topic once it turns out to be deleted.
 pub async fn watch_outages(
     client: &Client,
     mut outage: watch::Receiver<Option<TopicPartition>>,

@@ -1,8 +1,8 @@
 //! Decides which differences between the batches of replicas are faults.
 //!
-//! Without compaction, all replicas must have the same bytes. With compaction, each replica removes records at its own time. A
-//! replica may then lack a record only if a later one has the same key, or if it is a tombstone or part of a transaction, which may
-//! have been aborted.
+//! Without compaction, all replicas must have the same bytes. With compaction, each replica removes
+//! records at its own time. A replica may then lack a record only if a later one has the same key,
+//! or if it is a tombstone or part of a transaction, which may have been aborted.
 
 use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher, RandomState};
@@ -54,13 +54,19 @@ impl Batch {
     /// Returns a value that is equal for all copies of the batch.
     fn identity(&self, is_compacted: bool) -> [i64; 3] {
         match self.header {
-            AnyBatch::Current(header) if is_compacted => {
-                [self.offsets.end, header.producer_id, header.base_sequence.into()]
+            AnyBatch::Current(header) if is_compacted => [
+                self.offsets.end,
+                header.producer_id,
+                header.base_sequence.into(),
+            ],
+            AnyBatch::Current(header) => {
+                [self.offsets.end, header.crc.into(), header.length.into()]
             }
-            AnyBatch::Current(header) => [self.offsets.end, header.crc.into(), header.length.into()],
             // Compaction changes the offsets of a compressed message set.
             AnyBatch::Legacy(_) if is_compacted => [0; 3],
-            AnyBatch::Legacy(message) => [self.offsets.end, message.crc.into(), message.size.into()],
+            AnyBatch::Legacy(message) => {
+                [self.offsets.end, message.crc.into(), message.size.into()]
+            }
         }
     }
 
@@ -79,7 +85,8 @@ pub(super) struct Differences {
     found: Vec<Difference>,
     is_incomplete: bool,
     hasher: RandomState,
-    /// For the hash of a key, the offset of its latest record and the replicas that lack that record.
+    /// For the hash of a key, the offset of its latest record and the replicas that lack that
+    /// record.
     missing_keys: HashMap<u64, (i64, Vec<i32>)>,
 }
 
@@ -95,7 +102,8 @@ impl Differences {
         }
     }
 
-    /// Compares the batches that start at the same offset. `None` stands for a replica without such a batch. The leader is first.
+    /// Compares the batches that start at the same offset. `None` stands for a replica without such
+    /// a batch. The leader is first.
     pub fn compare(&mut self, copies: &[(i32, Option<Batch>)]) {
         let present = || {
             copies
@@ -115,15 +123,21 @@ impl Differences {
         };
         let kind = |batch: &Option<Batch>| match batch.as_ref().map(version) {
             None => (!is_compacted).then_some(DifferenceKind::Missing),
-            Some((identity, _)) if identity != version(reference).0 => Some(DifferenceKind::Records),
-            Some((_, epoch)) => (epoch != version(reference).1).then_some(DifferenceKind::LeaderEpoch),
+            Some((identity, _)) if identity != version(reference).0 => {
+                Some(DifferenceKind::Records)
+            }
+            Some((_, epoch)) => {
+                (epoch != version(reference).1).then_some(DifferenceKind::LeaderEpoch)
+            }
         };
         for wanted in [
             DifferenceKind::Missing,
             DifferenceKind::Records,
             DifferenceKind::LeaderEpoch,
         ] {
-            let different = copies.iter().filter(|(_, batch)| kind(batch) == Some(wanted));
+            let different = copies
+                .iter()
+                .filter(|(_, batch)| kind(batch) == Some(wanted));
             self.add(
                 wanted,
                 reference.offsets.clone(),
@@ -136,13 +150,17 @@ impl Differences {
     }
 
     fn compare_keys(&mut self, copies: &[(i32, Option<Batch>)], reference: &Batch) {
-        let is_equal =
-            |batch: &Option<Batch>| batch.as_ref().is_some_and(|batch| batch.bytes == reference.bytes);
+        let is_equal = |batch: &Option<Batch>| {
+            batch
+                .as_ref()
+                .is_some_and(|batch| batch.bytes == reference.bytes)
+        };
         if copies.iter().all(|(_, batch)| is_equal(batch)) {
             return self.supersede_keys(reference);
         }
         let batches = || copies.iter().filter_map(|(_, batch)| batch.as_ref());
-        // Copies of a compressed message set of magic 0 or 1 may start at different offsets, so they are not compared.
+        // Copies of a compressed message set of magic 0 or 1 may start at different offsets, so
+        // they are not compared.
         if matches!(reference.header, AnyBatch::Current(header) if !header.is_transactional()) {
             let offsets_of = |batch: &Option<Batch>| {
                 let mut offsets = BTreeSet::new();
@@ -215,7 +233,8 @@ impl Differences {
             .found
             .iter_mut()
             .rfind(|found| (found.kind, &found.brokers) == (kind, &brokers));
-        if let Some(previous) = previous.filter(|previous| previous.offsets.last_offset + 1 == offsets.start)
+        if let Some(previous) =
+            previous.filter(|previous| previous.offsets.last_offset + 1 == offsets.start)
         {
             previous.offsets.last_offset = offsets.end - 1;
         } else if self.found.len() >= DIFFERENCES_MAX {
@@ -236,13 +255,18 @@ impl Differences {
     }
 
     pub fn finish(mut self, comparison: &mut Comparison) {
-        let mut missing: Vec<_> = std::mem::take(&mut self.missing_keys).into_values().collect();
+        let mut missing: Vec<_> = std::mem::take(&mut self.missing_keys)
+            .into_values()
+            .collect();
         missing.sort_unstable();
         for (offset, brokers) in missing {
             self.add(DifferenceKind::Missing, offset..offset + 1, brokers);
         }
         if self.is_incomplete {
-            let unchecked = format!("parts of {}: its replicas differ in too many places", self.name);
+            let unchecked = format!(
+                "parts of {}: its replicas differ in too many places",
+                self.name
+            );
             comparison.unchecked.push(unchecked);
         }
         self.found.sort_by_key(|found| found.offsets.first_offset);
@@ -302,7 +326,11 @@ mod tests {
             [batch(4, 8, "a=1"), batch(4, 0, "a=1"), batch(4, 0, "a=1")],
             [batch(5, 0, "a=1"), batch(5, 0, "a=2"), batch(5, 0, "a=3")],
         ];
-        let expected = ["Missing 1-3 [1, 3]", "LeaderEpoch 4-4 [1]", "Records 5-5 [2, 3]"];
+        let expected = [
+            "Missing 1-3 [1, 3]",
+            "LeaderEpoch 4-4 [1]",
+            "Records 5-5 [2, 3]",
+        ];
         assert_eq!(compare(false, rows), expected);
     }
 
@@ -312,7 +340,11 @@ mod tests {
             [batch(0, 0, "old=1 deleted=1"), None, None],
             [batch(2, 0, "lost=1"), None, batch(2, 0, "lost=1")],
             [batch(3, 0, "deleted"), batch(3, 0, "deleted"), None],
-            [batch(4, 0, "old=2"), batch(4, 0, "old=2"), batch(4, 0, "old=2")],
+            [
+                batch(4, 0, "old=2"),
+                batch(4, 0, "old=2"),
+                batch(4, 0, "old=2"),
+            ],
         ];
         assert_eq!(compare(true, rows), ["Missing 2-2 [2]"]);
     }

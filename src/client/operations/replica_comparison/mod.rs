@@ -1,7 +1,8 @@
-//! Compares the replicas of partitions with ordinary Fetch requests, so it also works with Apache Kafka's brokers.
+//! Compares the replicas of partitions with ordinary Fetch requests, so it also works with Apache
+//! Kafka's brokers.
 //!
-//! It finds differences that no checksum covers: missing batches, wrong offsets and leader epochs, and different records at the same
-//! offset. `differences` has the rules.
+//! It finds differences that no checksum covers: missing batches, wrong offsets and leader epochs,
+//! and different records at the same offset. `differences` has the rules.
 
 mod differences;
 
@@ -23,7 +24,8 @@ use crate::OperationError;
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
 const FETCH_BYTES: i32 = 4 << 20;
-/// Delay after a response without records. A broker sends one while it repairs them, and if a quota is exceeded.
+/// Delay after a response without records. A broker sends one while it repairs them, and if a quota
+/// is exceeded.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default, Serialize)]
@@ -41,7 +43,8 @@ pub struct Difference {
     #[serde(flatten)]
     pub offsets: Offsets,
     pub kind: DifferenceKind,
-    /// The replicas that lack the records, or that differ from the majority. Without a majority, the leader is the reference.
+    /// The replicas that lack the records, or that differ from the majority. Without a majority,
+    /// the leader is the reference.
     pub brokers: Vec<i32>,
 }
 
@@ -91,7 +94,9 @@ async fn compare_partition(
             let fetches = join_all(replicas.iter_mut().map(Replica::fill)).await;
             fetches.into_iter().collect::<Result<(), _>>()?;
         }
-        let heads = replicas.iter().filter_map(|replica| replica.batches.front());
+        let heads = replicas
+            .iter()
+            .filter_map(|replica| replica.batches.front());
         let Some(offset) = heads.map(|batch| batch.offsets.start).min() else {
             break;
         };
@@ -107,7 +112,10 @@ async fn compare_partition(
         differences.compare(&copies);
     }
     // During the comparison, the cleaner may have removed records because of newer ones.
-    for replica in replicas.iter_mut().filter(|replica| replica.failure.is_none()) {
+    for replica in replicas
+        .iter_mut()
+        .filter(|replica| replica.failure.is_none())
+    {
         replica.end_offset = None;
         while differences.has_missing_keys() && replica.needs_fetch() {
             replica.fill().await?;
@@ -196,7 +204,9 @@ impl<'a> Replica<'a> {
                     // The log start offset may have passed the batches during the request.
                     self.next_offset = self.next_offset.max(start_offset);
                 }
-                Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => return Err(error),
+                Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
+                    return Err(error);
+                }
                 Err(error) if error.code() == Some(ErrorCode::CorruptMessage) => {
                     self.failure = Some(Failure::Damaged)
                 }
@@ -212,24 +222,33 @@ impl<'a> Replica<'a> {
         Ok(())
     }
 
-    /// Returns the log start offset, the high watermark and batches. Skips the records that are not on the disk.
+    /// Returns the log start offset, the high watermark and batches. Skips the records that are not
+    /// on the disk.
     async fn fetch(&self) -> Result<(i64, i64, Bytes), ClientError> {
         let fetch = |offset| {
-            self.client
-                .fetch_replica(self.broker, self.topic, self.name.partition, offset, FETCH_BYTES)
+            self.client.fetch_replica(
+                self.broker,
+                self.topic,
+                self.name.partition,
+                offset,
+                FETCH_BYTES,
+            )
         };
         let start_offset = |spec| self.client.replica_offset(self.broker, self.name, spec);
-        let (fetched, skipped_end) =
-            match fetch_retained(self.next_offset, fetch, || start_offset(OffsetSpec::Earliest)).await {
-                // The records are in remote storage, which all replicas share.
-                Err(error) if error.code() == Some(ErrorCode::ReplicaNotAvailable) => {
-                    let offset = start_offset(OffsetSpec::EarliestLocal)
-                        .await?
-                        .max(self.next_offset);
-                    (fetch(offset).await?, offset)
-                }
-                fetched => (fetched?, 0),
-            };
+        let (fetched, skipped_end) = match fetch_retained(self.next_offset, fetch, || {
+            start_offset(OffsetSpec::Earliest)
+        })
+        .await
+        {
+            // The records are in remote storage, which all replicas share.
+            Err(error) if error.code() == Some(ErrorCode::ReplicaNotAvailable) => {
+                let offset = start_offset(OffsetSpec::EarliestLocal)
+                    .await?
+                    .max(self.next_offset);
+                (fetch(offset).await?, offset)
+            }
+            fetched => (fetched?, 0),
+        };
         Ok((
             fetched.log_start_offset.max(skipped_end),
             fetched.high_watermark,
@@ -262,7 +281,8 @@ impl<'a> Replica<'a> {
     }
 }
 
-/// Fetches at `offset`. While retention has deleted the requested offset, repeats the request at the log start offset.
+/// Fetches at `offset`. While retention has deleted the requested offset, repeats the request at
+/// the log start offset.
 async fn fetch_retained<T, F, S>(
     mut offset: i64,
     fetch: impl Fn(i64) -> F,

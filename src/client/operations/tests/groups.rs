@@ -11,8 +11,8 @@ use ottla_client::consumer::share::ShareConsumer;
 use ottla_client::producer::{Completed, Record};
 use ottla_client::time::now_ms;
 use ottla_client::{
-    Client, ClientSettings, ConsumerSettings, GroupConsumer, Isolation, NewTopic, Position, Producer,
-    ProducerSettings, Subscription,
+    Client, ClientSettings, ConsumerSettings, GroupConsumer, Isolation, NewTopic, Position,
+    Producer, ProducerSettings, Subscription,
 };
 use ottla_client_operations::OperationError;
 use ottla_client_operations::groups::{self, BrokerFacts, Expiry, GroupView, MemberView, Verdict};
@@ -32,14 +32,22 @@ fn futures_are_send() {
     fn send(_: impl Send) {}
     let _ = |client: &Client, views: &mut [GroupView]| {
         send(groups::overview(client, LIMIT));
-        send(groups::add_time_lag(client, views, LIMIT, |_| true, |_| true));
+        send(groups::add_time_lag(
+            client,
+            views,
+            LIMIT,
+            |_| true,
+            |_| true,
+        ));
     };
 }
 
-/// Starts brokers and creates the topic `t`, with one partition on each broker and a retention of ten hours.
+/// Starts brokers and creates the topic `t`, with one partition on each broker and a retention of
+/// ten hours.
 async fn start(brokers: i32) -> (Cluster, Arc<Client>) {
     let cluster = Cluster::start(brokers as usize).unwrap();
-    let settings = ClientSettings::new(&cluster.bootstrap_servers(), &ClientConfig::default()).unwrap();
+    let settings =
+        ClientSettings::new(&cluster.bootstrap_servers(), &ClientConfig::default()).unwrap();
     let client = Arc::new(Client::connect(settings).await.unwrap());
     let topic = NewTopic {
         name: "t".to_owned(),
@@ -56,7 +64,11 @@ fn partition(index: i32) -> TopicPartition {
 }
 
 /// Writes records with these ages to `t-0`. With a transactional id, the transaction stays open.
-async fn write(client: &Arc<Client>, transactional_id: Option<&str>, ages_hours: &[i64]) -> Producer<()> {
+async fn write(
+    client: &Arc<Client>,
+    transactional_id: Option<&str>,
+    ages_hours: &[i64],
+) -> Producer<()> {
     let mut config = ClientConfig::default();
     config.set("compression.type", "gzip");
     if let Some(id) = transactional_id {
@@ -106,9 +118,17 @@ async fn wait_for_stable_offset(client: &Client, offset: i64) {
 
 /// Writes two committed records and their marker, then two aborted records and their marker.
 async fn write_committed_and_aborted(client: &Arc<Client>) {
-    write(client, Some("a"), &[5, 4]).await.commit().await.unwrap();
+    write(client, Some("a"), &[5, 4])
+        .await
+        .commit()
+        .await
+        .unwrap();
     wait_for_stable_offset(client, 3).await;
-    write(client, Some("b"), &[3, 3]).await.abort().await.unwrap();
+    write(client, Some("b"), &[3, 3])
+        .await
+        .abort()
+        .await
+        .unwrap();
     wait_for_stable_offset(client, 6).await;
 }
 
@@ -121,7 +141,14 @@ async fn commit(client: &Client, group: &str, offset: i64) {
 async fn view_at(client: &Client, offset: i64) -> GroupView {
     commit(client, "g", offset).await;
     let mut view = groups::describe(client, "g").await.unwrap();
-    groups::add_time_lag(client, slice::from_mut(&mut view), LIMIT, |_| true, |_| true).await;
+    groups::add_time_lag(
+        client,
+        slice::from_mut(&mut view),
+        LIMIT,
+        |_| true,
+        |_| true,
+    )
+    .await;
     view
 }
 
@@ -139,9 +166,14 @@ async fn time_lag_is_the_age_of_the_first_unread_record() {
     assert_eq!(view.partitions[0].expiry, Some(Expiry::InMs(expires_in_ms)));
     assert_eq!(view.expires_in_ms, Some(expires_in_ms));
     for offset in [3, i64::MAX] {
-        assert_eq!(lag_and_hours(&view_at(&client, offset).await), (Some(0), Some(0)));
+        assert_eq!(
+            lag_and_hours(&view_at(&client, offset).await),
+            (Some(0), Some(0))
+        );
     }
-    let deleted = client.delete_records(&BTreeMap::from([(partition(0), 2)])).await;
+    let deleted = client
+        .delete_records(&BTreeMap::from([(partition(0), 2)]))
+        .await;
     assert_eq!(deleted[&partition(0)], Ok(2));
     let view = view_at(&client, 0).await;
     assert_eq!(
@@ -154,8 +186,14 @@ async fn time_lag_is_the_age_of_the_first_unread_record() {
 async fn markers_and_aborted_records_are_no_lag_but_an_open_transaction_blocks() {
     let (_cluster, client) = start(1).await;
     write_committed_and_aborted(&client).await;
-    assert_eq!(lag_and_hours(&view_at(&client, 1).await), (Some(5), Some(4)));
-    assert_eq!(lag_and_hours(&view_at(&client, 2).await), (Some(0), Some(0)));
+    assert_eq!(
+        lag_and_hours(&view_at(&client, 1).await),
+        (Some(5), Some(4))
+    );
+    assert_eq!(
+        lag_and_hours(&view_at(&client, 2).await),
+        (Some(0), Some(0))
+    );
 
     let _open = write(&client, Some("c"), &[2, 1]).await;
     let mut view = view_at(&client, 2).await;
@@ -166,10 +204,14 @@ async fn markers_and_aborted_records_are_no_lag_but_an_open_transaction_blocks()
         panic!("{verdict:?}");
     };
     assert_eq!(
-        (transaction.first_offset, transaction.transactional_id.as_deref()),
+        (
+            transaction.first_offset,
+            transaction.transactional_id.as_deref()
+        ),
         (6, Some("c"))
     );
-    // Groups with committed records left, and groups that read uncommitted records, do not wait for the transaction.
+    // Groups with committed records left, and groups that read uncommitted records, do not wait for
+    // the transaction.
     for (offset, hours) in [(1, 4), (7, 1)] {
         let view = view_at(&client, offset).await;
         assert_eq!(lag_and_hours(&view).1, Some(hours));
@@ -213,8 +255,14 @@ async fn the_overview_has_groups_of_several_types() {
         create: false,
     };
     let settings = ConsumerSettings::new(&config).unwrap();
-    let mut consumer =
-        GroupConsumer::new(client.clone(), settings, &config, Some("consumer"), subscription).unwrap();
+    let mut consumer = GroupConsumer::new(
+        client.clone(),
+        settings,
+        &config,
+        Some("consumer"),
+        subscription,
+    )
+    .unwrap();
     consumer.next().await.unwrap();
     let mut share = ShareConsumer::new(client.clone(), "share", "t");
     let deadline = Instant::now() + LIMIT;
@@ -253,7 +301,11 @@ async fn a_broker_that_does_not_respond_is_named() {
         .inject(Fault::drop_request("FindCoordinator").always())
         .unwrap();
     let all = groups::overview(&client, LIMIT).await.unwrap();
-    assert_eq!((all.groups.len(), all.failed_brokers.len()), (6, 0), "{all:?}");
+    assert_eq!(
+        (all.groups.len(), all.failed_brokers.len()),
+        (6, 0),
+        "{all:?}"
+    );
     assert_eq!(all.offline_offsets_partitions, Some(0));
     let on_first = all
         .groups
@@ -266,7 +318,11 @@ async fn a_broker_that_does_not_respond_is_named() {
             .inject(Fault::drop_request(api).on_broker(2).always())
             .unwrap();
         let partial = groups::overview(&client, LIMIT).await.unwrap();
-        let failed: Vec<i32> = partial.failed_brokers.iter().map(|broker| broker.id).collect();
+        let failed: Vec<i32> = partial
+            .failed_brokers
+            .iter()
+            .map(|broker| broker.id)
+            .collect();
         assert_eq!((failed, partial.groups.len()), (vec![2], expected), "{api}");
         for view in &partial.groups {
             assert_eq!((view.lag, view.known_lag()), (None, Some(0)));
@@ -325,6 +381,8 @@ async fn a_seek_plan_counts_records_and_skips_one() {
     write(&client, None, &[0, 0]).await;
     assert_eq!(preview(&client, &skip).await, (7, Some(1), Some(0)));
     // Deleted records are not counted as skipped.
-    client.delete_records(&BTreeMap::from([(partition(0), 6)])).await;
+    client
+        .delete_records(&BTreeMap::from([(partition(0), 6)]))
+        .await;
     assert_eq!(preview(&client, &to(8)).await, (8, Some(2), Some(0)));
 }

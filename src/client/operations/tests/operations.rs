@@ -18,7 +18,10 @@ use ottla_testing::Cluster;
 #[test]
 fn futures_are_send() {
     fn send(_: impl Send) {}
-    let _ = |client: &Arc<Client>, target: &Target, settings: &ConsumerSettings, reader: &mut RangeReader| {
+    let _ = |client: &Arc<Client>,
+             target: &Target,
+             settings: &ConsumerSettings,
+             reader: &mut RangeReader| {
         send(health::State::read(client));
         send(ClusterActivity::read(client, &Query::default(), |_| {}));
         send(measurement::Measurement::read(client));
@@ -41,7 +44,8 @@ fn futures_are_send() {
 #[tokio::test]
 async fn a_reversed_range_is_invalid() {
     let cluster = Cluster::start(1).unwrap();
-    let settings = ClientSettings::new(&cluster.bootstrap_servers(), &ClientConfig::default()).unwrap();
+    let settings =
+        ClientSettings::new(&cluster.bootstrap_servers(), &ClientConfig::default()).unwrap();
     let client = Client::connect(settings).await.unwrap();
     let topic = NewTopic {
         name: "t".to_owned(),
@@ -73,7 +77,8 @@ async fn a_reversed_range_is_invalid() {
 #[tokio::test]
 async fn the_clients_of_all_brokers_are_merged() {
     let cluster = Cluster::start(2).unwrap();
-    let settings = ClientSettings::new(&cluster.bootstrap_servers(), &ClientConfig::default()).unwrap();
+    let settings =
+        ClientSettings::new(&cluster.bootstrap_servers(), &ClientConfig::default()).unwrap();
     let client = Client::connect(settings).await.unwrap();
     while client.refresh().await.unwrap().nodes.len() < 2 {
         tokio::task::yield_now().await;
@@ -83,13 +88,16 @@ async fn the_clients_of_all_brokers_are_merged() {
         applications: true,
         ..Query::default()
     };
-    let activity = ClusterActivity::read(&client, &query, |_| {}).await.unwrap();
+    let activity = ClusterActivity::read(&client, &query, |_| {})
+        .await
+        .unwrap();
     assert_eq!((activity.brokers.len(), activity.missing.len()), (2, 0));
     let mut applications = activity.applications.iter().map(|one| &one.application);
     let own = applications.find(|one| one.oldest_versions.contains_key("DescribeLogDirs"));
     assert!(own.unwrap().open_connections >= 2);
     assert!(applications.all(|one| !one.oldest_versions.contains_key("DescribeLogDirs")));
 
-    let filtered = ClusterActivity::read(&client, &query, |report| report.applications.clear()).await;
+    let filtered =
+        ClusterActivity::read(&client, &query, |report| report.applications.clear()).await;
     assert!(filtered.unwrap().applications.is_empty());
 }

@@ -7,21 +7,22 @@ use std::time::Duration;
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::producer::{Completed, Record};
 use ottla_client::{
-    Client, ClientSettings, ConsumedRecord, Isolation, NewTopic, Position, Producer, ProducerSettings,
-    TransactionOutcome,
+    Client, ClientSettings, ConsumedRecord, Isolation, NewTopic, Position, Producer,
+    ProducerSettings, TransactionOutcome,
 };
 use ottla_client_filter::Filter;
 use ottla_client_operations::OperationError;
 use ottla_client_operations::records::{
-    Bound, Coverage, FoundRecord, Order, RecordMatcher, ScanOptions, Search, SearchEvent, SearchRequest,
-    Tail, TailEvent, Verdict, offsets, partitions_of_key,
+    Bound, Coverage, FoundRecord, Order, RecordMatcher, ScanOptions, Search, SearchEvent,
+    SearchRequest, Tail, TailEvent, Verdict, offsets, partitions_of_key,
 };
 use ottla_config::ClientConfig;
 use ottla_testing::{Cluster, Fault};
 
 const PARTITIONS: i32 = 4;
 
-/// Four brokers with the topic `t`. Broker `n + 1` leads partition `n`, and each partition has two replicas.
+/// Four brokers with the topic `t`. Broker `n + 1` leads partition `n`, and each partition has two
+/// replicas.
 struct Fixture {
     cluster: Cluster,
     client: Arc<Client>,
@@ -30,7 +31,8 @@ struct Fixture {
 impl Fixture {
     async fn start() -> Self {
         let cluster = Cluster::start(4).unwrap();
-        let settings = ClientSettings::new(&cluster.bootstrap_servers(), &ClientConfig::default()).unwrap();
+        let settings =
+            ClientSettings::new(&cluster.bootstrap_servers(), &ClientConfig::default()).unwrap();
         let client = Arc::new(Client::connect(settings).await.unwrap());
         let topic = NewTopic {
             name: "t".to_owned(),
@@ -99,7 +101,8 @@ async fn page_with(
     }
 }
 
-/// Writes records whose timestamp, key and field `n` are their number, to the first `partitions` partitions in turn.
+/// Writes records whose timestamp, key and field `n` are their number, to the first `partitions`
+/// partitions in turn.
 async fn write(
     producer: &Producer<()>,
     numbers: std::ops::Range<i64>,
@@ -163,7 +166,10 @@ fn numbers(records: &[FoundRecord]) -> Vec<i64> {
 fn futures_are_send() {
     fn send(_: impl Send) {}
     let _ = |client: Arc<Client>, search: &mut Search, tail: &mut Tail| {
-        send(Search::start(client.clone(), request(Order::NewestFirst, 1)));
+        send(Search::start(
+            client.clone(),
+            request(Order::NewestFirst, 1),
+        ));
         send(search.next(&mut Filter::All));
         send(Tail::start(client, "", &[], ScanOptions::default()));
         send(tail.next(&mut Filter::All));
@@ -230,9 +236,15 @@ async fn cursors_lead_back_and_survive_deleted_records() {
     assert!(rest.is_complete());
 
     let mut forged = request(Order::NewestFirst, 1);
-    forged.cursor = "0.0.9223372036854775807.9223372036854775807_1_2_3".parse().ok();
+    forged.cursor = "0.0.9223372036854775807.9223372036854775807_1_2_3"
+        .parse()
+        .ok();
     forged.options.leader_timeout = Duration::from_secs(5);
-    assert!(fixture.page(&forged, "").await.1.partitions[0].missing.is_some());
+    assert!(
+        fixture.page(&forged, "").await.1.partitions[0]
+            .missing
+            .is_some()
+    );
     forged.partitions.pop();
     assert!(Search::start(fixture.client.clone(), forged).await.is_err());
 }
@@ -265,13 +277,20 @@ async fn partitions_of_a_failing_leader_are_missing_until_it_recovers() {
         Fault::error("Fetch", ErrorCode::TopicAuthorizationFailed),
     ] {
         // Each round has its own connections, because a delayed request blocks its connection.
-        let failing = Arc::new(Client::connect(fixture.client.settings().clone()).await.unwrap());
+        let failing = Arc::new(
+            Client::connect(fixture.client.settings().clone())
+                .await
+                .unwrap(),
+        );
         fixture.cluster.inject(fault.on_broker(3).always()).unwrap();
         let mut request = request(Order::OldestFirst, 100);
         request.options.leader_timeout = ScanOptions::default().leader_timeout;
         let (records, coverage) = page_with(failing, &request, "").await;
         assert_eq!(numbers(&records), [0, 1, 3, 4, 5, 7]);
-        assert_eq!(coverage.partitions[2].missing.as_ref().unwrap().leader, Some(3));
+        assert_eq!(
+            coverage.partitions[2].missing.as_ref().unwrap().leader,
+            Some(3)
+        );
         assert!(!coverage.is_complete());
 
         fixture.cluster.clear_faults();
@@ -307,13 +326,19 @@ async fn records_have_the_outcome_of_their_transaction() {
     request.options.isolation = Isolation::ReadUncommitted;
     let (records, _) = fixture.page(&request, "").await;
     let batches: Vec<_> = records.iter().rev().map(FoundRecord::batch).collect();
-    let outcomes: Vec<_> = batches.iter().filter_map(|batch| batch.transaction).collect();
+    let outcomes: Vec<_> = batches
+        .iter()
+        .filter_map(|batch| batch.transaction)
+        .collect();
     assert_eq!(outcomes, [Committed, Aborted, Open, Aborted, Committed]);
     assert_eq!(
         (batches[0].compression, batches[2].compression),
         ("uncompressed", "lz4")
     );
-    assert_ne!(batches[0].producer_id.unwrap(), batches[2].producer_id.unwrap());
+    assert_ne!(
+        batches[0].producer_id.unwrap(),
+        batches[2].producer_id.unwrap()
+    );
 }
 
 #[tokio::test]
@@ -328,7 +353,12 @@ async fn large_records_span_windows_and_oversized_batches_are_counted() {
         all
     );
     let mut request = request(Order::NewestFirst, 100);
-    assert!(numbers(&fixture.page(&request, "").await.0).iter().rev().eq(&all));
+    assert!(
+        numbers(&fixture.page(&request, "").await.0)
+            .iter()
+            .rev()
+            .eq(&all)
+    );
 
     request.options.batch_bytes_max = 1000;
     let (records, coverage) = fixture.page(&request, "").await;
@@ -347,7 +377,9 @@ async fn a_tail_returns_or_counts_each_new_match() {
     let mut tail = Tail::start(fixture.client.clone(), "t", &[], options)
         .await
         .unwrap();
-    while !matches!(tail.next(&mut matcher).await.unwrap(), TailEvent::Status(status) if status.is_ready) {}
+    while !matches!(tail.next(&mut matcher).await.unwrap(), TailEvent::Status(status) if status.is_ready)
+    {
+    }
 
     // Half of these records are in the partitions 1 and 2.
     fixture.fill(8..20_008).await;
@@ -355,7 +387,9 @@ async fn a_tail_returns_or_counts_each_new_match() {
     let status = loop {
         match tail.next(&mut matcher).await.unwrap() {
             TailEvent::Match(record) => found.push(record),
-            TailEvent::Status(status) if status.skipped + found.len() as u64 >= 10_000 => break status,
+            TailEvent::Status(status) if status.skipped + found.len() as u64 >= 10_000 => {
+                break status;
+            }
             TailEvent::Status(_) => {}
         }
     };

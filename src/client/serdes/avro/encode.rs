@@ -13,7 +13,8 @@ use crate::input::{Budget, write_zigzag};
 use crate::json::{DECIMAL_BYTES_MAX, DECIMAL_SCALE_MAX, DEPTH_MAX, EPOCH};
 use crate::json_input::{EncodeError, Json, Member};
 
-/// Attribute of a field that holds its default as JSON text. The library would reject an invalid `default`.
+/// Attribute of a field that holds its default as JSON text. The library would reject an invalid
+/// `default`.
 pub(super) const DEFAULT_ATTRIBUTE: &str = "defaultText";
 /// Minimum cost of a value. It bounds the number of defaults that a small input can expand to.
 const VALUE_STEPS: usize = 32;
@@ -39,7 +40,8 @@ struct Writer<'a> {
     schema: &'a AvroSchema,
     out: Vec<u8>,
     budget: Budget,
-    /// Whether the JSON is part of a field's default, which has its own notation for bytes and unions.
+    /// Whether the JSON is part of a field's default, which has its own notation for bytes and
+    /// unions.
     is_in_default: bool,
 }
 
@@ -112,9 +114,12 @@ impl Writer<'_> {
             .schema
             .select_branch(branches, json, text.len(), &mut self.budget)?;
         let (index, text) = match (branches.first(), selected) {
-            // A default belongs to the first branch. Registries also accept one for another branch if either is null.
+            // A default belongs to the first branch. Registries also accept one for another branch
+            // if either is null.
             (Some(first), _)
-                if self.is_in_default && !matches!(first, Schema::Null) && !matches!(json, Json::Null) =>
+                if self.is_in_default
+                    && !matches!(first, Schema::Null)
+                    && !matches!(json, Json::Null) =>
             {
                 (0, text)
             }
@@ -159,7 +164,11 @@ impl Writer<'_> {
 }
 
 /// Writes a value of a type that contains no other types. Fails for all other types.
-pub(super) fn write_scalar(schema: &Schema, json: &Json<'_>, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+pub(super) fn write_scalar(
+    schema: &Schema,
+    json: &Json<'_>,
+    out: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
     match schema {
         Schema::Null if matches!(json, Json::Null) => {}
         Schema::Boolean => out.push(json.boolean()?.into()),
@@ -167,7 +176,9 @@ pub(super) fn write_scalar(schema: &Schema, json: &Json<'_>, out: &mut Vec<u8>) 
         Schema::Long => write_zigzag(json.integer()?, out),
         Schema::Float => out.extend(json.float::<f32>()?.to_le_bytes()),
         Schema::Double => out.extend(json.float::<f64>()?.to_le_bytes()),
-        Schema::String | Schema::Uuid(UuidSchema::String) => write_sized(json.string()?.as_bytes(), out),
+        Schema::String | Schema::Uuid(UuidSchema::String) => {
+            write_sized(json.string()?.as_bytes(), out)
+        }
         Schema::Enum(enumeration) => {
             let symbol = json.string()?;
             let index = enumeration.symbols.iter().position(|known| known == symbol);
@@ -238,13 +249,18 @@ fn bytes(schema: &Schema, json: &Json<'_>) -> Result<Vec<u8>, EncodeError> {
     }
 }
 
-/// Returns the digits of a decimal as a big-endian number in two's complement. Fails instead of rounding.
+/// Returns the digits of a decimal as a big-endian number in two's complement. Fails instead of
+/// rounding.
 fn unscaled(schema: &DecimalSchema, json: &Json<'_>) -> Result<Vec<u8>, EncodeError> {
-    let DecimalSchema { precision, scale, .. } = schema;
+    let DecimalSchema {
+        precision, scale, ..
+    } = schema;
     let number = json.decimal()?;
     let scaled = number.with_scale(*scale as i64);
     if scaled != number || scaled.digits() > precision.get() as u64 {
-        return Err(json.mismatch(&format!("a decimal with precision {precision} and scale {scale}")));
+        return Err(json.mismatch(&format!(
+            "a decimal with precision {precision} and scale {scale}"
+        )));
     }
     Ok(scaled.into_bigint_and_exponent().0.to_signed_bytes_be())
 }
@@ -285,7 +301,14 @@ fn parse_time(schema: &Schema, json: &Json<'_>) -> Result<i64, EncodeError> {
 
 /// Returns the nanoseconds since 1970, or since midnight for a time of day.
 fn nanos(schema: &Schema, text: &str) -> Option<i128> {
-    let since_epoch = |text: &str| Some(text.parse::<DateTime>().ok()?.duration_since(EPOCH).as_nanos());
+    let since_epoch = |text: &str| {
+        Some(
+            text.parse::<DateTime>()
+                .ok()?
+                .duration_since(EPOCH)
+                .as_nanos(),
+        )
+    };
     match schema {
         Schema::TimeMillis | Schema::TimeMicros => Some(
             text.parse::<Time>()
@@ -333,11 +356,19 @@ mod tests {
         assert_round_trip("float", &0.1_f32.to_le_bytes(), "0.1");
         assert_round_trip("double", &f64::NEG_INFINITY.to_le_bytes(), r#""-Infinity""#);
         assert_round_trip("bytes", &[0, 255], r#""AP8=""#);
-        assert_round_trip(PRICE, &[0x80, 0, 0, 0, 0, 0, 0, 0, 1], "-2361183241434822606.847");
+        assert_round_trip(
+            PRICE,
+            &[0x80, 0, 0, 0, 0, 0, 0, 0, 1],
+            "-2361183241434822606.847",
+        );
         let fixed = r#"{"type":"fixed","name":"F","size":3,"logicalType":"decimal","precision":6,"scale":2}"#;
         assert_round_trip(fixed, &[0xff, 0xfb, 0x2e], "-12.34");
         let uuid = r#"{"type":"fixed","name":"U","size":16,"logicalType":"uuid"}"#;
-        assert_round_trip(uuid, &[0x11; 16], r#""11111111-1111-1111-1111-111111111111""#);
+        assert_round_trip(
+            uuid,
+            &[0x11; 16],
+            r#""11111111-1111-1111-1111-111111111111""#,
+        );
         let map = r#"{"type":"map","values":{"type":"array","items":"bytes"}}"#;
         let data = [4, 2, b'z', 2, 2, 255, 0, 2, b'a', 0, 0];
         assert_round_trip(map, &data, r#"{"z":["/w=="],"a":[]}"#);
@@ -368,14 +399,16 @@ mod tests {
             assert_round_trip(&schema, &long(number), json);
         }
         let millis = r#"{"type":"long","logicalType":"timestamp-millis"}"#;
-        assert_eq!(encode(millis, r#""1970-01-01T01:00:00.001+01:00""#), Ok(long(1)));
+        assert_eq!(
+            encode(millis, r#""1970-01-01T01:00:00.001+01:00""#),
+            Ok(long(1))
+        );
         assert!(encode(millis, r#""1970-01-01T00:00:00.0001Z""#).is_err());
     }
 
     #[test]
     fn unions_name_the_branch_only_if_the_value_is_ambiguous() {
-        let scalars =
-            r#"["null","int","long","string","bytes",{"type":"enum","name":"a.E","symbols":["X"]}]"#;
+        let scalars = r#"["null","int","long","string","bytes",{"type":"enum","name":"a.E","symbols":["X"]}]"#;
         assert_round_trip(scalars, &[0], "null");
         assert_round_trip(scalars, &[2, 2], "1");
         assert_round_trip(scalars, &[4, 2], r#"{"long":1}"#);
@@ -402,7 +435,10 @@ mod tests {
             {"name":"a","type":["null","int"],"default":null},
             {"name":"b","type":["bytes","string"],"default":"\u00ff"},
             {"name":"c","type":"bytes"}]}"#;
-        assert_eq!(encode(schema, r#"{"c":"AQ=="}"#), Ok(vec![0, 0, 2, 255, 2, 1]));
+        assert_eq!(
+            encode(schema, r#"{"c":"AQ=="}"#),
+            Ok(vec![0, 0, 2, 255, 2, 1])
+        );
     }
 
     #[test]
@@ -414,7 +450,11 @@ mod tests {
         for (line, path, reason) in [
             (r#"{"price":0.0001}"#, "lines[1].price", "scale 3"),
             (r#"{"price":1e19}"#, "lines[1].price", "precision 22"),
-            (r#"{"price":1e999999999}"#, "lines[1].price", "expected a decimal"),
+            (
+                r#"{"price":1e999999999}"#,
+                "lines[1].price",
+                "expected a decimal",
+            ),
             (r#"{"price":1,"price":1}"#, "lines[1].price", "twice"),
             (r#"{"prize":1}"#, "lines[1].prize", "no such field"),
             ("{}", "lines[1].price", "missing"),
@@ -422,16 +462,26 @@ mod tests {
             ("{", "", "invalid JSON"),
         ] {
             let error = encode(&schema, &format!(r#"{{"lines":[null,{line}]}}"#)).expect_err(line);
-            assert!(error.path == path && error.reason.contains(reason), "{error}");
+            assert!(
+                error.path == path && error.reason.contains(reason),
+                "{error}"
+            );
         }
         assert!(encode("int", "2147483648").is_err() && encode("float", "1e39").is_err());
     }
 
     #[test]
     fn hostile_schemas_and_values_are_refused() {
-        let endless = r#"{"type":"record","name":"R","fields":[{"name":"r","type":"R","default":{}}]}"#;
+        let endless =
+            r#"{"type":"record","name":"R","fields":[{"name":"r","type":"R","default":{}}]}"#;
         assert!(encode(endless, "{}").is_err());
-        assert!(encode(endless, &(r#"{"r":"#.repeat(10_000) + "{}" + &"}".repeat(10_000))).is_err());
+        assert!(
+            encode(
+                endless,
+                &(r#"{"r":"#.repeat(10_000) + "{}" + &"}".repeat(10_000))
+            )
+            .is_err()
+        );
         // Each level doubles the number of defaults.
         let mut schema = format!(
             r#"{{"type":"record","name":"R0","fields":[{{"name":"s","type":"string","default":"{}"}}]}}"#,
@@ -444,6 +494,11 @@ mod tests {
                 level + 1
             );
         }
-        assert!(encode(&schema, "{}").unwrap_err().reason.contains("too large"));
+        assert!(
+            encode(&schema, "{}")
+                .unwrap_err()
+                .reason
+                .contains("too large")
+        );
     }
 }

@@ -1,8 +1,8 @@
 //! Parses Avro schemas with apache-avro.
 //!
-//! The library rejects some schemas that registries accept, such as those with invalid defaults. It also copies a type
-//! for each alias and each enclosing record. Schemas are therefore limited in size and stripped to the attributes needed
-//! for values before the library parses them.
+//! The library rejects some schemas that registries accept, such as those with invalid defaults. It
+//! also copies a type for each alias and each enclosing record. Schemas are therefore limited in
+//! size and stripped to the attributes needed for values before the library parses them.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Once;
@@ -14,9 +14,11 @@ use serde_json::{Map, Value, json};
 use super::encode::DEFAULT_ATTRIBUTE;
 use crate::input::{Invalid, full_name};
 
-/// Maximum nesting depth of types. It protects the stack, because the library's parser is recursive.
+/// Maximum nesting depth of types. It protects the stack, because the library's parser is
+/// recursive.
 const DEPTH_MAX: usize = 64;
-/// Limit for the estimated memory of a parsed schema, and the estimated size of one type, field or symbol without its name.
+/// Limit for the estimated memory of a parsed schema, and the estimated size of one type, field or
+/// symbol without its name.
 const MEMORY_MAX: usize = 128 << 20;
 const ELEMENT_BYTES: usize = 200;
 
@@ -29,18 +31,24 @@ pub struct AvroSchema {
 }
 
 impl AvroSchema {
-    /// Parses a schema with the schemas that it references. `references` must be in dependency order.
+    /// Parses a schema with the schemas that it references. `references` must be in dependency
+    /// order.
     pub fn parse(text: &str, references: &[String]) -> Result<Self, Invalid> {
         accept_all_names();
         let mut reducer = Reducer::default();
         let mut fields = Vec::new();
-        for (index, text) in references.iter().map(String::as_str).chain([text]).enumerate() {
+        for (index, text) in references
+            .iter()
+            .map(String::as_str)
+            .chain([text])
+            .enumerate()
+        {
             // A schema that is just a primitive type may be unquoted, and thus not valid JSON.
             let json = serde_json::from_str(text).unwrap_or_else(|_| Value::from(text.trim()));
             fields.push(json!({"name": index.to_string(), "type": reducer.reduce(&json, "", 1)?}));
         }
-        // Parse all schemas as the fields of one record, so that each can use the types that earlier ones define,
-        // including nested types.
+        // Parse all schemas as the fields of one record, so that each can use the types that
+        // earlier ones define, including nested types.
         let all = Schema::parse(json!({"type": "record", "name": "all schemas", "fields": fields}));
         let fields = match all.map_err(|error| format!("the Avro schema is invalid: {error}"))? {
             Schema::Record(all) => all.fields,
@@ -110,18 +118,27 @@ impl Reducer {
         }
         let kind = match json.get("type").unwrap_or(json) {
             Value::String(kind) => kind.as_str(),
-            nested if json.get("type").is_some() => return self.reduce(nested, namespace, depth + 1),
+            nested if json.get("type").is_some() => {
+                return self.reduce(nested, namespace, depth + 1);
+            }
             _ => return Err("the Avro schema has an invalid type".into()),
         };
         Ok(match kind {
-            "array" => json!({"type": kind, "items": self.reduce(&json["items"], namespace, depth + 1)?}),
-            "map" => json!({"type": kind, "values": self.reduce(&json["values"], namespace, depth + 1)?}),
-            "record" | "error" | "enum" | "fixed" => self.definition(kind, json, namespace, depth)?,
+            "array" => {
+                json!({"type": kind, "items": self.reduce(&json["items"], namespace, depth + 1)?})
+            }
+            "map" => {
+                json!({"type": kind, "values": self.reduce(&json["values"], namespace, depth + 1)?})
+            }
+            "record" | "error" | "enum" | "fixed" => {
+                self.definition(kind, json, namespace, depth)?
+            }
             "null" | "boolean" | "int" | "long" | "float" | "double" | "bytes" | "string" => {
                 scalar(kind, json).into()
             }
             name => {
-                // As in Avro's Java library, a name that is not defined in the enclosing namespace refers to the null namespace.
+                // As in Avro's Java library, a name that is not defined in the enclosing namespace
+                // refers to the null namespace.
                 let full_name = avro_name(name, namespace)?;
                 let name = if self.defined.contains(&full_name) {
                     full_name
@@ -179,8 +196,8 @@ impl Reducer {
         }
     }
 
-    /// Adds an element to the memory estimate and enforces the limits. It counts `depth` times, because each enclosing
-    /// type can hold a copy.
+    /// Adds an element to the memory estimate and enforces the limits. It counts `depth` times,
+    /// because each enclosing type can hold a copy.
     fn count(&mut self, name: &str, depth: usize) -> Result<(), Invalid> {
         self.memory += (ELEMENT_BYTES + name.len()) * depth;
         if depth > DEPTH_MAX || self.memory > MEMORY_MAX {
@@ -200,14 +217,15 @@ fn scalar(kind: &str, json: &Value) -> Map<String, Value> {
                 .map(|number| (key.to_owned(), Value::from(number))),
         );
     }
-    // Drop long names, because the library would store them. All known logical types have short names.
+    // Drop long names, because the library would store them. All known logical types have short
+    // names.
     let logical_type = json["logicalType"].as_str().filter(|name| name.len() < 32);
     reduced.extend(logical_type.map(|name| ("logicalType".to_owned(), Value::from(name))));
     reduced
 }
 
-/// Returns the full name of a type. A name that contains a dot is already qualified. Names in the null namespace get a
-/// leading dot.
+/// Returns the full name of a type. A name that contains a dot is already qualified. Names in the
+/// null namespace get a leading dot.
 fn avro_name(name: &str, namespace: &str) -> Result<String, Invalid> {
     let name = full_name(if name.contains('.') { "" } else { namespace }, name)?;
     Ok(if name.contains('.') {
@@ -217,7 +235,8 @@ fn avro_name(name: &str, namespace: &str) -> Result<String, Invalid> {
     })
 }
 
-/// Turns off the library's validation of names for the process. Registries accept names such as `my-topic.Value`.
+/// Turns off the library's validation of names for the process. Registries accept names such as
+/// `my-topic.Value`.
 fn accept_all_names() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {

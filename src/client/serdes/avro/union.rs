@@ -1,8 +1,9 @@
 //! Selects the branch of an Avro union for a JSON value.
 //!
-//! A plain value selects the branch that fits it best. Another branch is selected by name, as in Avro's own JSON encoding:
-//! `{"long": 1}`. The decoder uses the same rules, and prints the name only if the plain value would select another branch.
-//! The selection looks only at the outermost level of the value, so nested unions need no backtracking.
+//! A plain value selects the branch that fits it best. Another branch is selected by name, as in
+//! Avro's own JSON encoding: `{"long": 1}`. The decoder uses the same rules, and prints the name
+//! only if the plain value would select another branch. The selection looks only at the outermost
+//! level of the value, so nested unions need no backtracking.
 
 use apache_avro::schema::{RecordSchema, Schema};
 
@@ -23,21 +24,25 @@ pub(super) struct Branch<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fit {
     Exact,
-    /// The type accepts most values of this JSON type: a string, a map, or a number with a fraction.
+    /// The type accepts most values of this JSON type: a string, a map, or a number with a
+    /// fraction.
     General,
     /// The value is valid, but is rounded or is not in the usual form of the type.
     Converted,
-    /// An object with other fields than the record. Selecting the record yields an error that names the field.
+    /// An object with other fields than the record. Selecting the record yields an error that names
+    /// the field.
     OtherFields,
     Mismatch,
 }
 
-/// Returns whether a union has at most one branch besides `null`. Its plain values are never ambiguous.
+/// Returns whether a union has at most one branch besides `null`. Its plain values are never
+/// ambiguous.
 pub(super) fn is_optional(branches: &[Schema]) -> bool {
     matches!(branches, [_] | [Schema::Null, _] | [_, Schema::Null])
 }
 
-/// Returns the name that selects a branch: the full name of a named type, or else the type without its logical type.
+/// Returns the name that selects a branch: the full name of a named type, or else the type without
+/// its logical type.
 pub(super) fn branch_name(schema: &Schema) -> &str {
     if let Some(name) = schema.name() {
         let name: &str = name.as_ref();
@@ -83,21 +88,27 @@ impl AvroSchema {
                 named = Some(Branch { index, wrapped });
             }
             let fit = fit(branch, json);
-            // An optional type reports its own mismatch, which is more precise than that of the union.
+            // An optional type reports its own mismatch, which is more precise than that of the
+            // union.
             let is_only_type = is_optional(branches) && !matches!(branch, Schema::Null);
             if (fit < Fit::Mismatch || is_only_type) && best.is_none_or(|(best, _)| fit < best) {
                 best = Some((fit, index));
             }
         }
         let is_plain = is_optional(branches) && best.is_some_and(|(fit, _)| fit <= Fit::Converted);
-        let plain = best.map(|(_, index)| Branch { index, wrapped: None });
+        let plain = best.map(|(_, index)| Branch {
+            index,
+            wrapped: None,
+        });
         Ok(if is_plain { plain } else { named.or(plain) })
     }
 }
 
 fn fit(schema: &Schema, json: &Json<'_>) -> Fit {
     match (schema, json) {
-        (Schema::Record(record), Json::Object(members)) if has_fields(record, members) => Fit::Exact,
+        (Schema::Record(record), Json::Object(members)) if has_fields(record, members) => {
+            Fit::Exact
+        }
         (Schema::Record(_), Json::Object(_)) => Fit::OtherFields,
         (Schema::Map(_), Json::Object(_)) => Fit::General,
         (Schema::Array(_), Json::Array(_)) => Fit::Exact,
@@ -105,10 +116,14 @@ fn fit(schema: &Schema, json: &Json<'_>) -> Fit {
         (Schema::Float, Json::Number(text)) if !is_exact_float(text) => Fit::Converted,
         (Schema::Float | Schema::Double | Schema::Decimal(_), Json::Number(_)) => Fit::General,
         (Schema::String, _) => Fit::General,
-        (Schema::Uuid(_), Json::String(text)) if text.len() != uuid::fmt::Hyphenated::LENGTH => Fit::General,
+        (Schema::Uuid(_), Json::String(text)) if text.len() != uuid::fmt::Hyphenated::LENGTH => {
+            Fit::General
+        }
         (Schema::Enum(_) | Schema::Uuid(_), _) => Fit::Exact,
         (_, Json::String(_)) if is_time(schema) => Fit::Exact,
-        (Schema::Null | Schema::Boolean, _) | (Schema::Int | Schema::Long, Json::Number(_)) => Fit::Exact,
+        (Schema::Null | Schema::Boolean, _) | (Schema::Int | Schema::Long, Json::Number(_)) => {
+            Fit::Exact
+        }
         _ => Fit::Converted,
     }
 }

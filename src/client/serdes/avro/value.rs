@@ -1,7 +1,8 @@
-//! Converts Avro values to JSON. Unions are written without the name of the type, unless that is ambiguous.
+//! Converts Avro values to JSON. Unions are written without the name of the type, unless that is
+//! ambiguous.
 //!
-//! The decoder of apache-avro is not used: it allocates whatever length the data claims, and loses the order of map
-//! entries (see docs/decisions/0021-use-libraries-outside-the-core.md).
+//! The decoder of apache-avro is not used: it allocates whatever length the data claims, and loses
+//! the order of map entries (see docs/decisions/0021-use-libraries-outside-the-core.md).
 
 use apache_avro::schema::{DecimalSchema, InnerDecimalSchema, Schema, UuidSchema};
 use uuid::Uuid;
@@ -28,7 +29,12 @@ impl AvroSchema {
         Ok(out.into_text())
     }
 
-    fn write(&self, schema: &Schema, input: &mut Input<'_>, out: &mut JsonWriter) -> Result<(), Invalid> {
+    fn write(
+        &self,
+        schema: &Schema,
+        input: &mut Input<'_>,
+        out: &mut JsonWriter,
+    ) -> Result<(), Invalid> {
         let schema = self.resolve(schema)?;
         out.nested(|out| match schema {
             Schema::Union(union) => self.write_union(union.variants(), input, out),
@@ -76,7 +82,12 @@ impl AvroSchema {
         out.budget.spend(plain.len())?;
         let json = Json::parse(&plain).map_err(|error| error.reason)?;
         let selected = self.select_branch(branches, &json, plain.len(), &mut out.budget)?;
-        if selected == Some(Branch { index, wrapped: None }) {
+        if selected
+            == Some(Branch {
+                index,
+                wrapped: None,
+            })
+        {
             return out.raw(&plain);
         }
         out.raw("{")?;
@@ -86,7 +97,11 @@ impl AvroSchema {
     }
 }
 
-fn write_scalar(schema: &Schema, input: &mut Input<'_>, out: &mut JsonWriter) -> Result<(), Invalid> {
+fn write_scalar(
+    schema: &Schema,
+    input: &mut Input<'_>,
+    out: &mut JsonWriter,
+) -> Result<(), Invalid> {
     match schema {
         Schema::Null => out.raw("null"),
         Schema::Boolean => {
@@ -151,7 +166,8 @@ fn choice<'a, T>(input: &mut Input<'_>, elements: &'a [T]) -> Result<(usize, &'a
     element.ok_or_else(|| format!("a union or an enum has no element {index}").into())
 }
 
-/// Reads the elements of an array or a map. A negative number of elements is followed by their size in bytes.
+/// Reads the elements of an array or a map. A negative number of elements is followed by their size
+/// in bytes.
 fn blocks<'a>(
     input: &mut Input<'a>,
     mut element: impl FnMut(&mut Input<'a>) -> Result<(), Invalid>,
@@ -170,10 +186,13 @@ fn blocks<'a>(
     }
 }
 
-/// Formats a date or a time. Returns `None` for other types, and for numbers outside the calendar or the day.
+/// Formats a date or a time. Returns `None` for other types, and for numbers outside the calendar
+/// or the day.
 fn format_time(schema: &Schema, number: i64) -> Option<String> {
     Some(match schema {
-        Schema::Date => date_time(number.checked_mul(86_400)?, 0)?.date().to_string(),
+        Schema::Date => date_time(number.checked_mul(86_400)?, 0)?
+            .date()
+            .to_string(),
         Schema::TimeMillis if (0..86_400_000).contains(&number) => {
             format!("{:.3}", date_time(number, 3)?.time())
         }
@@ -215,7 +234,8 @@ mod tests {
             {"name":"next","type":["null","Node"]},
             {"name":"color","type":{"type":"enum","name":"Color","symbols":["RED","BLUE"]}},
             {"name":"other","type":"a.Color"}]}"#;
-        let json = r#"{"next":{"next":null,"color":"BLUE","other":"RED"},"color":"RED","other":"BLUE"}"#;
+        let json =
+            r#"{"next":{"next":null,"color":"BLUE","other":"RED"},"color":"RED","other":"BLUE"}"#;
         assert_eq!(decode(schema, &[2, 0, 2, 0, 0, 2]).as_deref(), Ok(json));
     }
 
@@ -248,8 +268,7 @@ mod tests {
 
     #[test]
     fn schemas_that_registries_accept_are_parsed() {
-        let reference =
-            r#"{"type":"array","items":{"type":"enum","name":"Plain","symbols":["a-b"],"default":"x"}}"#;
+        let reference = r#"{"type":"array","items":{"type":"enum","name":"Plain","symbols":["a-b"],"default":"x"}}"#;
         let schema = r#"{"type":"error","name":"Value","namespace":"my-topic.1","doc":null,"fields":[
             {"name":"größe $","type":["int","null"],"default":null},
             {"name":"plain","type":"Plain"},
@@ -258,7 +277,10 @@ mod tests {
             {"name":"id","type":{"type":"string","logicalType":"uuid"}}]}"#;
         let schema = AvroSchema::parse(schema, &[reference.to_owned()]).expect("valid");
         let json = r#"{"größe $":1,"plain":"a-b","tax":0.5,"other":0.6,"id":""}"#;
-        assert_eq!(schema.to_json(&[0, 2, 0, 5, 6, 0]), Ok(json.as_bytes().to_vec()));
+        assert_eq!(
+            schema.to_json(&[0, 2, 0, 5, 6, 0]),
+            Ok(json.as_bytes().to_vec())
+        );
     }
 
     #[test]
@@ -271,7 +293,8 @@ mod tests {
         assert!(nested(64, r#""int""#).is_err());
         assert!(nested(100_000, r#""int""#).is_err());
         let symbols: Vec<String> = (0..20_000).map(|number| format!("S{number}")).collect();
-        let large = serde_json::json!({"type": "enum", "name": "E", "symbols": symbols}).to_string();
+        let large =
+            serde_json::json!({"type": "enum", "name": "E", "symbols": symbols}).to_string();
         assert!(nested(0, &large).is_ok());
         assert!(nested(60, &large).is_err());
     }
@@ -280,7 +303,9 @@ mod tests {
     fn invalid_data_is_refused() {
         let nulls = r#"{"type":"array","items":"null"}"#;
         // 2^62 elements without data.
-        let many = [0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01, 0];
+        let many = [
+            0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01, 0,
+        ];
         let endless = r#"{"type":"record","name":"R","fields":[{"name":"r","type":"R"}]}"#;
         for (schema, data) in [
             (nulls, &many[..]),

@@ -98,8 +98,8 @@ impl<'a> Payload<'a> {
         }
     }
 
-    /// Returns true if decoding certainly succeeds and leaves the data unchanged. A search can then skip it, and thereby the
-    /// validation of JSON.
+    /// Returns true if decoding certainly succeeds and leaves the data unchanged. A search can then
+    /// skip it, and thereby the validation of JSON.
     pub fn is_verbatim(&self, options: &DecodeOptions) -> bool {
         match options.encoding {
             Some(encoding) => encoding == Encoding::Bytes,
@@ -114,7 +114,8 @@ impl<'a> Payload<'a> {
         }
     }
 
-    /// Returns the schema id with the data that follows it, if the options allow the registry's format.
+    /// Returns the schema id with the data that follows it, if the options allow the registry's
+    /// format.
     fn with_schema_id(&self, options: &DecodeOptions) -> Option<Encoded<'_>> {
         let encoded = Encoded::parse(self.data, self.schema_header.as_deref())?;
         let is_selected = match options.encoding {
@@ -154,8 +155,8 @@ pub struct Decoded<'a> {
     /// The encoding that was used. It is [`Encoding::Bytes`] after a failure.
     pub encoding: Encoding,
     pub schema: Option<UsedSchema>,
-    /// Another encoding that fits the data, if detection was ambiguous. The caller must show it: a binary key can look
-    /// exactly like Avro with a schema id.
+    /// Another encoding that fits the data, if detection was ambiguous. The caller must show it: a
+    /// binary key can look exactly like Avro with a schema id.
     pub alternative: Option<Encoding>,
     /// Why decoding failed. The content is then the unchanged bytes.
     pub problem: Option<String>,
@@ -180,11 +181,12 @@ impl<'a> Decoded<'a> {
     }
 }
 
-/// Decodes keys and values. All requests and threads of a server share one decoder, and thus its cache of at most 1,000
-/// schemas and 256 MiB.
+/// Decodes keys and values. All requests and threads of a server share one decoder, and thus its
+/// cache of at most 1,000 schemas and 256 MiB.
 ///
-/// Detection tries, in this order: `__consumer_offsets` by the name of the topic, a schema id, a JSON object or array, text,
-/// a MessagePack map or array, an integer or UUID by its length, text with a few control characters or in Latin-1, and bytes.
+/// Detection tries, in this order: `__consumer_offsets` by the name of the topic, a schema id, a
+/// JSON object or array, text, a MessagePack map or array, an integer or UUID by its length, text
+/// with a few control characters or in Latin-1, and bytes.
 #[derive(Default)]
 pub struct Decoder {
     registry: Option<Arc<Registry>>,
@@ -199,8 +201,13 @@ impl Decoder {
         }
     }
 
-    /// Decodes without I/O. Returns `None` if the data needs a schema that is not cached; [`Self::decode`] loads it.
-    pub fn decode_cached<'a>(&self, payload: &Payload<'a>, options: &DecodeOptions) -> Option<Decoded<'a>> {
+    /// Decodes without I/O. Returns `None` if the data needs a schema that is not cached;
+    /// [`Self::decode`] loads it.
+    pub fn decode_cached<'a>(
+        &self,
+        payload: &Payload<'a>,
+        options: &DecodeOptions,
+    ) -> Option<Decoded<'a>> {
         let Some(encoded) = payload.with_schema_id(options) else {
             return Some(without_schema(payload, options));
         };
@@ -211,8 +218,9 @@ impl Decoder {
         Some(self.with_schema(payload, options, &encoded, Ok(lookup)))
     }
 
-    /// Decodes, and loads the schema from the registry if necessary. If the registry is unavailable, the result has the
-    /// bytes and the reason. The conversion itself runs on the calling thread.
+    /// Decodes, and loads the schema from the registry if necessary. If the registry is
+    /// unavailable, the result has the bytes and the reason. The conversion itself runs on the
+    /// calling thread.
     pub async fn decode<'a>(&self, payload: &Payload<'a>, options: &DecodeOptions) -> Decoded<'a> {
         let Some(encoded) = payload.with_schema_id(options) else {
             return without_schema(payload, options);
@@ -232,7 +240,8 @@ impl Decoder {
         lookup: Result<Lookup, RegistryUnavailable>,
     ) -> Decoded<'a> {
         let id = &encoded.id;
-        // Any binary data can begin with the magic byte 0, so a prefix alone does not prove the format.
+        // Any binary data can begin with the magic byte 0, so a prefix alone does not prove the
+        // format.
         let is_guess = options.encoding.is_none() && payload.schema_header.is_none();
         let alternative = by_length(payload.data).filter(|_| is_guess);
         let problem = match lookup {
@@ -286,13 +295,15 @@ fn convert(encoded: &Encoded<'_>, schema: &Schema) -> Result<Decoded<'static>, I
 
 fn without_schema<'a>(payload: &Payload<'a>, options: &DecodeOptions) -> Decoded<'a> {
     let data = payload.data;
-    let decode =
-        |encoding| content(encoding, payload, options).map(|content| Decoded::new(encoding, content));
+    let decode = |encoding| {
+        content(encoding, payload, options).map(|content| Decoded::new(encoding, content))
+    };
     let by_topic = (payload.topic == CONSUMER_OFFSETS).then_some(Encoding::ConsumerOffsets);
     if let Some(encoding) = options.encoding.or(by_topic) {
         return decode(encoding).unwrap_or_else(|reason| Decoded::failed(data, reason));
     }
-    let attempt = |encoding, is_plausible: bool| is_plausible.then(|| decode(encoding).ok()).flatten();
+    let attempt =
+        |encoding, is_plausible: bool| is_plausible.then(|| decode(encoding).ok()).flatten();
     let is_control = |byte: &u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
     attempt(
         Encoding::Json,
@@ -312,7 +323,8 @@ fn without_byte_order_mark(data: &[u8]) -> &[u8] {
     data.strip_prefix(b"\xef\xbb\xbf").unwrap_or(data)
 }
 
-/// Detects text in which up to a third of the bytes are escape characters, field separators, or characters of Latin-1.
+/// Detects text in which up to a third of the bytes are escape characters, field separators, or
+/// characters of Latin-1.
 fn as_unusual_text(data: &[u8]) -> Option<Encoding> {
     let is_utf8 = str::from_utf8(data).is_ok();
     let mut unusual = 0;
@@ -325,15 +337,20 @@ fn as_unusual_text(data: &[u8]) -> Option<Encoding> {
         }
     }
     // Damaged UTF-8 still has valid sequences, which Latin-1 would garble.
-    let is_text =
-        unusual * 3 <= data.len() && (is_utf8 || data.utf8_chunks().all(|chunk| chunk.valid().is_ascii()));
-    is_text.then_some(if is_utf8 { Encoding::Text } else { Encoding::Latin1 })
+    let is_text = unusual * 3 <= data.len()
+        && (is_utf8 || data.utf8_chunks().all(|chunk| chunk.valid().is_ascii()));
+    is_text.then_some(if is_utf8 {
+        Encoding::Text
+    } else {
+        Encoding::Latin1
+    })
 }
 
 /// Returns the encoding of fixed length that fits the data.
 fn by_length(data: &[u8]) -> Option<Encoding> {
-    let is_uuid =
-        |uuid: Uuid| uuid.get_variant() == Variant::RFC4122 && (1..=8).contains(&uuid.get_version_num());
+    let is_uuid = |uuid: Uuid| {
+        uuid.get_variant() == Variant::RFC4122 && (1..=8).contains(&uuid.get_version_num())
+    };
     match data.len() {
         4 => Some(Encoding::Int32),
         8 => Some(Encoding::Int64),
@@ -381,7 +398,9 @@ fn content<'a>(
 
 fn check_protobuf_size(data: &[u8]) -> Result<(), Invalid> {
     if data.len() > PROTOBUF_BYTES_MAX {
-        return Err(format!("the Protobuf message has more than {PROTOBUF_BYTES_MAX} bytes").into());
+        return Err(
+            format!("the Protobuf message has more than {PROTOBUF_BYTES_MAX} bytes").into(),
+        );
     }
     Ok(())
 }
@@ -401,5 +420,8 @@ fn coordinator_record(payload: &Payload<'_>) -> Result<String, RecordError> {
         return Ok(Record::decode(payload.data, None)?.to_json(0).0);
     }
     let record = Record::decode(payload.key.ok_or(RecordError::NoKey)?, Some(payload.data))?;
-    Ok(record.to_json(value_version(payload.data)?).1.unwrap_or_default())
+    Ok(record
+        .to_json(value_version(payload.data)?)
+        .1
+        .unwrap_or_default())
 }

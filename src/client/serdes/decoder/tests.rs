@@ -50,7 +50,11 @@ fn encodings_are_detected() {
     };
     assert_detected(br#"{"a": 1.10}"#, Encoding::Json, json(r#"{"a": 1.10}"#));
     assert_detected(b"\xef\xbb\xbf[1]", Encoding::Json, json("[1]"));
-    assert_detected(b"M\xfcller", Encoding::Latin1, Content::Text("Müller".into()));
+    assert_detected(
+        b"M\xfcller",
+        Encoding::Latin1,
+        Content::Text("Müller".into()),
+    );
     for text in ["", "1234", "\x1b[31mfailed", "{größe\n"] {
         assert_detected(text.as_bytes(), Encoding::Text, Content::Text(text.into()));
     }

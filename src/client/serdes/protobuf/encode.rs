@@ -1,7 +1,8 @@
 //! Converts JSON to Protobuf messages. It is the inverse of the conversion in `value.rs`.
 //!
-//! The output is that of Protobuf's own libraries: fields in the order of their numbers, and without the default values that
-//! proto3 leaves out. Equal keys thus have equal bytes, which partitioning and compaction depend on.
+//! The output is that of Protobuf's own libraries: fields in the order of their numbers, and
+//! without the default values that proto3 leaves out. Equal keys thus have equal bytes, which
+//! partitioning and compaction depend on.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -74,7 +75,10 @@ impl Writer<'_> {
     }
 
     fn rules(&self, field: &FieldDescriptor) -> FieldRules {
-        self.rules.get(field.full_name()).copied().unwrap_or_default()
+        self.rules
+            .get(field.full_name())
+            .copied()
+            .unwrap_or_default()
     }
 
     /// Encodes the members of an object. A field can have its JSON name or its name in the schema.
@@ -110,7 +114,9 @@ impl Writer<'_> {
                     "{other} is also set, and both belong to one oneof"
                 )));
             }
-            let data = self.field(&field, value).map_err(|error| error.in_field(name))?;
+            let data = self
+                .field(&field, value)
+                .map_err(|error| error.in_field(name))?;
             if encoded.insert(field.number(), data).is_some() {
                 return Err(invalid("the field occurs twice"));
             }
@@ -136,7 +142,11 @@ impl Writer<'_> {
         Ok(out)
     }
 
-    fn any(&mut self, any: &MessageDescriptor, members: &[Member<'_>]) -> Result<Vec<u8>, EncodeError> {
+    fn any(
+        &mut self,
+        any: &MessageDescriptor,
+        members: &[Member<'_>],
+    ) -> Result<Vec<u8>, EncodeError> {
         let member = |wanted: &str| {
             let found = members.iter().find(|(name, _)| name == wanted);
             let missing = || EncodeError::new("the field is required").in_field(wanted);
@@ -153,9 +163,16 @@ impl Writer<'_> {
             None if members.len() == 2 && member("value").is_ok() => {
                 Json::parse(member("value")?)?.base64()?
             }
-            None => return Err(url.mismatch("a type that the schema defines").in_field("@type")),
+            None => {
+                return Err(url
+                    .mismatch("a type that the schema defines")
+                    .in_field("@type"));
+            }
         };
-        self.numbered(any, &[(1, member("@type")?.to_owned()), (2, base64_json(&data))])
+        self.numbered(
+            any,
+            &[(1, member("@type")?.to_owned()), (2, base64_json(&data))],
+        )
     }
 
     /// Encodes all values of a field, with their tags.
@@ -215,7 +232,12 @@ impl Writer<'_> {
         };
         let mut out = Vec::new();
         for (field, text) in [(key_field, key.as_str()), (field_of(entry, 2)?, value)] {
-            write_tagged(&field, wire_type(&field), &self.value(&field, text)?, &mut out);
+            write_tagged(
+                &field,
+                wire_type(&field),
+                &self.value(&field, text)?,
+                &mut out,
+            );
         }
         Ok(out)
     }
@@ -275,7 +297,8 @@ fn json_name(field: &FieldDescriptor) -> &str {
     field.json_name().split_once(' ').unwrap_or_default().1
 }
 
-/// Returns a field that the standard definition of a type has. A schema can replace that definition.
+/// Returns a field that the standard definition of a type has. A schema can replace that
+/// definition.
 fn field_of(message: &MessageDescriptor, number: u32) -> Result<FieldDescriptor, EncodeError> {
     let missing = || EncodeError::new(format!("{} has no field {number}", message.full_name()));
     message.get_field(number).ok_or_else(missing)
@@ -321,8 +344,12 @@ fn short_form(name: &str, json: &Json<'_>, text: &str) -> Result<Vec<(u32, Strin
                     .map(|time| time.duration_since(EPOCH).as_nanos()),
                 None => text.parse::<Timestamp>().map(Timestamp::as_nanosecond),
             };
-            let nanos = nanos.map_err(|_| json.mismatch("a time such as \"2026-12-01T10:00:00Z\""))?;
-            time(nanos.div_euclid(SECOND_NANOS), nanos.rem_euclid(SECOND_NANOS))
+            let nanos =
+                nanos.map_err(|_| json.mismatch("a time such as \"2026-12-01T10:00:00Z\""))?;
+            time(
+                nanos.div_euclid(SECOND_NANOS),
+                nanos.rem_euclid(SECOND_NANOS),
+            )
         }
         "google.protobuf.Duration" => {
             let nanos = duration_nanos(json.string()?);
@@ -330,7 +357,11 @@ fn short_form(name: &str, json: &Json<'_>, text: &str) -> Result<Vec<(u32, Strin
             time(nanos / SECOND_NANOS, nanos % SECOND_NANOS)
         }
         "google.protobuf.FieldMask" => {
-            let paths: Vec<_> = json.string()?.split_terminator(',').map(snake_case).collect();
+            let paths: Vec<_> = json
+                .string()?
+                .split_terminator(',')
+                .map(snake_case)
+                .collect();
             vec![(1, json!(paths).to_string())]
         }
         "confluent.type.Decimal" => {
@@ -339,7 +370,11 @@ fn short_form(name: &str, json: &Json<'_>, text: &str) -> Result<Vec<(u32, Strin
             let precision = number.digits();
             let (unscaled, scale) = number.into_bigint_and_exponent();
             let value = base64_json(&unscaled.to_signed_bytes_be());
-            vec![(1, value), (2, precision.to_string()), (3, scale.to_string())]
+            vec![
+                (1, value),
+                (2, precision.to_string()),
+                (3, scale.to_string()),
+            ]
         }
         VALUE => vec![match json {
             Json::Null => (1, "0".to_owned()),
@@ -387,7 +422,8 @@ mod tests {
     /// Checks a proto3 message with these fields.
     #[track_caller]
     fn assert_round_trip(fields: &str, data: &[u8], json: &str) {
-        let schema = format!("syntax = 'proto3'; message M {{ {fields} }} enum E {{ A = 0; B = 1; }}");
+        let schema =
+            format!("syntax = 'proto3'; message M {{ {fields} }} enum E {{ A = 0; B = 1; }}");
         let decoded = ProtobufSchema::parse(&schema, &[])
             .expect(fields)
             .to_json(&[0], data);
@@ -398,7 +434,11 @@ mod tests {
     #[test]
     fn fields_make_a_round_trip() {
         let max = [8, 255, 255, 255, 255, 255, 255, 255, 255, 255, 1];
-        assert_round_trip("uint64 big_id = 1;", &max, r#"{"bigId":"18446744073709551615"}"#);
+        assert_round_trip(
+            "uint64 big_id = 1;",
+            &max,
+            r#"{"bigId":"18446744073709551615"}"#,
+        );
         assert_round_trip("int32 n = 1;", &max, r#"{"n":-1}"#);
         assert_round_trip("float f = 1;", &[13, 0, 0, 0, 0x80], r#"{"f":-0.0}"#);
         assert_round_trip(
@@ -471,7 +511,8 @@ mod tests {
         assert_eq!(encode(proto3, json), Ok(vec![18, 1, 1]));
         let edition = proto3.replace("syntax = 'proto3'", "edition = '2023'");
         assert_eq!(encode(&edition, json), Ok(vec![8, 0, 18, 1, 1]));
-        let proto2 = "message M { optional int32 a_b = 1; repeated int32 n = 2; optional group G = 3 {} }";
+        let proto2 =
+            "message M { optional int32 a_b = 1; repeated int32 n = 2; optional group G = 3 {} }";
         assert_eq!(encode(proto2, json), Ok(vec![8, 0, 16, 1]));
         assert_eq!(encode(proto2, r#"{"g":{}}"#), Ok(vec![0x1b, 0x1c]));
     }
@@ -491,7 +532,10 @@ mod tests {
             ("{}", "lines[0].n", "required"),
         ] {
             let error = encode(schema, &format!(r#"{{"lines":[{line}]}}"#)).expect_err(line);
-            assert!(error.path == path && error.reason.contains(reason), "{error}");
+            assert!(
+                error.path == path && error.reason.contains(reason),
+                "{error}"
+            );
         }
         let deep = r#"{"m":"#.repeat(1000) + "{}" + &"}".repeat(1000);
         assert!(encode(schema, &deep).unwrap_err().reason.contains("levels"));

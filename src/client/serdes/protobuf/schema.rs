@@ -1,7 +1,8 @@
 //! Parses Protobuf schemas with protox, and links them with prost-reflect.
 //!
-//! Registries accept files that `protoc` rejects, and lack imports that are only used by options. Files are therefore
-//! stripped to their messages and enums, and each file can use the types of all other files.
+//! Registries accept files that `protoc` rejects, and lack imports that are only used by options.
+//! Files are therefore stripped to their messages and enums, and each file can use the types of all
+//! other files.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::LazyLock;
@@ -10,7 +11,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use prost_reflect::prost::Message as _;
 use prost_reflect::prost_types::{
-    DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto, FileDescriptorSet,
+    DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto,
+    FileDescriptorSet,
 };
 use prost_reflect::{DescriptorPool, FileDescriptor, MessageDescriptor};
 use regex::Regex;
@@ -26,7 +28,8 @@ const DEFINITIONS_MAX: usize = 100_000;
 const FILES_MAX: usize = 1000;
 /// Estimated memory of a definition.
 const DEFINITION_BYTES: usize = 1 << 10;
-/// Placeholder for types that no file defines. Decoding only fails if a value contains a field of such a type.
+/// Placeholder for types that no file defines. Decoding only fails if a value contains a field of
+/// such a type.
 pub const UNDEFINED: &str = "ottla.Undefined";
 /// Name of the file that imports all others publicly.
 const ALL_FILES: &str = "all";
@@ -57,7 +60,8 @@ const WELL_KNOWN: &[&str] = &[
     message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }",
     "package ottla; message Undefined {}",
 ];
-/// File descriptor of the package `google.type`, which registries also provide. `google_type.py` generates it.
+/// File descriptor of the package `google.type`, which registries also provide. `google_type.py`
+/// generates it.
 const GOOGLE_TYPE: &[u8] = include_bytes!("google_type.pb");
 
 pub struct ProtobufSchema {
@@ -84,15 +88,18 @@ impl FieldRules {
         let packed = field.options.as_ref().and_then(|options| {
             // The options of a parsed text are not interpreted yet.
             let mut parsed = options.uninterpreted_option.iter();
-            let parsed =
-                parsed.find(|option| matches!(option.name.as_slice(), [name] if name.name_part == "packed"));
+            let parsed = parsed.find(
+                |option| matches!(option.name.as_slice(), [name] if name.name_part == "packed"),
+            );
             options
                 .packed
                 .or(parsed.map(|option| option.identifier_value() == "true"))
         });
         Self {
             is_packed: packed.unwrap_or(matches!(syntax, "proto3" | "editions")),
-            omits_default: syntax == "proto3" && field.oneof_index.is_none() && !field.proto3_optional(),
+            omits_default: syntax == "proto3"
+                && field.oneof_index.is_none()
+                && !field.proto3_optional(),
             oneof: field.oneof_index,
         }
     }
@@ -105,8 +112,11 @@ impl ProtobufSchema {
         Self::link([text].into_iter().chain(imports).map(parse_file))
     }
 
-    /// Links files with each other and with the well-known types. The first file is the schema itself.
-    fn link(parsed: impl Iterator<Item = Result<FileDescriptorProto, Invalid>>) -> Result<Self, Invalid> {
+    /// Links files with each other and with the well-known types. The first file is the schema
+    /// itself.
+    fn link(
+        parsed: impl Iterator<Item = Result<FileDescriptorProto, Invalid>>,
+    ) -> Result<Self, Invalid> {
         let well_known = WELL_KNOWN.iter().copied().map(parse_file);
         let mut reducer = Reducer::default();
         let mut files = Vec::new();
@@ -114,7 +124,8 @@ impl ProtobufSchema {
             files.push(reducer.file(files.len().to_string(), file?)?);
         }
 
-        // Most schemas do not need the other files that registries provide, and would be several times larger with them.
+        // Most schemas do not need the other files that registries provide, and would be several
+        // times larger with them.
         let mut optional = Vec::new();
         if reducer.lacks_type_of("type.") {
             optional.push(FileDescriptorProto::decode(GOOGLE_TYPE).map_err(invalid)?);
@@ -139,7 +150,10 @@ impl ProtobufSchema {
         files.push(all);
         let mut pool = DescriptorPool::new();
         pool.add_file_descriptor_protos(files).map_err(invalid)?;
-        let file = pool.files().next().ok_or("the Protobuf schema is invalid")?;
+        let file = pool
+            .files()
+            .next()
+            .ok_or("the Protobuf schema is invalid")?;
         Ok(Self {
             file,
             rules: reducer.rules,
@@ -147,7 +161,8 @@ impl ProtobufSchema {
         })
     }
 
-    /// Finds a message that the schema itself defines, not an import. The package of the name is optional.
+    /// Finds a message that the schema itself defines, not an import. The package of the name is
+    /// optional.
     pub fn own_message(&self, name: &str) -> Result<MessageDescriptor, Invalid> {
         let names = [name.to_owned(), full_name(self.file.package_name(), name)?];
         names
@@ -157,7 +172,8 @@ impl ProtobufSchema {
             .ok_or_else(|| format!("the schema has no message {name}").into())
     }
 
-    /// Finds a message by its index path: the first index selects a top-level message, and each further index a nested message.
+    /// Finds a message by its index path: the first index selects a top-level message, and each
+    /// further index a nested message.
     pub fn message_at(&self, indexes: &[i64]) -> Result<MessageDescriptor, Invalid> {
         let mut positions = indexes
             .iter()
@@ -169,11 +185,13 @@ impl ProtobufSchema {
             let Some(outer) = found.take() else { break };
             found = outer.child_messages().nth(position);
         }
-        found.ok_or_else(|| format!("the schema has no message with the indexes {indexes:?}").into())
+        found
+            .ok_or_else(|| format!("the schema has no message with the indexes {indexes:?}").into())
     }
 }
 
-/// A message type from a descriptor set, for data without a schema id. Clones share the parsed schema.
+/// A message type from a descriptor set, for data without a schema id. Clones share the parsed
+/// schema.
 #[derive(Clone, Debug)]
 pub struct ProtobufMessage(pub(super) MessageDescriptor);
 
@@ -181,7 +199,8 @@ pub struct ProtobufMessage(pub(super) MessageDescriptor);
 pub struct DescriptorSet(ProtobufSchema);
 
 impl DescriptorSet {
-    /// Fails if the set is invalid, or has more than 1 MiB or 1,000 files. A large set can take a second.
+    /// Fails if the set is invalid, or has more than 1 MiB or 1,000 files. A large set can take a
+    /// second.
     pub fn parse(set: &[u8]) -> Result<Self, Invalid> {
         if set.len() > FILE_BYTES_MAX {
             return Err(format!("the descriptor set has more than {FILE_BYTES_MAX} bytes").into());
@@ -212,9 +231,13 @@ fn invalid(error: impl std::fmt::Display) -> Invalid {
 
 fn parse_file(text: &str) -> Result<FileDescriptorProto, Invalid> {
     if text.len() > FILE_BYTES_MAX {
-        return Err(format!("the Protobuf schema has a file with more than {FILE_BYTES_MAX} bytes").into());
+        return Err(format!(
+            "the Protobuf schema has a file with more than {FILE_BYTES_MAX} bytes"
+        )
+        .into());
     }
-    // Some registries return the schema as the serializer registered it, which can be a base64-encoded file descriptor.
+    // Some registries return the schema as the serializer registered it, which can be a
+    // base64-encoded file descriptor.
     if let Ok(descriptor) = BASE64.decode(text.trim()) {
         return FileDescriptorProto::decode(descriptor.as_slice()).map_err(invalid);
     }
@@ -235,8 +258,9 @@ fn parse_file(text: &str) -> Result<FileDescriptorProto, Invalid> {
     Ok(file)
 }
 
-/// Replaces lists of extension ranges that have options by one range. protox copies the options for each range, which
-/// takes quadratic memory. Comments are removed, because they could hide such a list.
+/// Replaces lists of extension ranges that have options by one range. protox copies the options for
+/// each range, which takes quadratic memory. Comments are removed, because they could hide such a
+/// list.
 fn without_range_lists(text: &str) -> Result<String, Invalid> {
     static PATTERNS: LazyLock<Result<[Regex; 2], regex::Error>> = LazyLock::new(|| {
         let string_or_comment =
@@ -246,10 +270,13 @@ fn without_range_lists(text: &str) -> Result<String, Invalid> {
     });
     let [string_or_comment, range_list] = PATTERNS.as_ref().map_err(invalid)?;
     let text = string_or_comment.replace_all(text, "${1} ");
-    Ok(range_list.replace_all(&text, "extensions 1 to 1 [").into_owned())
+    Ok(range_list
+        .replace_all(&text, "extensions 1 to 1 [")
+        .into_owned())
 }
 
-/// Moves the generated map entry messages to the end, because the message indexes of a text schema do not count them.
+/// Moves the generated map entry messages to the end, because the message indexes of a text schema
+/// do not count them.
 fn move_map_entries_last(messages: &mut [DescriptorProto]) {
     messages.sort_by_key(|message| {
         message
@@ -262,7 +289,8 @@ fn move_map_entries_last(messages: &mut [DescriptorProto]) {
     }
 }
 
-/// Strips files to the parts needed for decoding. The recursion is bounded, because the parsers limit the nesting depth.
+/// Strips files to the parts needed for decoding. The recursion is bounded, because the parsers
+/// limit the nesting depth.
 #[derive(Default)]
 struct Reducer {
     /// Full names of the types at the top level of the previous files.
@@ -278,12 +306,17 @@ struct Reducer {
 }
 
 impl Reducer {
-    /// Strips one file. The result uses proto2 syntax, so a decoded message has exactly the fields that are present in the data.
-    fn file(&mut self, name: String, mut file: FileDescriptorProto) -> Result<FileDescriptorProto, Invalid> {
+    /// Strips one file. The result uses proto2 syntax, so a decoded message has exactly the fields
+    /// that are present in the data.
+    fn file(
+        &mut self,
+        name: String,
+        mut file: FileDescriptorProto,
+    ) -> Result<FileDescriptorProto, Invalid> {
         let package = full_name("", file.package())?;
         self.syntax = file.syntax.take().unwrap_or_default();
-        // Skip types that are already defined: a schema registry may hold its own copy of a well-known file, or several versions
-        // of one file.
+        // Skip types that are already defined: a schema registry may hold its own copy of a
+        // well-known file, or several versions of one file.
         let qualified = |name: &str| format!("{package}.{name}");
         file.message_type
             .retain(|message| !self.outer_types.contains(&qualified(message.name())));
@@ -292,7 +325,8 @@ impl Reducer {
         self.types(&package, &mut file.message_type, &mut file.enum_type)?;
         let messages = file.message_type.iter().map(DescriptorProto::name);
         let enums = file.enum_type.iter().map(EnumDescriptorProto::name);
-        self.outer_types.extend(messages.chain(enums).map(qualified));
+        self.outer_types
+            .extend(messages.chain(enums).map(qualified));
         Ok(FileDescriptorProto {
             name: Some(name),
             package: file.package,
@@ -312,8 +346,9 @@ impl Reducer {
         for message in messages {
             let scope = self.define(scope, message.name())?;
             self.type_names.insert(scope.clone());
-            // Dropping the message options turns a map into a list of entries. This preserves the order of the entries,
-            // and keeps prost-reflect from panicking on a map entry with invalid fields.
+            // Dropping the message options turns a map into a list of entries. This preserves the
+            // order of the entries, and keeps prost-reflect from panicking on a map entry with
+            // invalid fields.
             *message = DescriptorProto {
                 name: message.name.take(),
                 field: std::mem::take(&mut message.field),
@@ -326,9 +361,13 @@ impl Reducer {
                 self.rules.insert(name, FieldRules::of(field, &self.syntax));
                 self.field_types
                     .insert(field.type_name().trim_start_matches('.').to_owned());
-                let json_name = field.json_name.take().unwrap_or_else(|| camel_case(field.name()));
+                let json_name = field
+                    .json_name
+                    .take()
+                    .unwrap_or_else(|| camel_case(field.name()));
                 *field = FieldDescriptorProto {
-                    // Prefix the JSON name with the field number: proto2 allows duplicate JSON names, but prost-reflect does not.
+                    // Prefix the JSON name with the field number: proto2 allows duplicate JSON
+                    // names, but prost-reflect does not.
                     json_name: Some(format!("{} {json_name}", field.number())),
                     extendee: None,
                     default_value: None,
@@ -345,7 +384,11 @@ impl Reducer {
             .try_for_each(|enumeration| self.enumeration(scope, enumeration))
     }
 
-    fn enumeration(&mut self, scope: &str, enumeration: &mut EnumDescriptorProto) -> Result<(), Invalid> {
+    fn enumeration(
+        &mut self,
+        scope: &str,
+        enumeration: &mut EnumDescriptorProto,
+    ) -> Result<(), Invalid> {
         let name = enumeration.name().to_owned();
         let scope = self.define(scope, &name)?;
         enumeration.options = None;
@@ -353,11 +396,13 @@ impl Reducer {
         enumeration.reserved_name.clear();
         // Keep only the first name of each number; the others are aliases.
         let mut numbers = HashSet::new();
-        enumeration.value.retain(|value| numbers.insert(value.number()));
+        enumeration
+            .value
+            .retain(|value| numbers.insert(value.number()));
         for value in &mut enumeration.value {
             self.define(&scope, value.name())?;
-            // Prefix the value with the enum name: unlike `protoc`, some registries allow the same value name in two
-            // enums of a scope.
+            // Prefix the value with the enum name: unlike `protoc`, some registries allow the same
+            // value name in two enums of a scope.
             value.name = Some(format!("{name}.{}", value.name()));
             value.options = None;
         }
@@ -365,7 +410,8 @@ impl Reducer {
         Ok(())
     }
 
-    /// Returns whether a field has a type with this part of a package in its name, and no file has defined it so far.
+    /// Returns whether a field has a type with this part of a package in its name, and no file has
+    /// defined it so far.
     fn lacks_type_of(&self, package: &str) -> bool {
         let mut names = self.field_types.iter();
         names.any(|name| name.contains(package) && !self.type_names.contains(name))
@@ -375,7 +421,9 @@ impl Reducer {
     fn define(&mut self, scope: &str, name: &str) -> Result<String, Invalid> {
         self.definitions += 1;
         if self.definitions > DEFINITIONS_MAX {
-            return Err(format!("the Protobuf schema has more than {DEFINITIONS_MAX} definitions").into());
+            return Err(
+                format!("the Protobuf schema has more than {DEFINITIONS_MAX} definitions").into(),
+            );
         }
         if name.is_empty() {
             return Err("the Protobuf schema has a definition without a name".into());

@@ -1,17 +1,20 @@
-//! Converts Protobuf messages to JSON, with Protobuf's own mapping: names in lower camel case, 64-bit integers as
-//! strings, and short forms of well-known types such as `Timestamp`.
+//! Converts Protobuf messages to JSON, with Protobuf's own mapping: names in lower camel case,
+//! 64-bit integers as strings, and short forms of well-known types such as `Timestamp`.
 //!
-//! prost-reflect decodes the messages. Its JSON serializer is not used, because it does not limit the nesting depth of
-//! `Any` (see docs/decisions/0021-use-libraries-outside-the-core.md).
+//! prost-reflect decodes the messages. Its JSON serializer is not used, because it does not limit
+//! the nesting depth of `Any` (see docs/decisions/0021-use-libraries-outside-the-core.md).
 
 use bytes::Bytes;
-use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, ReflectMessage as _, Value};
+use prost_reflect::{
+    DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, ReflectMessage as _, Value,
+};
 
 use super::schema::{ProtobufMessage, ProtobufSchema, UNDEFINED, camel_case};
 use crate::input::{Invalid, text};
 use crate::json::{JsonWriter, date_time, decimal};
 
-/// Maximum size of an encoded message. Decoding many small nested messages takes over a hundred times as much memory.
+/// Maximum size of an encoded message. Decoding many small nested messages takes over a hundred
+/// times as much memory.
 const DATA_BYTES_MAX: usize = 4 << 20;
 
 impl ProtobufSchema {
@@ -69,7 +72,11 @@ fn write_field(message: &DynamicMessage, number: u32, out: &mut JsonWriter) -> R
     }
 }
 
-fn write_value(field: &FieldDescriptor, value: &Value, out: &mut JsonWriter) -> Result<(), Invalid> {
+fn write_value(
+    field: &FieldDescriptor,
+    value: &Value,
+    out: &mut JsonWriter,
+) -> Result<(), Invalid> {
     match value {
         Value::Bool(value) => out.value(value),
         Value::I32(number) => out.value(number),
@@ -104,8 +111,8 @@ fn write_value(field: &FieldDescriptor, value: &Value, out: &mut JsonWriter) -> 
     }
 }
 
-/// Returns whether a field is a map, judging by the name and fields of its entry type. The Karapace registry does not
-/// preserve the `map_entry` option.
+/// Returns whether a field is a map, judging by the name and fields of its entry type. The Karapace
+/// registry does not preserve the `map_entry` option.
 pub(super) fn is_map(field: &FieldDescriptor) -> bool {
     let Kind::Message(entry) = field.kind() else {
         return false;
@@ -139,7 +146,11 @@ fn write_map(entries: &[Value], out: &mut JsonWriter) -> Result<(), Invalid> {
     out.raw("}")
 }
 
-fn write_short_form(name: &str, message: &DynamicMessage, out: &mut JsonWriter) -> Result<(), Invalid> {
+fn write_short_form(
+    name: &str,
+    message: &DynamicMessage,
+    out: &mut JsonWriter,
+) -> Result<(), Invalid> {
     let integer = |number| {
         let value = message.get_field_by_number(number);
         value
@@ -159,8 +170,15 @@ fn write_short_form(name: &str, message: &DynamicMessage, out: &mut JsonWriter) 
         }
         "google.protobuf.FieldMask" => {
             let paths = message.get_field_by_number(1);
-            let paths = paths.as_deref().and_then(Value::as_list).unwrap_or_default();
-            let paths: Vec<_> = paths.iter().filter_map(Value::as_str).map(camel_case).collect();
+            let paths = paths
+                .as_deref()
+                .and_then(Value::as_list)
+                .unwrap_or_default();
+            let paths: Vec<_> = paths
+                .iter()
+                .filter_map(Value::as_str)
+                .map(camel_case)
+                .collect();
             out.value(paths.join(","))
         }
         "google.protobuf.Any" => write_any(message, out),
@@ -169,7 +187,8 @@ fn write_short_form(name: &str, message: &DynamicMessage, out: &mut JsonWriter) 
             _ => out.raw("null"),
         },
         "confluent.type.Decimal" => {
-            let scale = usize::try_from(integer(3)).map_err(|_| "a decimal has a negative scale")?;
+            let scale =
+                usize::try_from(integer(3)).map_err(|_| "a decimal has a negative scale")?;
             out.raw(&decimal(&bytes_field(message, 1), scale)?)
         }
         // Messages whose JSON is that of their only field.
@@ -216,8 +235,10 @@ pub(super) fn has_short_form(name: &str) -> bool {
     }
     let name = name.strip_prefix("google.protobuf.");
     name.is_some_and(|name| {
-        matches!(name, "Timestamp" | "Duration" | "FieldMask" | "Any" | "Struct")
-            || (name.ends_with("Value") && name != "EnumValue")
+        matches!(
+            name,
+            "Timestamp" | "Duration" | "FieldMask" | "Any" | "Struct"
+        ) || (name.ends_with("Value") && name != "EnumValue")
     })
 }
 
@@ -259,12 +280,13 @@ mod tests {
             service Orders { rpc Get(Order) returns (Order) { option x = 1; } }"#;
         let data = [
             &[0x0a, 2, 0x08, 7, 0x0a, 0][..],
-            &[0x10, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1],
+            &[
+                0x10, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1,
+            ],
             &[0x1b, 0x0a, 1, b'x', 0x1c],
             &[0x32, 6, 0x08, 5, 0x12, 2, 0x08, 9],
         ];
-        let json =
-            r#"{"lines":[{"units":7},{}],"state":"LOST","part":{"name":"x"},"byId":{"5":{"units":9}}}"#;
+        let json = r#"{"lines":[{"units":7},{}],"state":"LOST","part":{"name":"x"},"byId":{"5":{"units":9}}}"#;
         assert_eq!(decode(schema, &[1], &data.concat()).as_deref(), Ok(json));
         assert_eq!(
             decode(schema, &[1, 0], &[0x08, 1]).as_deref(),
@@ -292,14 +314,19 @@ mod tests {
                 [0x18, 7],
                 r#"{"x":[{"key":7}]}"#,
             ),
-            ("M key = 1; bool value = 2;", [0x0a, 0], r#"{"x":[{"key":{}}]}"#),
+            (
+                "M key = 1; bool value = 2;",
+                [0x0a, 0],
+                r#"{"x":[{"key":{}}]}"#,
+            ),
             (
                 "repeated string key = 1; bool value = 2;",
                 [0x0a, 0],
                 r#"{"x":[{"key":[""]}]}"#,
             ),
         ] {
-            let schema = format!("message M {{ repeated XEntry x = 1; message XEntry {{ {fields} }} }}");
+            let schema =
+                format!("message M {{ repeated XEntry x = 1; message XEntry {{ {fields} }} }}");
             assert_eq!(
                 decode(&schema, &[0], &[[0x0a, 2], entry].concat()).as_deref(),
                 Ok(json)
@@ -365,13 +392,16 @@ mod tests {
         let schema = ProtobufSchema::parse(schema, &[copy]).expect("valid");
         let json = schema.to_json(&[0], &[0x0a, 5, 0x0a, 1, 15, 0x18, 1, 0x10, 0]);
         assert_eq!(json, Ok(br#"{"b":"NONE","price":1.5}"#.to_vec()));
-        assert_eq!(schema.to_json(&[0, 0], &[0x08, 1]), Ok(br#"{"b":true}"#.to_vec()));
+        assert_eq!(
+            schema.to_json(&[0, 0], &[0x08, 1]),
+            Ok(br#"{"b":true}"#.to_vec())
+        );
     }
 
     #[test]
     fn the_types_that_registries_provide_need_no_reference() {
-        let messages = "Color Date DateTime Decimal Expr Fraction Interval LatLng LocalizedText Money PhoneNumber PostalAddress \
-                        Quaternion TimeOfDay TimeZone";
+        let messages = "Color Date DateTime Decimal Expr Fraction Interval LatLng LocalizedText \
+                        Money PhoneNumber PostalAddress Quaternion TimeOfDay TimeZone";
         for name in messages.split(' ') {
             let schema = format!("syntax = 'proto3'; message M {{ google.type.{name} a = 1; }}");
             assert_eq!(
@@ -382,7 +412,10 @@ mod tests {
         }
 
         let schema = "syntax = 'proto3'; message M { google.protobuf.SourceContext a = 1; }";
-        assert_eq!(decode(schema, &[0], &[0x0a, 0]).as_deref(), Ok(r#"{"a":{}}"#));
+        assert_eq!(
+            decode(schema, &[0], &[0x0a, 0]).as_deref(),
+            Ok(r#"{"a":{}}"#)
+        );
 
         for (name, first) in [
             ("CalendarPeriod", "DAY"),
@@ -400,13 +433,19 @@ mod tests {
     #[test]
     fn fields_can_have_the_same_json_name() {
         let schema = "message M { optional int32 user_id = 1; optional int32 userId = 2; }";
-        assert_eq!(decode(schema, &[0], &[0x10, 7]).as_deref(), Ok(r#"{"userId":7}"#));
+        assert_eq!(
+            decode(schema, &[0], &[0x10, 7]).as_deref(),
+            Ok(r#"{"userId":7}"#)
+        );
     }
 
     #[test]
     fn an_undefined_type_can_have_the_name_of_another_type() {
         let schema = "message Color { int32 id = 1; missing.Color rgb = 2; }";
-        assert_eq!(decode(schema, &[0], &[0x08, 7]).as_deref(), Ok(r#"{"id":7}"#));
+        assert_eq!(
+            decode(schema, &[0], &[0x08, 7]).as_deref(),
+            Ok(r#"{"id":7}"#)
+        );
         assert!(decode(schema, &[0], &[0x12, 0]).is_err());
     }
 
@@ -425,8 +464,10 @@ mod tests {
 
     #[test]
     fn well_known_types_have_short_forms() {
-        let schema = "import \"google/protobuf/struct.proto\"; message M { google.protobuf.Value v = 1;
-            google.protobuf.Duration d = 2; google.protobuf.Int64Value i = 3; google.protobuf.Timestamp t = 4; }";
+        let schema = "import \"google/protobuf/struct.proto\"; message M { google.protobuf.Value \
+                      v = 1;
+            google.protobuf.Duration d = 2; google.protobuf.Int64Value i = 3; \
+                      google.protobuf.Timestamp t = 4; }";
         let data = [
             &[0x0a, 4, 0x32, 2, 0x0a, 0][..],
             &[0x12, 4, 0x08, 1, 0x10, 100],

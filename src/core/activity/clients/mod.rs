@@ -91,21 +91,30 @@ impl Clients {
             && let Some(counts) = connection.counters.take(topic_name)
         {
             self.traffic.add(&counts);
-            self.usage
-                .add(&connection.principal, &connection.application_id, &counts, now_ms);
+            self.usage.add(
+                &connection.principal,
+                &connection.application_id,
+                &counts,
+                now_ms,
+            );
             self.table.add(&connection, counts, now_ms);
         }
     }
 
-    /// Moves the counts of all connections into the table, and removes the rows that were unused for a day.
+    /// Moves the counts of all connections into the table, and removes the rows that were unused
+    /// for a day.
     pub fn collect(&mut self, topic_name: TopicName<'_>, now_ms: i64) {
         self.table.expire(now_ms);
         self.usage.expire(now_ms);
         for connection in self.connections.values() {
             if let Some(counts) = connection.counters.take(topic_name) {
                 self.traffic.add(&counts);
-                self.usage
-                    .add(&connection.principal, &connection.application_id, &counts, now_ms);
+                self.usage.add(
+                    &connection.principal,
+                    &connection.application_id,
+                    &counts,
+                    now_ms,
+                );
                 self.table.add(connection, counts, now_ms);
             }
         }
@@ -116,7 +125,8 @@ impl Clients {
         std::mem::take(&mut self.traffic)
     }
 
-    /// Excludes the traffic that was collected so far from the rates and from the next sample. The totals keep it.
+    /// Excludes the traffic that was collected so far from the rates and from the next sample. The
+    /// totals keep it.
     pub fn restart_rates(&mut self, now_ms: i64) {
         self.traffic = Traffic::default();
         self.table.restart_rates(now_ms);

@@ -1,7 +1,8 @@
 //! Table with a row for each application, and for each topic that an application writes or reads.
 //!
-//! If the table or the share of a principal is full, new applications are added to the principal's row without a client
-//! id, or to the row without a principal. New topics are added to their application's row without a topic.
+//! If the table or the share of a principal is full, new applications are added to the principal's
+//! row without a client id, or to the row without a principal. New topics are added to their
+//! application's row without a topic.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -12,7 +13,9 @@ use super::Connection;
 use crate::counters::{Counts, TopicCounts};
 use crate::refetches::Refetches;
 use crate::telemetry::{PushedMetrics, TELEMETRY_INSTANCES_MAX};
-use crate::{Application, ClientFlags, ClientInstance, DAY_MS, Reads, SAMPLE_INTERVAL_MS, Telemetry, Writes};
+use crate::{
+    Application, ClientFlags, ClientInstance, DAY_MS, Reads, SAMPLE_INTERVAL_MS, Telemetry, Writes,
+};
 
 pub(super) const ROWS_MAX: usize = 10_000;
 pub(super) const PRINCIPAL_ROWS_MAX: usize = 1_000;
@@ -23,8 +26,9 @@ const MINUTE_MS: i64 = 60_000;
 const EXPIRY_INTERVAL_MS: i64 = 10 * MINUTE_MS;
 /// Values of `compression.type`, in the order of their codes in a batch.
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
-/// Errors that accompany the change of a leader or a coordinator, and that clients retry. The batches in flight behind a
-/// rejected one are out of order. Old Produce versions report an unavailable coordinator as NOT_ENOUGH_REPLICAS.
+/// Errors that accompany the change of a leader or a coordinator, and that clients retry. The
+/// batches in flight behind a rejected one are out of order. Old Produce versions report an
+/// unavailable coordinator as NOT_ENOUGH_REPLICAS.
 const RETRIED: [&str; 12] = [
     "CONCURRENT_TRANSACTIONS",
     "COORDINATOR_LOAD_IN_PROGRESS",
@@ -118,7 +122,8 @@ impl Table {
         let row = self.rows.entry(key).or_insert_with(|| Row::new(now_ms));
         row.application.connections += 1;
         row.application.last_seen_ms = now_ms;
-        row.instances.retain(|instance| *instance != connection.instance);
+        row.instances
+            .retain(|instance| *instance != connection.instance);
         row.instances.truncate(LATEST_INSTANCES_MAX - 1);
         row.instances.push_front(connection.instance.clone());
     }
@@ -156,10 +161,14 @@ impl Table {
                 row.groups.insert(group, now_ms);
             }
         }
-        for (rows, topics) in [(&mut row.writes, counts.writes), (&mut row.reads, counts.reads)] {
+        for (rows, topics) in [
+            (&mut row.writes, counts.writes),
+            (&mut row.reads, counts.reads),
+        ] {
             for mut counts in topics {
                 let mut topic = counts.topic.take();
-                if topic.is_some() && !rows.contains_key(&topic) && !self.counts.try_add(&principal) {
+                if topic.is_some() && !rows.contains_key(&topic) && !self.counts.try_add(&principal)
+                {
                     topic = None;
                     self.overflowed_ms = Some(now_ms);
                 }
@@ -167,7 +176,9 @@ impl Table {
                     first_seen_ms: now_ms,
                     ..TopicRow::default()
                 };
-                rows.entry(topic).or_insert_with(new_row).add(counts, now_ms);
+                rows.entry(topic)
+                    .or_insert_with(new_row)
+                    .add(counts, now_ms);
             }
         }
     }
@@ -177,7 +188,8 @@ impl Table {
             .is_some_and(|time_ms| now_ms - time_ms < DAY_MS)
     }
 
-    /// Returns the key of the row for a connection. If there is no such row yet, the caller must insert it.
+    /// Returns the key of the row for a connection. If there is no such row yet, the caller must
+    /// insert it.
     fn admit(&mut self, connection: &Connection) -> Key {
         let [own, other_ids, other_principals] = keys(connection);
         if self.rows.contains_key(&own) || self.counts.try_add(&own.0) {
@@ -195,7 +207,8 @@ impl Table {
     /// Returns the key of the existing row for a connection.
     pub fn find(&self, connection: &Connection) -> Option<&Key> {
         let keys = keys(connection);
-        keys.iter().find_map(|key| Some(self.rows.get_key_value(key)?.0))
+        keys.iter()
+            .find_map(|key| Some(self.rows.get_key_value(key)?.0))
     }
 
     pub fn expire(&mut self, now_ms: i64) {
@@ -204,7 +217,8 @@ impl Table {
         }
         self.expired_ms = now_ms;
         let is_recent = |time_ms: i64| now_ms - time_ms < DAY_MS;
-        self.rows.retain(|_, row| is_recent(row.application.last_seen_ms));
+        self.rows
+            .retain(|_, row| is_recent(row.application.last_seen_ms));
         self.counts = RowCounts::default();
         for ((principal, _), row) in &mut self.rows {
             row.groups.retain(|_, seen_ms| is_recent(*seen_ms));
@@ -282,7 +296,13 @@ impl Row {
         row
     }
 
-    fn add_telemetry(&mut self, instance_id: Uuid, client_id: &str, pushed: PushedMetrics, now_ms: i64) {
+    fn add_telemetry(
+        &mut self,
+        instance_id: Uuid,
+        client_id: &str,
+        pushed: PushedMetrics,
+        now_ms: i64,
+    ) {
         let known = self
             .telemetry
             .iter()
@@ -340,7 +360,9 @@ impl TopicRow {
 
     fn add_error(&mut self, error: &'static str, count: u64, now_ms: i64) {
         let mut is_retry = RETRIED.contains(&error);
-        if is_retry && (REJECTED_WRITES.contains(&error) || now_ms - self.succeeded_ms > RETRY_GAP_MAX_MS) {
+        if is_retry
+            && (REJECTED_WRITES.contains(&error) || now_ms - self.succeeded_ms > RETRY_GAP_MAX_MS)
+        {
             let period = self
                 .failing_ms
                 .filter(|(_, last_ms)| now_ms - last_ms <= RETRY_GAP_MAX_MS);

@@ -36,7 +36,12 @@ fn open_and_closed_connections_form_one_application() {
     let (first_id, first) = open(&mut clients, "User:a", "shop-1");
     let (_, second) = open(&mut clients, "User:a", "shop-2");
     first.record_request(0, 7);
-    first.record_write(TOPIC, 100, 2, ClientFlags::ACKS_LEADER | ClientFlags::codec(3));
+    first.record_write(
+        TOPIC,
+        100,
+        2,
+        ClientFlags::ACKS_LEADER | ClientFlags::codec(3),
+    );
     second.record_request(0, 13);
     second.record_write(TOPIC, 50, 1, ClientFlags::ACKS_ALL | ClientFlags::codec(0));
     second.record_write_error(TOPIC, ErrorCode::MessageTooLarge);
@@ -48,14 +53,21 @@ fn open_and_closed_connections_form_one_application() {
     };
     assert_eq!(shop.client_id.as_deref(), Some("shop"));
     assert_eq!(
-        (shop.connections, shop.open_connections, shop.instances.len()),
+        (
+            shop.connections,
+            shop.open_connections,
+            shop.instances.len()
+        ),
         (2, 1, 2)
     );
     assert_eq!(shop.oldest_versions["Produce"], 7);
     let writes = &shop.writes[0];
     assert_eq!((writes.batches, writes.records, writes.bytes), (2, 3, 150));
     assert_eq!(writes.acks, [-1, 1].into());
-    assert_eq!(writes.compression, ["lz4", "none"].map(str::to_owned).into());
+    assert_eq!(
+        writes.compression,
+        ["lz4", "none"].map(str::to_owned).into()
+    );
     assert_eq!(writes.errors["MESSAGE_TOO_LARGE"], 1);
     assert_eq!(shop.reads[0].lag_max, Some(5));
     let traffic = clients.take_traffic();
@@ -124,7 +136,10 @@ fn telemetry_is_kept_for_the_latest_instances() {
         clients.collect(&name, START_MS);
     }
     let telemetry = applications(&mut clients, START_MS).remove(0).telemetry;
-    assert_eq!((telemetry.len(), telemetry[0].client_id.as_str()), (16, "shop-1"));
+    assert_eq!(
+        (telemetry.len(), telemetry[0].client_id.as_str()),
+        (16, "shop-1")
+    );
     let retries = [0, 1].map(|at| telemetry[at].metrics["producer.record.retry.total"]);
     assert_eq!(retries, [14.0, 7.0]);
 }
@@ -137,7 +152,10 @@ fn errors_of_a_leader_change_are_retries() {
     clients.collect(&name, START_MS);
     counters.record_write_error(TOPIC, ErrorCode::NotLeaderOrFollower);
     let writes = &applications(&mut clients, START_MS + 1)[0].writes[0];
-    assert_eq!((writes.errors.len(), writes.last_error_ms), (1, Some(START_MS)));
+    assert_eq!(
+        (writes.errors.len(), writes.last_error_ms),
+        (1, Some(START_MS))
+    );
     assert_eq!(writes.retries["NOT_LEADER_OR_FOLLOWER"], 1);
 }
 
@@ -150,7 +168,9 @@ fn only_fetches_with_records_count_as_repeated() {
             counters.record_read(TOPIC, (2, 7), bytes, lag, ClientFlags::READ_COMMITTED);
         }
         assert_eq!(
-            applications(&mut clients, START_MS)[0].reads[0].refetches.len(),
+            applications(&mut clients, START_MS)[0].reads[0]
+                .refetches
+                .len(),
             expected
         );
     }

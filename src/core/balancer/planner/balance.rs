@@ -1,11 +1,13 @@
-//! Evens out the load with a greedy search: first by copying replicas, then by changing preferred leaders.
+//! Evens out the load with a greedy search: first by copying replicas, then by changing preferred
+//! leaders.
 //!
-//! Each step takes the broker that is furthest from its share, and makes a transfer that reduces the [`Excess`] with a broker
-//! that deviates in the opposite direction.
+//! Each step takes the broker that is furthest from its share, and makes a transfer that reduces
+//! the [`Excess`] with a broker that deviates in the opposite direction.
 //!
-//! A random partition is good enough while the two brokers differ similarly in all goals. This gives each broker large and small
-//! partitions, which the last steps and later plans need. Otherwise the step samples transfers, and picks the partition whose
-//! figures are best aligned with the difference. Ranking by the gain per byte would prefer small partitions, and get stuck.
+//! A random partition is good enough while the two brokers differ similarly in all goals. This
+//! gives each broker large and small partitions, which the last steps and later plans need.
+//! Otherwise the step samples transfers, and picks the partition whose figures are best aligned
+//! with the difference. Ranking by the gain per byte would prefer small partitions, and get stuck.
 
 use std::ops::Range;
 
@@ -15,12 +17,14 @@ use super::model::{LEADER_GOALS, LEADERS, Part, REPLICA_GOALS, REPLICAS, SIZE, V
 use super::{Planner, Scope, obstacles};
 use crate::{BrokerState, Cause, Reason};
 
-/// A broker that has been outside its band continues to this fraction of it, so that it does not leave the band again with the
-/// next fluctuation.
+/// A broker that has been outside its band continues to this fraction of it, so that it does not
+/// leave the band again with the next fluctuation.
 const AIM: f64 = 0.8;
-/// Numbers of partners and of sampled partitions. The second search runs only if the first one finds nothing.
+/// Numbers of partners and of sampled partitions. The second search runs only if the first one
+/// finds nothing.
 const SEARCHES: [(usize, usize); 2] = [(4, 32), (16, 512)];
-/// See [`Planner::keeps_proportions`]. Values from 0.6 to 0.8 give the best results in `target_tests`.
+/// See [`Planner::keeps_proportions`]. Values from 0.6 to 0.8 give the best results in
+/// `target_tests`.
 const PROPORTION_MIN: f64 = 0.7;
 /// A broker that lacks this many bands has not been filled.
 const FAR_BELOW: f64 = 2.0;
@@ -37,9 +41,11 @@ struct Transfer {
 /// Sum of the squared deviations beyond [`AIM`] times a limit, in bands.
 #[derive(Clone, Copy, Default)]
 struct Excess {
-    /// Beyond the band or the largest partition, whichever is more. A transfer never raises this one to lower the other.
+    /// Beyond the band or the largest partition, whichever is more. A transfer never raises this
+    /// one to lower the other.
     avoidable: f64,
-    /// Beyond the band, for the size or the client traffic only. Other goals are not worth the additional copies.
+    /// Beyond the band, for the size or the client traffic only. Other goals are not worth the
+    /// additional copies.
     primary: f64,
 }
 
@@ -48,7 +54,8 @@ struct Search {
     /// For each node, the partitions with a replica on it that may be transferred.
     candidates: Vec<Vec<usize>>,
     is_destination: Vec<bool>,
-    /// For each node, the size that it must not exceed. Filling a node beyond its band would waste copies.
+    /// For each node, the size that it must not exceed. Filling a node beyond its band would waste
+    /// copies.
     size_max: Vec<f64>,
     random: Rng,
 }
@@ -64,7 +71,9 @@ impl Planner<'_> {
                 "Broker {} has not described its log directories.",
                 self.model.nodes[node].id
             );
-            return self.obstacles.add(Cause::Load, (Reason::Waiting, message), None);
+            return self
+                .obstacles
+                .add(Cause::Load, (Reason::Waiting, message), None);
         }
         if self.model.has_mixed_racks() {
             let obstacle = (Reason::Racks, obstacles::MIXED_RACKS.to_owned());
@@ -79,25 +88,38 @@ impl Planner<'_> {
         for index in 0..self.model.parts.len() {
             let part = &self.model.parts[index];
             let preferred = part.replicas.first().map(|node| &self.model.nodes[*node]);
-            let preferred = preferred.filter(|node| node.takes_leaders()).map(|node| node.id);
-            let is_due = preferred
-                .is_some_and(|id| part.current.leader != Some(id) && scope.leader_destinations.contains(&id));
+            let preferred = preferred
+                .filter(|node| node.takes_leaders())
+                .map(|node| node.id);
+            let is_due = preferred.is_some_and(|id| {
+                part.current.leader != Some(id) && scope.leader_destinations.contains(&id)
+            });
             if is_due && self.cause_of(index).is_none() && self.is_optionally_movable(index) {
                 self.commit(index, Cause::Leaders, part.replicas.clone(), &[]);
             }
         }
     }
 
-    /// Reports why the cluster is uneven although no transfer has been found, so that the request stays open.
+    /// Reports why the cluster is uneven although no transfer has been found, so that the request
+    /// stays open.
     pub(super) fn explain_imbalance(&mut self, scope: &Scope) {
         let is_far_below = |node: &usize| {
-            let is_short = |goal| self.deviation(*node, goal) < -FAR_BELOW * self.reachable(*node, goal);
-            scope.replica_destinations.contains(&self.model.nodes[*node].id)
+            let is_short =
+                |goal| self.deviation(*node, goal) < -FAR_BELOW * self.reachable(*node, goal);
+            scope
+                .replica_destinations
+                .contains(&self.model.nodes[*node].id)
                 && (is_short(SIZE) || is_short(REPLICAS))
         };
         let unfilled: Vec<usize> = self.model.active().filter(is_far_below).collect();
-        let is_uneven = |goals| self.model.active().any(|node| self.distance(node, &goals) > 1.0);
-        if !is_uneven(LEADER_GOALS) && (scope.replica_destinations.is_empty() || !is_uneven(REPLICA_GOALS)) {
+        let is_uneven = |goals| {
+            self.model
+                .active()
+                .any(|node| self.distance(node, &goals) > 1.0)
+        };
+        if !is_uneven(LEADER_GOALS)
+            && (scope.replica_destinations.is_empty() || !is_uneven(REPLICA_GOALS))
+        {
             return;
         }
         for part in self
@@ -107,7 +129,10 @@ impl Planner<'_> {
             .filter(|part| !self.excluded[part.topic_index] && !part.is_moving())
         {
             let mut replicas = part.current.replicas.iter();
-            let mut states = part.replicas.iter().map(|node| self.model.nodes[*node].state);
+            let mut states = part
+                .replicas
+                .iter()
+                .map(|node| self.model.nodes[*node].state);
             let (reason, message) = if replicas
                 .clone()
                 .any(|replica| !replica.is_in_sync && !replica.is_offline)
@@ -123,7 +148,8 @@ impl Planner<'_> {
             } else if states.any(|state| state == BrokerState::Cordoned) {
                 (
                     Reason::Cordoned,
-                    "Partitions with a replica on a cordoned broker cannot move. Uncordon or decommission it.",
+                    "Partitions with a replica on a cordoned broker cannot move. Uncordon or \
+                     decommission it.",
                 )
             } else {
                 continue;
@@ -162,8 +188,8 @@ impl Planner<'_> {
         let mut is_stuck = vec![false; distances.len()];
         let mut has_changed = false;
         loop {
-            let open =
-                (0..distances.len()).filter(|node| distances[*node] > limits[*node] && !is_stuck[*node]);
+            let open = (0..distances.len())
+                .filter(|node| distances[*node] > limits[*node] && !is_stuck[*node]);
             let Some(node) = open.max_by(|a, b| distances[*a].total_cmp(&distances[*b])) else {
                 if !std::mem::take(&mut has_changed) {
                     return;
@@ -190,9 +216,17 @@ impl Planner<'_> {
         let is_copy = goals == REPLICA_GOALS;
         let mut candidates = vec![Vec::new(); self.model.nodes.len()];
         for (index, part) in self.model.parts.iter().enumerate() {
-            let is_pinned = if is_copy { &scope.copied } else { &scope.reordered }.contains(&part.id());
-            // A change with a higher priority must not wait for, or carry, one with a lower priority.
-            let is_free = self.cause_of(index).is_none_or(|cause| cause == Cause::Load);
+            let is_pinned = if is_copy {
+                &scope.copied
+            } else {
+                &scope.reordered
+            }
+            .contains(&part.id());
+            // A change with a higher priority must not wait for, or carry, one with a lower
+            // priority.
+            let is_free = self
+                .cause_of(index)
+                .is_none_or(|cause| cause == Cause::Load);
             if !is_pinned && is_free && self.is_optionally_movable(index) {
                 for node in &part.replicas {
                     candidates[*node].push(index);
@@ -206,7 +240,10 @@ impl Planner<'_> {
         };
         let nodes = self.model.nodes.iter();
         let size_max = |node: usize| {
-            let (share, band) = (self.shares.shares[node][SIZE], self.shares.bands[node][SIZE]);
+            let (share, band) = (
+                self.shares.shares[node][SIZE],
+                self.shares.bands[node][SIZE],
+            );
             if self.deviation(node, SIZE) < -1.0 {
                 share + AIM * band
             } else {
@@ -219,7 +256,9 @@ impl Planner<'_> {
             candidates,
             is_destination: nodes
                 .map(|node| {
-                    node.is_active() && (is_copy || node.takes_leaders()) && destinations.contains(&node.id)
+                    node.is_active()
+                        && (is_copy || node.takes_leaders())
+                        && destinations.contains(&node.id)
                 })
                 .collect(),
             random: Rng::with_seed(0),
@@ -261,8 +300,13 @@ impl Planner<'_> {
         })
     }
 
-    /// Returns whether the two nodes still differ by about the same number of bands in all goals after a transfer.
-    fn keeps_proportions(&self, Transfer { part, from, to }: Transfer, goals: &Range<usize>) -> bool {
+    /// Returns whether the two nodes still differ by about the same number of bands in all goals
+    /// after a transfer.
+    fn keeps_proportions(
+        &self,
+        Transfer { part, from, to }: Transfer,
+        goals: &Range<usize>,
+    ) -> bool {
         let vector = self.model.parts[part].vector();
         let after = |node: usize, goal: usize, added: f64| {
             self.shares
@@ -293,12 +337,14 @@ impl Planner<'_> {
         let mut best = (f64::MIN, None);
         for transfer in transfers {
             let Transfer { part, from, to } = transfer;
-            let pressure = |node, fraction| self.pressure(part, node, search.goals.clone(), fraction);
+            let pressure =
+                |node, fraction| self.pressure(part, node, search.goals.clone(), fraction);
             let score = pressure(from, -0.5) - pressure(to, 0.5);
             let size = self.model.nodes[to].load[SIZE] + self.model.parts[part].size_bytes as f64;
             let can_copy = || size <= search.size_max[to] && self.dir_for_copy(transfer).is_some();
             let is_possible = || search.goals == LEADER_GOALS || can_copy();
-            if score > best.0 && self.is_improvement(transfer, node, &search.goals) && is_possible() {
+            if score > best.0 && self.is_improvement(transfer, node, &search.goals) && is_possible()
+            {
                 best = (score, Some(transfer));
             }
         }
@@ -306,7 +352,13 @@ impl Planner<'_> {
     }
 
     /// Samples copies between a node and its best partners.
-    fn copies(&self, search: &mut Search, node: usize, partners: usize, samples: usize) -> Vec<Transfer> {
+    fn copies(
+        &self,
+        search: &mut Search,
+        node: usize,
+        partners: usize,
+        samples: usize,
+    ) -> Vec<Transfer> {
         let mut transfers = Vec::with_capacity(2 * partners * samples);
         let deviations: Vector = std::array::from_fn(|goal| self.deviation(node, goal));
         for sign in [1.0, -1.0] {
@@ -336,9 +388,12 @@ impl Planner<'_> {
                     .sum::<f64>()
             };
             let nodes = (0..self.model.nodes.len()).filter(is_partner);
-            let mut ranked: Vec<(f64, usize)> = nodes.map(|partner| (rank(partner), partner)).collect();
+            let mut ranked: Vec<(f64, usize)> =
+                nodes.map(|partner| (rank(partner), partner)).collect();
             if ranked.len() > partners {
-                ranked.select_nth_unstable_by(partners, |a, b| a.0.total_cmp(&b.0).then(a.1.cmp(&b.1)));
+                ranked.select_nth_unstable_by(partners, |a, b| {
+                    a.0.total_cmp(&b.0).then(a.1.cmp(&b.1))
+                });
                 ranked.truncate(partners);
             }
             for (_, partner) in ranked {
@@ -378,7 +433,8 @@ impl Planner<'_> {
         nodes[to].dir_with_room(part.space_bytes(), self.limits.moves, None)
     }
 
-    /// Returns whether a transfer reduces the excess of both nodes together, and that of `node` itself.
+    /// Returns whether a transfer reduces the excess of both nodes together, and that of `node`
+    /// itself.
     fn is_improvement(&self, transfer: Transfer, node: usize, goals: &Range<usize>) -> bool {
         let vector = self.model.parts[transfer.part].vector();
         let gain = |node, sign| {
@@ -408,7 +464,9 @@ impl Planner<'_> {
         for goal in goals.clone() {
             let load = self.model.nodes[node].load[goal] + sign * vector[goal];
             let distance = self.shares.deviation(node, goal, load).abs();
-            excess.avoidable += (distance - AIM * self.reachable(node, goal)).max(0.0).powi(2);
+            excess.avoidable += (distance - AIM * self.reachable(node, goal))
+                .max(0.0)
+                .powi(2);
             if goal == goals.start {
                 excess.primary = (distance - AIM).max(0.0).powi(2);
             }
@@ -434,12 +492,18 @@ impl Planner<'_> {
         if let Some(position) = candidates.iter().position(|candidate| *candidate == part) {
             candidates.swap_remove(position);
         }
-        self.commit(part, Cause::Load, replicas, &[(to, self.dir_for_copy(transfer))]);
+        self.commit(
+            part,
+            Cause::Load,
+            replicas,
+            &[(to, self.dir_for_copy(transfer))],
+        );
     }
 }
 
 impl Search {
-    /// Returns up to `count` random candidates of a node, after moving them to the front of its list.
+    /// Returns up to `count` random candidates of a node, after moving them to the front of its
+    /// list.
     fn sample(&mut self, node: usize, count: usize) -> &[usize] {
         let candidates = &mut self.candidates[node];
         let count = count.min(candidates.len());

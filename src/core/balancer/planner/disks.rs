@@ -1,4 +1,5 @@
-//! Moves replicas out of log directories that are filling up, and evens out the directories of a broker.
+//! Moves replicas out of log directories that are filling up, and evens out the directories of a
+//! broker.
 
 use super::model::Dir;
 use super::{Planner, Scope, obstacles};
@@ -20,19 +21,22 @@ impl Planner<'_> {
             self.count_topic_replicas();
             let above = |planner: &Self, percent| {
                 let dir = &planner.model.nodes[node].dirs[dir];
-                let [used_bytes, log_bytes] =
-                    [used_bytes, dir.log_bytes].map(|bytes| bytes.saturating_sub(dir.outgoing_bytes));
+                let [used_bytes, log_bytes] = [used_bytes, dir.log_bytes]
+                    .map(|bytes| bytes.saturating_sub(dir.outgoing_bytes));
                 // Exactly the limit is good enough.
-                dir.bytes_above(percent, used_bytes, log_bytes).saturating_sub(1)
+                dir.bytes_above(percent, used_bytes, log_bytes)
+                    .saturating_sub(1)
             };
-            // The replicas that grow fastest for their size come first. If that is not enough, the smallest that fits follows.
+            // The replicas that grow fastest for their size come first. If that is not enough, the
+            // smallest that fits follows.
             let mut replicas = self.logs_of(&mut logs, node)[dir].clone();
             let growth = |(part, bytes): &(usize, u64)| {
                 self.model.parts[*part].traffic.produced_bytes_per_s as f64 / *bytes as f64
             };
             replicas.sort_by(|a, b| growth(b).total_cmp(&growth(a)).then(b.1.cmp(&a.1)));
-            replicas
-                .retain(|(part, bytes)| *bytes > above(self, self.limits.shed_to) || !self.shed(*part, node));
+            replicas.retain(|(part, bytes)| {
+                *bytes > above(self, self.limits.shed_to) || !self.shed(*part, node)
+            });
             replicas.sort_by_key(|(_, bytes)| *bytes);
             for (part, _) in replicas {
                 if above(self, self.limits.shed_to) > 0 {
@@ -61,7 +65,8 @@ impl Planner<'_> {
             && self.finish(draft, Cause::Disk).is_ok()
     }
 
-    /// Moves replicas from the fullest to the emptiest directory of each broker, until both are within the tolerance.
+    /// Moves replicas from the fullest to the emptiest directory of each broker, until both are
+    /// within the tolerance.
     pub(super) fn balance_dirs(&mut self, scope: &Scope) {
         let mut logs = Vec::new();
         for node in 0..self.model.nodes.len() {
@@ -80,7 +85,8 @@ impl Planner<'_> {
                         && self.cause_of(*part).is_none()
                         && self.is_optionally_movable(*part)
                         && !scope.copied.contains(&self.model.parts[*part].id())
-                        && destination.has_room(self.model.parts[*part].space_bytes(), self.limits.moves)
+                        && destination
+                            .has_room(self.model.parts[*part].space_bytes(), self.limits.moves)
                 };
                 let Some(&(part, _)) = candidates[from]
                     .iter()
@@ -95,25 +101,31 @@ impl Planner<'_> {
         }
     }
 
-    /// Returns the fullest and the emptiest directory, and the number of bytes that would make them equal.
+    /// Returns the fullest and the emptiest directory, and the number of bytes that would make them
+    /// equal.
     fn uneven_dirs(&self, node: usize) -> Option<(usize, usize, u64)> {
         let dirs = &self.model.nodes[node].dirs;
-        let bytes =
-            |dir: &Dir| (dir.log_bytes + dir.incoming_bytes).saturating_sub(dir.outgoing_bytes) as f64;
+        let bytes = |dir: &Dir| {
+            (dir.log_bytes + dir.incoming_bytes).saturating_sub(dir.outgoing_bytes) as f64
+        };
         let usage = |index: &usize| bytes(&dirs[*index]) / dirs[*index].total_bytes as f64;
-        let usable =
-            (0..dirs.len()).filter(|index| dirs[*index].takes_replicas && dirs[*index].total_bytes > 0);
-        let from = usable.clone().max_by(|a, b| usage(a).total_cmp(&usage(b)))?;
+        let usable = (0..dirs.len())
+            .filter(|index| dirs[*index].takes_replicas && dirs[*index].total_bytes > 0);
+        let from = usable
+            .clone()
+            .max_by(|a, b| usage(a).total_cmp(&usage(b)))?;
         let to = usable.min_by(|a, b| usage(a).total_cmp(&usage(b)))?;
         let (full, empty) = (&dirs[from], &dirs[to]);
-        let level = (bytes(full) + bytes(empty)) / (full.total_bytes as f64 + empty.total_bytes as f64);
+        let level =
+            (bytes(full) + bytes(empty)) / (full.total_bytes as f64 + empty.total_bytes as f64);
         let surplus = bytes(full) - level * full.total_bytes as f64;
         let tolerance = self.model.cluster.settings.tolerance_percent as f64 / 100.0;
         let band = tolerance * level * full.total_bytes.min(empty.total_bytes) as f64;
         (surplus > band.max(NEGLIGIBLE_BYTES)).then_some((from, to, surplus as u64))
     }
 
-    /// Returns the logs that are not empty in each directory of a node. The first call fills `index` for all nodes.
+    /// Returns the logs that are not empty in each directory of a node. The first call fills
+    /// `index` for all nodes.
     fn logs_of<'i>(&self, index: &'i mut Vec<Vec<Logs>>, node: usize) -> &'i [Logs] {
         if index.is_empty() {
             index.extend(
@@ -127,7 +139,9 @@ impl Planner<'_> {
                     let log = part
                         .replica(self.model.nodes[*node].id)
                         .and_then(|replica| replica.log);
-                    if let Some(log) = log.filter(|log| log.size_bytes > 0 && log.dir < index[*node].len()) {
+                    if let Some(log) =
+                        log.filter(|log| log.size_bytes > 0 && log.dir < index[*node].len())
+                    {
                         index[*node][log.dir].push((position, log.size_bytes));
                     }
                 }

@@ -1,7 +1,7 @@
 //! The planner: finds the moves for a [`Scope`], class by class in the order of [`Cause`].
 //!
-//! Reading order: [`model`], [`shares`], `replacement` (repairs, drains, replication factors and racks), `disks`, `balance`,
-//! [`obstacles`]. The result depends only on the input.
+//! Reading order: [`model`], [`shares`], `replacement` (repairs, drains, replication factors and
+//! racks), `disks`, `balance`, [`obstacles`]. The result depends only on the input.
 
 mod balance;
 mod disks;
@@ -72,7 +72,9 @@ impl Scope {
 
     /// Returns whether it includes work that can wait for a healthy cluster.
     pub fn has_optional_work(&self) -> bool {
-        self.repairs_racks || !self.replica_destinations.is_empty() || !self.leader_destinations.is_empty()
+        self.repairs_racks
+            || !self.replica_destinations.is_empty()
+            || !self.leader_destinations.is_empty()
     }
 }
 
@@ -107,7 +109,8 @@ pub(crate) struct Planner<'a> {
     pub model: Model<'a>,
     pub shares: Shares,
     pub obstacles: Obstacles,
-    /// Draining brokers whose cordon would make the controller or the broker reject more urgent work.
+    /// Draining brokers whose cordon would make the controller or the broker reject more urgent
+    /// work.
     pub uncordoned: BTreeSet<i32>,
     ownership: &'a Ownership<'a>,
     limits: DiskLimits,
@@ -127,7 +130,8 @@ pub(crate) struct Planner<'a> {
 struct Change {
     part: usize,
     cause: Cause,
-    /// Node and log directory of each copy. The directory is `None` if the node has not described its directories.
+    /// Node and log directory of each copy. The directory is `None` if the node has not described
+    /// its directories.
     copies: Vec<(usize, Option<usize>)>,
 }
 
@@ -158,7 +162,11 @@ impl<'a> Planner<'a> {
         if scope.repairs_racks {
             self.repair_racks();
         }
-        self.lower_bound_bytes = self.changes.iter().map(|change| self.copied_bytes(change)).sum();
+        self.lower_bound_bytes = self
+            .changes
+            .iter()
+            .map(|change| self.copied_bytes(change))
+            .sum();
         if !self.changes.is_empty() {
             self.shares = Shares::of(&self.model);
         }
@@ -179,7 +187,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Returns the moves in the order of their priority, each with the index of its partition in the model.
+    /// Returns the moves in the order of their priority, each with the index of its partition in
+    /// the model.
     pub fn moves(&self) -> Vec<(usize, Move)> {
         let moves = self
             .changes
@@ -215,20 +224,30 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Brokers limit `min.insync.replicas` to the number of replicas, which includes those that a move is adding.
+    /// Brokers limit `min.insync.replicas` to the number of replicas, which includes those that a
+    /// move is adding.
     fn min_isr_warning(&self, moves: &[(usize, Move)]) -> Option<String> {
         let (_, change) = moves.iter().find(|(part, change)| {
-            change.added().next().is_some() && change.from.len() < self.model.parts[*part].topic.min_isr
+            change.added().next().is_some()
+                && change.from.len() < self.model.parts[*part].topic.min_isr
         })?;
         Some(format!(
-            "Partitions with fewer replicas than min.insync.replicas, such as {}-{}, reject writes with acks=all while they are \
-             copied. To avoid that, lower min.insync.replicas first.",
+            "Partitions with fewer replicas than min.insync.replicas, such as {}-{}, reject \
+             writes with acks=all while they are copied. To avoid that, lower min.insync.replicas \
+             first.",
             change.topic, change.partition
         ))
     }
 
-    /// Records a change of a partition. `copies` are the new replicas, and replicas that change their log directory.
-    fn commit(&mut self, part: usize, cause: Cause, replicas: Nodes, copies: &[(usize, Option<usize>)]) {
+    /// Records a change of a partition. `copies` are the new replicas, and replicas that change
+    /// their log directory.
+    fn commit(
+        &mut self,
+        part: usize,
+        cause: Cause,
+        replicas: Nodes,
+        copies: &[(usize, Option<usize>)],
+    ) {
         let Model { nodes, parts, .. } = &mut self.model;
         let changed = &parts[part];
         for node in &changed.replicas {
@@ -263,7 +282,11 @@ impl<'a> Planner<'a> {
         let position = *self.change_of[part].get_or_insert(self.changes.len());
         if position == self.changes.len() {
             let copies = Vec::new();
-            self.changes.push(Change { part, cause, copies });
+            self.changes.push(Change {
+                part,
+                cause,
+                copies,
+            });
         }
         self.changes[position].copies.extend(copies);
     }
@@ -279,7 +302,8 @@ impl<'a> Planner<'a> {
         !self.excluded[part.topic_index]
             && part.current.leader.is_some()
             && !part.is_moving()
-            && replicas.all(|replica| replica.is_in_sync && !replica.is_offline && !replica.is_damaged)
+            && replicas
+                .all(|replica| replica.is_in_sync && !replica.is_offline && !replica.is_damaged)
             && part
                 .replicas
                 .iter()
@@ -287,7 +311,9 @@ impl<'a> Planner<'a> {
     }
 
     fn find_excluded_topics(&mut self) {
-        let Cluster { topics, settings, .. } = self.model.cluster;
+        let Cluster {
+            topics, settings, ..
+        } = self.model.cluster;
         self.excluded = match JavaPattern::whole(&settings.exclude_topics, Limits::NAMES) {
             Ok(_) if settings.exclude_topics.is_empty() => vec![false; topics.len()],
             Ok(pattern) => {
@@ -295,8 +321,10 @@ impl<'a> Planner<'a> {
                 matches.map(|is_match| is_match.unwrap_or(true)).collect()
             }
             Err(error) => {
-                let warning =
-                    format!("ottla.balancer.exclude.topics is invalid ({error}), so it excludes all topics.");
+                let warning = format!(
+                    "ottla.balancer.exclude.topics is invalid ({error}), so it excludes all \
+                     topics."
+                );
                 self.warnings.push(warning);
                 vec![true; topics.len()]
             }
@@ -308,7 +336,16 @@ impl<'a> Planner<'a> {
         if !self.spread.is_empty() {
             return;
         }
-        let row = |partitions| vec![0; if partitions > 1 { self.model.nodes.len() } else { 0 }];
+        let row = |partitions| {
+            vec![
+                0;
+                if partitions > 1 {
+                    self.model.nodes.len()
+                } else {
+                    0
+                }
+            ]
+        };
         let topics = self.model.cluster.topics.iter();
         self.spread = topics.map(|topic| row(topic.partitions.len())).collect();
         for part in &self.model.parts {
@@ -320,9 +357,16 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Returns how unattractive a node is for a partition: its load in the partition's own goals, with `fraction` of the
-    /// partition added. Among equal nodes, the one with fewer replicas of the topic is better.
-    fn pressure(&self, part: usize, node: usize, goals: std::ops::Range<usize>, fraction: f64) -> f64 {
+    /// Returns how unattractive a node is for a partition: its load in the partition's own goals,
+    /// with `fraction` of the partition added. Among equal nodes, the one with fewer replicas of
+    /// the topic is better.
+    fn pressure(
+        &self,
+        part: usize,
+        node: usize,
+        goals: std::ops::Range<usize>,
+        fraction: f64,
+    ) -> f64 {
         const TIE_BREAK: f64 = 1e-4;
         let part = &self.model.parts[part];
         let (vector, load) = (part.vector(), &self.model.nodes[node].load);
@@ -335,7 +379,10 @@ impl<'a> Planner<'a> {
                     .deviation(node, goal, load[goal] + fraction * vector[goal]);
             square += weight * weight;
         }
-        let of_topic = self.spread.get(part.topic_index).and_then(|row| row.get(node));
+        let of_topic = self
+            .spread
+            .get(part.topic_index)
+            .and_then(|row| row.get(node));
         sum / square.sqrt() + TIE_BREAK * f64::from(of_topic.copied().unwrap_or(0))
     }
 
@@ -384,7 +431,8 @@ impl<'a> Planner<'a> {
             }
         }
         let bytes_max = bytes.into_values().max().unwrap_or(0);
-        (bytes_max as f64 / throttles::ceiling_bytes_per_s(self.model.cluster) as f64 * 1000.0) as u64
+        (bytes_max as f64 / throttles::ceiling_bytes_per_s(self.model.cluster) as f64 * 1000.0)
+            as u64
     }
 
     fn broker_balance(&self, index: usize) -> BrokerBalance {

@@ -1,4 +1,5 @@
-//! The cluster as it will be after the running and the planned moves, with the load of each broker and log directory.
+//! The cluster as it will be after the running and the planned moves, with the load of each broker
+//! and log directory.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -17,7 +18,8 @@ pub(crate) const WRITTEN: usize = 1;
 pub(crate) const REPLICAS: usize = 2;
 pub(crate) const CLIENT: usize = 3;
 pub(crate) const LEADERS: usize = 4;
-pub(crate) const GOAL_NAMES: [&str; LEADERS + 1] = ["size", "writes", "replicas", "clients", "leaders"];
+pub(crate) const GOAL_NAMES: [&str; LEADERS + 1] =
+    ["size", "writes", "replicas", "clients", "leaders"];
 /// The goals to which each replica of a partition contributes.
 pub(crate) const REPLICA_GOALS: Range<usize> = SIZE..CLIENT;
 /// The goals to which only the leader contributes.
@@ -48,7 +50,8 @@ pub(crate) struct Node<'a> {
     /// Whether a partition lists it now.
     pub has_replicas: bool,
     pub has_offline_replicas: bool,
-    /// Number of replicas that it can take before it reaches its limit. Those that are leaving count until they are gone.
+    /// Number of replicas that it can take before it reaches its limit. Those that are leaving
+    /// count until they are gone.
     pub spare_replicas: usize,
     /// Without the running moves, and with the current leaders.
     pub before: Vector,
@@ -86,7 +89,11 @@ impl<'a> Model<'a> {
     /// `estimate` returns the traffic of partitions for which the leader reports none.
     pub fn new(cluster: &'a Cluster, estimate: impl Fn(TopicIdPartition) -> Traffic) -> Self {
         let (nodes, rack_count) = nodes(cluster);
-        let count = cluster.topics.iter().map(|topic| topic.partitions.len()).sum();
+        let count = cluster
+            .topics
+            .iter()
+            .map(|topic| topic.partitions.len())
+            .sum();
         let mut model = Self {
             cluster,
             nodes,
@@ -134,10 +141,12 @@ impl<'a> Model<'a> {
         (0..self.nodes.len()).filter(|node| self.nodes[*node].is_active())
     }
 
-    /// Returns whether only some brokers have a rack, for example while `broker.rack` is being rolled out.
+    /// Returns whether only some brokers have a rack, for example while `broker.rack` is being
+    /// rolled out.
     pub fn has_mixed_racks(&self) -> bool {
         let mut brokers = self.cluster.brokers.values();
-        brokers.clone().any(|broker| broker.rack.is_some()) && brokers.any(|broker| broker.rack.is_none())
+        brokers.clone().any(|broker| broker.rack.is_some())
+            && brokers.any(|broker| broker.rack.is_none())
     }
 
     /// Returns how many of `nodes` are in the rack of `node`.
@@ -155,7 +164,8 @@ impl<'a> Model<'a> {
         self.account(part, 1.0);
     }
 
-    /// Adds a partition to the load of its brokers, or subtracts it. The first running replica counts as the leader.
+    /// Adds a partition to the load of its brokers, or subtracts it. The first running replica
+    /// counts as the leader.
     fn account(&mut self, part: usize, sign: f64) {
         let part = &self.parts[part];
         let vector = part.vector();
@@ -181,7 +191,11 @@ fn nodes(cluster: &Cluster) -> (Vec<Node<'_>>, usize) {
             ids.insert(position, replica.broker);
         }
     }
-    let racks: BTreeSet<_> = cluster.brokers.values().map(|broker| &broker.rack).collect();
+    let racks: BTreeSet<_> = cluster
+        .brokers
+        .values()
+        .map(|broker| &broker.rack)
+        .collect();
     // The rack of a broker that is not registered is unknown, so it gets one of its own.
     let mut rack_count = racks.len();
     let nodes = ids.into_iter().map(|id| {
@@ -251,7 +265,8 @@ impl<'a> Node<'a> {
         }
         let is_leaving = replica.is_removing || replica.future_log.is_some();
         for (log, is_copy) in [(replica.log, replica.is_adding), (replica.future_log, true)] {
-            let Some((dir, log)) = log.and_then(|log| Some((self.dirs.get_mut(log.dir)?, log))) else {
+            let Some((dir, log)) = log.and_then(|log| Some((self.dirs.get_mut(log.dir)?, log)))
+            else {
                 continue;
             };
             dir.log_bytes += log.size_bytes;
@@ -281,14 +296,16 @@ impl<'a> Node<'a> {
             || (self.state == BrokerState::Fenced && self.has_replicas)
     }
 
-    /// Returns whether it should get more leaders. The controller refuses a preferred election on a full disk.
+    /// Returns whether it should get more leaders. The controller refuses a preferred election on a
+    /// full disk.
     pub fn takes_leaders(&self) -> bool {
         self.is_active() && !self.has_disk_fault()
     }
 
     pub fn has_disk_fault(&self) -> bool {
-        self.broker
-            .is_some_and(|broker| broker.has_hanging_disk || broker.dirs.iter().any(|dir| dir.is_full))
+        self.broker.is_some_and(|broker| {
+            broker.has_hanging_disk || broker.dirs.iter().any(|dir| dir.is_full)
+        })
     }
 
     pub fn is_hanging(&self) -> bool {
@@ -322,11 +339,14 @@ impl<'a> Node<'a> {
         Some(dirs.map(|dir| dir.total_bytes).sum()).filter(|bytes| *bytes > 0)
     }
 
-    /// Returns the emptiest directory that stays below `percent` with `bytes` more, other than `except`.
+    /// Returns the emptiest directory that stays below `percent` with `bytes` more, other than
+    /// `except`.
     pub fn dir_with_room(&self, bytes: u64, percent: u64, except: Option<usize>) -> Option<usize> {
-        let fits = |(index, dir): &(usize, &Dir)| Some(*index) != except && dir.has_room(bytes, percent);
-        let usage =
-            |dir: &Dir| (dir.log_bytes + dir.incoming_bytes + bytes) as f64 / dir.total_bytes.max(1) as f64;
+        let fits =
+            |(index, dir): &(usize, &Dir)| Some(*index) != except && dir.has_room(bytes, percent);
+        let usage = |dir: &Dir| {
+            (dir.log_bytes + dir.incoming_bytes + bytes) as f64 / dir.total_bytes.max(1) as f64
+        };
         let dirs = self.dirs.iter().enumerate().filter(fits);
         dirs.min_by(|a, b| usage(a.1).total_cmp(&usage(b.1)))
             .map(|(index, _)| index)
@@ -334,7 +354,8 @@ impl<'a> Node<'a> {
 }
 
 impl Dir {
-    /// Returns whether it stays below `percent` with `bytes` more, and would not have to shed replicas afterwards.
+    /// Returns whether it stays below `percent` with `bytes` more, and would not have to shed
+    /// replicas afterwards.
     pub fn has_room(&self, bytes: u64, percent: u64) -> bool {
         let added_bytes = self.incoming_bytes + bytes;
         self.takes_replicas
@@ -346,11 +367,15 @@ impl Dir {
 
     /// Returns whether the file system is less than `percent` full after `added_bytes` more.
     ///
-    /// A file system that other files have filled, as on a developer's machine, is not full while the free space is ten times
-    /// the size of the logs.
+    /// A file system that other files have filled, as on a developer's machine, is not full while
+    /// the free space is ten times the size of the logs.
     pub fn is_below(&self, percent: u64, added_bytes: u64) -> bool {
         let used_bytes = self.used_bytes.saturating_add(added_bytes);
-        self.bytes_above(percent, used_bytes, self.log_bytes.saturating_add(added_bytes)) == 0
+        self.bytes_above(
+            percent,
+            used_bytes,
+            self.log_bytes.saturating_add(added_bytes),
+        ) == 0
     }
 
     /// Returns how many bytes would have to leave for [`Self::is_below`].
@@ -368,7 +393,8 @@ impl Dir {
         }
     }
 
-    /// Returns whether it should start to shed replicas. Tiny logs get a margin, so that filling and shedding do not alternate.
+    /// Returns whether it should start to shed replicas. Tiny logs get a margin, so that filling
+    /// and shedding do not alternate.
     pub fn is_filling_up(&self, percent: u64) -> bool {
         let is_tiny = self.log_bytes < self.total_bytes.saturating_sub(self.used_bytes) / 5;
         !is_tiny && (!self.is_below(percent, 0) || !self.is_below(100, self.growth_bytes))
@@ -393,9 +419,13 @@ impl Part<'_> {
         [self.size_bytes as f64, produced, 1.0, client, 1.0]
     }
 
-    /// Returns the size with the expected growth. Retention limits the growth, so it is at most the current size.
+    /// Returns the size with the expected growth. Retention limits the growth, so it is at most the
+    /// current size.
     pub fn space_bytes(&self) -> u64 {
-        let written_bytes = self.traffic.produced_bytes_per_s.saturating_mul(GROWTH_HORIZON_S);
+        let written_bytes = self
+            .traffic
+            .produced_bytes_per_s
+            .saturating_mul(GROWTH_HORIZON_S);
         self.size_bytes + written_bytes.min(self.size_bytes)
     }
 
@@ -408,12 +438,17 @@ impl Part<'_> {
     /// Returns whether a reassignment or a move between log directories is running.
     pub fn is_moving(&self) -> bool {
         let mut replicas = self.current.replicas.iter();
-        replicas.any(|replica| replica.is_adding || replica.is_removing || replica.future_log.is_some())
+        replicas
+            .any(|replica| replica.is_adding || replica.is_removing || replica.future_log.is_some())
     }
 
     /// Returns whether an ISR of this size is as safe as the current one.
     pub fn tolerates_isr(&self, size: usize) -> bool {
-        let in_sync = self.current.replicas.iter().filter(|replica| replica.is_in_sync);
+        let in_sync = self
+            .current
+            .replicas
+            .iter()
+            .filter(|replica| replica.is_in_sync);
         size >= in_sync.count().min(self.topic.min_isr).max(1)
     }
 }

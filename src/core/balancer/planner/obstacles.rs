@@ -44,33 +44,34 @@ impl Obstacles {
 }
 
 pub(crate) fn no_leader() -> Obstacle {
-    let message =
-        "A partition without a leader cannot be copied. Start a broker that has an in-sync replica.";
+    let message = "A partition without a leader cannot be copied. Start a broker that has an \
+                   in-sync replica.";
     (Reason::NoLeader, message.to_owned())
 }
 
 pub(crate) fn foreign_move() -> Obstacle {
-    let message =
-        "Another tool has started a reassignment. Wait for it, or cancel it with `ottla reassign cancel`.";
+    let message = "Another tool has started a reassignment. Wait for it, or cancel it with `ottla \
+                   reassign cancel`.";
     (Reason::ForeignMove, message.to_owned())
 }
 
 pub(crate) fn no_space(percent: u64) -> Obstacle {
     let message = format!(
-        "No suitable log directory would stay below {percent} %. Add a broker or a disk, lower the retention, or raise \
-         ottla.balancer.disk.max.percent."
+        "No suitable log directory would stay below {percent} %. Add a broker or a disk, lower \
+         the retention, or raise ottla.balancer.disk.max.percent."
     );
     (Reason::NoSpace, message)
 }
 
 pub(crate) fn replica_limit() -> Obstacle {
-    let message = "The brokers that could take the replicas are at their replica limit. Add a broker, delete topics, or raise \
-                   ottla.broker.max.replicas.";
+    let message = "The brokers that could take the replicas are at their replica limit. Add a \
+                   broker, delete topics, or raise ottla.broker.max.replicas.";
     (Reason::ReplicaLimit, message.to_owned())
 }
 
 pub(crate) fn absent_destination() -> Obstacle {
-    let message = "The brokers that could take the replicas are offline, in maintenance or not responding, or their disk hangs.";
+    let message = "The brokers that could take the replicas are offline, in maintenance or not \
+                   responding, or their disk hangs.";
     (Reason::Waiting, message.to_owned())
 }
 

@@ -1,6 +1,8 @@
-//! Replaces, adds and removes the replicas that a repair, a drain, a replication factor or the rack rule names.
+//! Replaces, adds and removes the replicas that a repair, a drain, a replication factor or the rack
+//! rule names.
 //!
-//! The rack rule: a change must not raise the number of replicas that share a rack, and prefers racks with few of them.
+//! The rack rule: a change must not raise the number of replicas that share a rack, and prefers
+//! racks with few of them.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -33,17 +35,26 @@ impl Planner<'_> {
     pub(super) fn replace_replicas(&mut self, scope: &Scope) {
         for directive in &self.model.cluster.directives {
             if let Directive::DrainDir(id, path) = directive
-                && self.model.node(*id).is_some_and(|node| node.dirs.is_empty())
+                && self
+                    .model
+                    .node(*id)
+                    .is_some_and(|node| node.dirs.is_empty())
             {
-                let message = format!("Broker {id} has to run and respond while {path} is drained.");
-                self.obstacles.add(Cause::Drain, (Reason::Waiting, message), None);
+                let message =
+                    format!("Broker {id} has to run and respond while {path} is drained.");
+                self.obstacles
+                    .add(Cause::Drain, (Reason::Waiting, message), None);
             }
         }
         let mut tasks = self.tasks(scope);
         // Large partitions come first, so that the small ones can even out the destinations.
         tasks.sort_by_cached_key(|task| {
             let part = &self.model.parts[task.part];
-            let in_sync = part.current.replicas.iter().filter(|replica| replica.is_in_sync);
+            let in_sync = part
+                .current
+                .replicas
+                .iter()
+                .filter(|replica| replica.is_in_sync);
             (task.cause, in_sync.count(), Reverse(part.size_bytes))
         });
         for task in tasks {
@@ -74,22 +85,28 @@ impl Planner<'_> {
         let nodes = self.model.nodes.iter();
         let is_affected = nodes.map(|node| node.is_draining() || scope.lost.contains(&node.id));
         let is_affected: Vec<bool> = is_affected.collect();
-        let tasks = self.model.parts.iter().enumerate().filter_map(|(index, part)| {
-            let affected = part.replicas.iter().filter(|node| is_affected[**node]);
-            let causes = affected.filter_map(|node| Some((self.cause_to_leave(scope, index, *node)?, *node)));
-            let causes: Vec<_> = causes.collect();
-            let factor = factors
-                .get(&part.topic.id)
-                .copied()
-                .unwrap_or(part.replicas.len());
-            let resize = (factor != part.replicas.len()).then_some(Cause::ReplicationFactor);
-            Some(Task {
-                part: index,
-                cause: causes.iter().map(|leaving| leaving.0).min().or(resize)?,
-                leaving: causes.iter().map(|leaving| leaving.1).collect(),
-                factor,
-            })
-        });
+        let tasks = self
+            .model
+            .parts
+            .iter()
+            .enumerate()
+            .filter_map(|(index, part)| {
+                let affected = part.replicas.iter().filter(|node| is_affected[**node]);
+                let causes = affected
+                    .filter_map(|node| Some((self.cause_to_leave(scope, index, *node)?, *node)));
+                let causes: Vec<_> = causes.collect();
+                let factor = factors
+                    .get(&part.topic.id)
+                    .copied()
+                    .unwrap_or(part.replicas.len());
+                let resize = (factor != part.replicas.len()).then_some(Cause::ReplicationFactor);
+                Some(Task {
+                    part: index,
+                    cause: causes.iter().map(|leaving| leaving.0).min().or(resize)?,
+                    leaving: causes.iter().map(|leaving| leaving.1).collect(),
+                    factor,
+                })
+            });
         tasks.collect()
     }
 
@@ -102,7 +119,8 @@ impl Planner<'_> {
             None => {
                 let described = node.broker.iter().flat_map(|broker| &broker.dirs);
                 let mut dirs = node.dirs.iter().zip(described);
-                replica.is_offline && dirs.any(|(dir, described)| dir.is_draining && described.is_offline)
+                replica.is_offline
+                    && dirs.any(|(dir, described)| dir.is_draining && described.is_offline)
             }
         };
         let is_draining = node.state == BrokerState::Draining || is_in_draining_dir;
@@ -120,7 +138,8 @@ impl Planner<'_> {
         let min_isr = part.topic.min_isr;
         let factor = if task.factor < draft.replicas.len().min(min_isr) {
             let message = format!(
-                "Topic {} has min.insync.replicas={min_isr}, which is more than the replication factor {}. Lower it first.",
+                "Topic {} has min.insync.replicas={min_isr}, which is more than the replication \
+                 factor {}. Lower it first.",
                 part.topic.name, task.factor
             );
             problems.push((Reason::MinIsr, message));
@@ -167,7 +186,8 @@ impl Planner<'_> {
                 .iter()
                 .map(|node| self.model.in_rack_of(*node, replicas))
                 .max();
-            let is_far_below = |rack: &usize| Some(self.model.in_rack_of(*rack, replicas) + 2) <= most;
+            let is_far_below =
+                |rack: &usize| Some(self.model.in_rack_of(*rack, replicas) + 2) <= most;
             let is_uneven = most > Some(1) && representatives.iter().any(is_far_below);
             if !is_uneven || self.cause_of(part).is_some() || !self.is_optionally_movable(part) {
                 continue;
@@ -185,15 +205,19 @@ impl Planner<'_> {
         }
         if without_space > 0 {
             self.warnings.push(format!(
-                "Partitions that keep too many replicas in one rack, because the other racks have no room: {without_space}."
+                "Partitions that keep too many replicas in one rack, because the other racks have \
+                 no room: {without_space}."
             ));
         }
     }
 
-    /// Replaces one replica of the most crowded rack by one in a rack with at least two replicas fewer.
+    /// Replaces one replica of the most crowded rack by one in a rack with at least two replicas
+    /// fewer.
     fn spread_further(&self, draft: &mut Draft) -> Result<(), Reason> {
         let position = self.most_dispensable(draft, &[]);
-        let crowd = self.model.in_rack_of(draft.replicas[position], &draft.replicas);
+        let crowd = self
+            .model
+            .in_rack_of(draft.replicas[position], &draft.replicas);
         let in_rack_max = crowd.checked_sub(2).ok_or(Reason::Racks)?;
         let copy = self.destination(draft, &draft.replicas, in_rack_max, self.limits.moves)?;
         draft.replicas[position] = copy.0;
@@ -221,13 +245,19 @@ impl Planner<'_> {
     }
 
     /// Moves the replica of a node to another of its log directories, or else to another broker.
-    pub(super) fn relocate(&self, draft: &mut Draft, node: usize, percent: u64) -> Result<(), Obstacle> {
+    pub(super) fn relocate(
+        &self,
+        draft: &mut Draft,
+        node: usize,
+        percent: u64,
+    ) -> Result<(), Obstacle> {
         let Some(position) = draft.replicas.iter().position(|listed| *listed == node) else {
             return Ok(());
         };
         let (part, source) = (&self.model.parts[draft.part], &self.model.nodes[node]);
         let log = part.replica(source.id).and_then(|replica| replica.log);
-        let local = log.and_then(|log| source.dir_with_room(part.space_bytes(), percent, Some(log.dir)));
+        let local =
+            log.and_then(|log| source.dir_with_room(part.space_bytes(), percent, Some(log.dir)));
         if local.is_some() && source.is_active() {
             draft.copies.push((node, local));
             return Ok(());
@@ -249,11 +279,13 @@ impl Planner<'_> {
             Reason::Racks => same_rack(source, log),
             Reason::ReplicaLimit => obstacles::replica_limit(),
             Reason::Waiting => obstacles::absent_destination(),
-            Reason::TooFewBrokers if !source.is_active() => too_few_brokers(&self.model, draft.replicas.len()),
+            Reason::TooFewBrokers if !source.is_active() => {
+                too_few_brokers(&self.model, draft.replicas.len())
+            }
             Reason::TooFewBrokers if log.is_none() => {
                 let message = format!(
-                    "A log directory of broker {} has failed, and all other brokers have these partitions already. Replace the \
-                     disk, or add a broker.",
+                    "A log directory of broker {} has failed, and all other brokers have these \
+                     partitions already. Replace the disk, or add a broker.",
                     source.id
                 );
                 (reason, message)
@@ -275,7 +307,12 @@ impl Planner<'_> {
         let fewest = candidates
             .map(|node| self.model.in_rack_of(node, &draft.replicas))
             .min();
-        let copy = self.destination(draft, &draft.replicas, fewest.unwrap_or(0), self.limits.moves);
+        let copy = self.destination(
+            draft,
+            &draft.replicas,
+            fewest.unwrap_or(0),
+            self.limits.moves,
+        );
         let copy = copy.map_err(|reason| match reason {
             Reason::NoSpace => obstacles::no_space(self.limits.moves),
             Reason::ReplicaLimit => obstacles::replica_limit(),
@@ -287,7 +324,8 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Returns the best node and log directory for a new replica. Its rack has at most `in_rack_max` of `others`.
+    /// Returns the best node and log directory for a new replica. Its rack has at most
+    /// `in_rack_max` of `others`.
     fn destination(
         &self,
         draft: &Draft,
@@ -298,8 +336,8 @@ impl Planner<'_> {
         let part = &self.model.parts[draft.part];
         let mut reason = Reason::TooFewBrokers;
         let mut best = None;
-        let needs_figures =
-            percent < self.limits.repairs && self.model.nodes.iter().any(|node| !node.dirs.is_empty());
+        let needs_figures = percent < self.limits.repairs
+            && self.model.nodes.iter().any(|node| !node.dirs.is_empty());
         for (index, node) in self.model.nodes.iter().enumerate() {
             let is_listed = draft.replicas.contains(&index) || part.replica(node.id).is_some();
             if is_listed || !(node.is_active() || node.is_absent()) {
@@ -340,7 +378,8 @@ impl Planner<'_> {
             let index = draft.replicas[*position];
             let node = &self.model.nodes[index];
             let replica = part.replica(node.id);
-            let is_behind = replica.is_some_and(|replica| !replica.is_in_sync || replica.is_damaged);
+            let is_behind =
+                replica.is_some_and(|replica| !replica.is_in_sync || replica.is_damaged);
             let must_go = leaving.contains(&index) || node.is_rejected();
             let crowd = self.model.in_rack_of(index, &draft.replicas);
             let is_follower = part.current.leader != Some(node.id);
@@ -384,8 +423,9 @@ impl Planner<'_> {
         if let Some(node) = nodes.find(|node| node.is_rejected()) {
             let id = node.id;
             let message = format!(
-                "The controller rejects reassignments that keep a replica on broker {id}, which is cordoned or not registered. \
-                 Uncordon it, or run `ottla broker decommission {id}`."
+                "The controller rejects reassignments that keep a replica on broker {id}, which \
+                 is cordoned or not registered. Uncordon it, or run `ottla broker decommission \
+                 {id}`."
             );
             return Err((Reason::Cordoned, message));
         }
@@ -393,7 +433,8 @@ impl Planner<'_> {
         let in_sync = target
             .iter()
             .filter(|id| part.replica(**id).is_none_or(|replica| replica.is_in_sync));
-        // The controller completes a reassignment to fewer replicas only when all of them are in sync.
+        // The controller completes a reassignment to fewer replicas only when all of them are in
+        // sync.
         let (in_sync, is_shorter) = (in_sync.count(), target.len() < part.replicas.len());
         if !part.tolerates_isr(in_sync) || (is_shorter && in_sync < target.len()) {
             let message = "Too few of the remaining replicas are in sync.";
@@ -403,8 +444,8 @@ impl Planner<'_> {
         let is_available = |id: &&i32| {
             let is_in_sync = part.replica(**id).is_none_or(|replica| replica.is_in_sync);
             // A new replica gets a directory with room.
-            let has_fault =
-                part.replica(**id).is_some() && self.model.node(**id).is_some_and(Node::has_disk_fault);
+            let has_fault = part.replica(**id).is_some()
+                && self.model.node(**id).is_some_and(Node::has_disk_fault);
             is_in_sync
                 && !has_fault
                 && !self
@@ -413,9 +454,15 @@ impl Planner<'_> {
                     .directives
                     .contains(&Directive::Maintenance(**id))
         };
-        let available = |ids: &[i32]| ids.iter().filter(is_available).count().min(part.topic.min_isr);
+        let available = |ids: &[i32]| {
+            ids.iter()
+                .filter(is_available)
+                .count()
+                .min(part.topic.min_isr)
+        };
         if available(&target) < available(&part.current.brokers()) {
-            let message = "Too many of the remaining replicas are on brokers that are in maintenance, or whose disk is full or hangs.";
+            let message = "Too many of the remaining replicas are on brokers that are in \
+                           maintenance, or whose disk is full or hangs.";
             return Err((Reason::Waiting, message.to_owned()));
         }
         // A replica that is removed may have the only intact copy of a damaged range.
@@ -424,7 +471,8 @@ impl Planner<'_> {
             .iter()
             .any(|replica| !replica.is_offline && !target.contains(&replica.broker));
         if removes_copy && replicas.iter().any(|replica| replica.is_damaged) {
-            let message = "A damaged replica has to be repaired first. `ottla repair` shows its state.";
+            let message =
+                "A damaged replica has to be repaired first. `ottla repair` shows its state.";
             return Err((Reason::Waiting, message.to_owned()));
         }
         Ok(())
@@ -433,8 +481,9 @@ impl Planner<'_> {
 
 fn too_few_brokers(model: &Model<'_>, factor: usize) -> Obstacle {
     let message = format!(
-        "The replication factor is {factor}, but the number of brokers that can take replicas is {}. Add, start or uncordon a \
-         broker, or choose a lower factor with `ottla topic alter --replication-factor`.",
+        "The replication factor is {factor}, but the number of brokers that can take replicas is \
+         {}. Add, start or uncordon a broker, or choose a lower factor with `ottla topic alter \
+         --replication-factor`.",
         model.active().count()
     );
     (Reason::TooFewBrokers, message)
@@ -452,8 +501,8 @@ fn same_rack(node: &Node<'_>, log: Option<Log>) -> Obstacle {
         None => format!(", or accept that with `ottla broker decommission {id} --relax-racks`"),
     };
     let message = format!(
-        "The replicas of broker {id} could only move to racks that already have a replica of the partition. Add a broker to its \
-         rack{advice}."
+        "The replicas of broker {id} could only move to racks that already have a replica of the \
+         partition. Add a broker to its rack{advice}."
     );
     (Reason::Racks, message)
 }

@@ -1,4 +1,5 @@
-//! The share of the load that each broker should have, and the band around it in which the broker counts as balanced.
+//! The share of the load that each broker should have, and the band around it in which the broker
+//! counts as balanced.
 
 use super::model::{LEADER_GOALS, Model, REPLICA_GOALS, REPLICAS, SIZE, Vector};
 
@@ -19,7 +20,8 @@ pub(crate) struct Shares {
     pub are_racks_fixed: bool,
 }
 
-/// Bounds of the load of one rack, if the replicas of each partition are spread evenly over the racks.
+/// Bounds of the load of one rack, if the replicas of each partition are spread evenly over the
+/// racks.
 #[derive(Default)]
 struct RackBounds {
     least: Vector,
@@ -48,25 +50,38 @@ impl Shares {
                 node if LEADER_GOALS.contains(&goal) && node.load[REPLICAS] < 1.0 => 0.0,
                 _ => 1.0,
             };
-            let weights: Vec<f64> = racks.iter().map(|nodes| nodes.iter().map(weight).sum()).collect();
+            let weights: Vec<f64> = racks
+                .iter()
+                .map(|nodes| nodes.iter().map(weight).sum())
+                .collect();
             let limits = racks.iter().map(|nodes| {
                 if REPLICA_GOALS.contains(&goal) {
-                    let most = bounds.most[goal].min(bounds.per_broker_most[goal] * nodes.len() as f64);
+                    let most =
+                        bounds.most[goal].min(bounds.per_broker_most[goal] * nodes.len() as f64);
                     (bounds.least[goal].min(most), most)
                 } else {
                     (0.0, f64::MAX)
                 }
             });
-            let total: f64 = model.active().map(|node| model.nodes[node].load[goal]).sum();
+            let total: f64 = model
+                .active()
+                .map(|node| model.nodes[node].load[goal])
+                .sum();
             let of_racks = distribute(total, &weights, &limits.collect::<Vec<_>>());
-            for (rack, nodes) in racks.iter().enumerate().filter(|(rack, _)| weights[*rack] > 0.0) {
+            for (rack, nodes) in racks
+                .iter()
+                .enumerate()
+                .filter(|(rack, _)| weights[*rack] > 0.0)
+            {
                 for node in nodes {
                     shares[*node][goal] = of_racks[rack] * weight(node) / weights[rack];
                 }
             }
             unit[goal] = unit[goal].max(tolerance * total / model.active().count().max(1) as f64);
         }
-        let band = |share: &Vector| std::array::from_fn(|goal| NEGLIGIBLE[goal].max(tolerance * share[goal]));
+        let band = |share: &Vector| {
+            std::array::from_fn(|goal| NEGLIGIBLE[goal].max(tolerance * share[goal]))
+        };
         Self {
             bands: shares.iter().map(band).collect(),
             shares,
@@ -81,11 +96,13 @@ impl Shares {
         (load - self.shares[node][goal]) / self.bands[node][goal]
     }
 
-    /// Returns the goal with the largest deviation, and that deviation in percent of the share, with its sign.
+    /// Returns the goal with the largest deviation, and that deviation in percent of the share,
+    /// with its sign.
     pub fn largest_deviation(&self, node: usize, load: &Vector) -> Option<(usize, f64)> {
         let share = &self.shares[node];
-        let is_notable =
-            |goal: &usize| share[*goal] > 0.0 && (load[*goal] - share[*goal]).abs() > NEGLIGIBLE[*goal];
+        let is_notable = |goal: &usize| {
+            share[*goal] > 0.0 && (load[*goal] - share[*goal]).abs() > NEGLIGIBLE[*goal]
+        };
         let percents = (SIZE..LEADER_GOALS.end).filter(is_notable);
         let percents = percents.map(|goal| (goal, 100.0 * (load[goal] / share[goal] - 1.0)));
         percents.max_by(|a, b| a.1.abs().total_cmp(&b.1.abs()))

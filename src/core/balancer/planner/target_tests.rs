@@ -1,6 +1,8 @@
-//! The planner's targets on random clusters: few copied bytes, an even result, and the cost of a large plan.
+//! The planner's targets on random clusters: few copied bytes, an even result, and the cost of a
+//! large plan.
 //!
-//! The checks compute the shares and the lower bound themselves. Each partition has one replica in each of three racks.
+//! The checks compute the shares and the lower bound themselves. Each partition has one replica in
+//! each of three racks.
 
 use std::collections::BTreeMap;
 
@@ -29,8 +31,13 @@ fn racks(first: usize, count: usize) -> String {
     "abc".chars().cycle().skip(first).take(count).collect()
 }
 
-/// Returns the sum of a figure for each broker, grouped by rack or not, and the largest figure of a partition.
-fn loads(cluster: &Cluster, of_leaders: bool, figure: fn(&Partition) -> u64) -> (Vec<Vec<f64>>, f64) {
+/// Returns the sum of a figure for each broker, grouped by rack or not, and the largest figure of a
+/// partition.
+fn loads(
+    cluster: &Cluster,
+    of_leaders: bool,
+    figure: fn(&Partition) -> u64,
+) -> (Vec<Vec<f64>>, f64) {
     let mut loads: BTreeMap<i32, f64> = cluster.brokers.keys().map(|id| (*id, 0.0)).collect();
     for partition in cluster.partitions() {
         let brokers = partition.brokers().into_iter();
@@ -54,14 +61,19 @@ fn mean(loads: &[f64]) -> f64 {
 pub(crate) fn lower_bound_bytes(cluster: &Cluster) -> f64 {
     let racks = loads(cluster, false, Partition::size_bytes).0.into_iter();
     let bounds = racks.map(|loads| {
-        let missing = loads.iter().map(|load| (0.95 * mean(&loads) - load).max(0.0));
-        let surplus = loads.iter().map(|load| (load - 1.05 * mean(&loads)).max(0.0));
+        let missing = loads
+            .iter()
+            .map(|load| (0.95 * mean(&loads) - load).max(0.0));
+        let surplus = loads
+            .iter()
+            .map(|load| (load - 1.05 * mean(&loads)).max(0.0));
         missing.sum::<f64>().max(surplus.sum())
     });
     bounds.sum()
 }
 
-/// Returns the largest deviation from the mean in any goal, as a multiple of the target: 5 %, the largest partition or 1 MiB/s.
+/// Returns the largest deviation from the mean in any goal, as a multiple of the target: 5 %, the
+/// largest partition or 1 MiB/s.
 pub(crate) fn unevenness(cluster: &Cluster) -> f64 {
     type Figure = fn(&Partition) -> u64;
     let client: Figure = |partition| {
@@ -92,9 +104,11 @@ pub(crate) fn unevenness(cluster: &Cluster) -> f64 {
     worst
 }
 
-/// Checks and prints the copied bytes relative to the lower bound, and the [`unevenness`], of several runs.
+/// Checks and prints the copied bytes relative to the lower bound, and the [`unevenness`], of
+/// several runs.
 ///
-/// The search is greedy. In a few clusters it ends slightly outside the target for the deviation (docs/developing/evidence/balancer.md).
+/// The search is greedy. In a few clusters it ends slightly outside the target for the deviation
+/// (docs/developing/evidence/balancer.md).
 pub(crate) fn check_targets(results: &[(f64, f64)], misses_max: usize) {
     let ratio = results.iter().map(|result| result.0).fold(0.0, f64::max);
     let worst = results.iter().map(|result| result.1).fold(0.0, f64::max);
@@ -103,7 +117,8 @@ pub(crate) fn check_targets(results: &[(f64, f64)], misses_max: usize) {
         results.iter().filter(|result| result.1 > 1.0).count(),
     );
     println!(
-        "at most {ratio:.3} times the lower bound; {uneven} of {runs} miss the deviation, by a factor of {worst:.2} at most"
+        "at most {ratio:.3} times the lower bound; {uneven} of {runs} miss the deviation, by a \
+         factor of {worst:.2} at most"
     );
     assert!(ratio <= 1.10 && worst < 1.5 && uneven <= misses_max);
 }
@@ -130,9 +145,15 @@ fn new_brokers_are_filled_with_few_bytes() {
         grow(&mut cluster, added);
         cluster.directives.insert(Directive::Balance);
         let (plan, bound) = (plan(&cluster), lower_bound_bytes(&cluster));
-        assert!((plan.lower_bound_bytes as f64 / bound.min(plan.copied_bytes as f64) - 1.0).abs() < 1e-6);
+        assert!(
+            (plan.lower_bound_bytes as f64 / bound.min(plan.copied_bytes as f64) - 1.0).abs()
+                < 1e-6
+        );
         cluster.apply(&plan);
-        (plan.copied_bytes as f64 / bound, before.max(unevenness(&cluster)))
+        (
+            plan.copied_bytes as f64 / bound,
+            before.max(unevenness(&cluster)),
+        )
     });
     check_targets(&results, results.len().div_ceil(100));
 }
@@ -149,13 +170,17 @@ fn a_drain_copies_only_the_replicas_of_its_broker() {
     });
 }
 
-/// Prints the cost of planning for 200,000 partitions: `cargo test --release -p ottla-balancer large_cluster -- --ignored --nocapture`
+/// Prints the cost of planning for 200,000 partitions: `cargo test --release -p ottla-balancer
+/// large_cluster -- --ignored --nocapture`
 #[test]
 #[ignore = "measures time and memory; run it alone in a release build"]
 fn cost_of_a_large_cluster() {
     let field = |file: &str, prefix: &str| -> f64 {
         let text = std::fs::read_to_string(file).unwrap();
-        let line = text.lines().find_map(|line| line.strip_prefix(prefix)).unwrap();
+        let line = text
+            .lines()
+            .find_map(|line| line.strip_prefix(prefix))
+            .unwrap();
         line.split_whitespace().next().unwrap().parse().unwrap()
     };
     // The CPU time of this thread does not depend on other processes.

@@ -31,7 +31,10 @@ fn reasons(plan: &Plan) -> Vec<Reason> {
 }
 
 fn replicas_after(plan: &Plan) -> Vec<u64> {
-    plan.brokers.iter().map(|broker| broker.after.replicas).collect()
+    plan.brokers
+        .iter()
+        .map(|broker| broker.after.replicas)
+        .collect()
 }
 
 #[test]
@@ -60,7 +63,10 @@ fn a_seventh_broker_gets_a_seventh_of_each_topic() {
         assert!(change.added().all(|broker| broker == 7));
         *copies.entry(&change.topic).or_default() += change.added().count();
     }
-    assert!((86..=90).contains(&copies.values().sum::<usize>()), "{copies:?}");
+    assert!(
+        (86..=90).contains(&copies.values().sum::<usize>()),
+        "{copies:?}"
+    );
     assert!(
         copies.values().all(|count| (14..=21).contains(count)),
         "{copies:?}"
@@ -99,8 +105,15 @@ fn excluded_topics_move_only_for_drains() {
 
 #[test]
 fn leaders_change_without_copies() {
-    let plan = planned(&cluster("---", &[&[1, 2, 3][..]; 3]), [Directive::BalanceLeaders]);
-    let leaders: Vec<u64> = plan.brokers.iter().map(|broker| broker.after.leaders).collect();
+    let plan = planned(
+        &cluster("---", &[&[1, 2, 3][..]; 3]),
+        [Directive::BalanceLeaders],
+    );
+    let leaders: Vec<u64> = plan
+        .brokers
+        .iter()
+        .map(|broker| broker.after.leaders)
+        .collect();
     assert_eq!(
         (leaders, plan.moves.len(), plan.copied_bytes),
         (vec![1, 1, 1], 2, 0)
@@ -117,7 +130,10 @@ fn leaders_change_without_copies() {
 #[test]
 fn replicas_leave_a_shared_rack() {
     let plan = planned(&cluster("aaabc", &[&[1, 2, 3]]), [Directive::Balance]);
-    assert_eq!((plan.moves[0].cause, plan.moves[0].to[0]), (Cause::Racks, 1));
+    assert_eq!(
+        (plan.moves[0].cause, plan.moves[0].to[0]),
+        (Cause::Racks, 1)
+    );
     assert_eq!(replicas_after(&plan), [1, 0, 0, 1, 1]);
 }
 
@@ -148,7 +164,10 @@ fn impossible_drains_are_refused() {
 fn a_file_system_that_is_full_of_other_files_takes_small_logs() {
     let mut cluster = cluster("----", &[&[1, 2, 3]]);
     cluster.brokers.get_mut(&4).unwrap().dirs[0].usable_bytes = TIB / 8;
-    assert_eq!(targets(&planned(&cluster, [Directive::Drain(3)])), [[1, 2, 4]]);
+    assert_eq!(
+        targets(&planned(&cluster, [Directive::Drain(3)])),
+        [[1, 2, 4]]
+    );
     cluster.brokers.get_mut(&4).unwrap().dirs[0].usable_bytes = TIB / 10;
     assert_eq!(
         reasons(&planned(&cluster, [Directive::Drain(3)])),
@@ -158,8 +177,9 @@ fn a_file_system_that_is_full_of_other_files_takes_small_logs() {
 
 #[test]
 fn the_replication_factor_changes_with_as_few_copies_as_possible() {
-    let resized =
-        |cluster: &Cluster, factor| planned(cluster, [Directive::Replicas(cluster.topics[0].id, factor)]);
+    let resized = |cluster: &Cluster, factor| {
+        planned(cluster, [Directive::Replicas(cluster.topics[0].id, factor)])
+    };
     assert_eq!(targets(&resized(&cluster("aab", &[&[1]]), 2)), [[1, 3]]);
     assert_eq!(
         reasons(&resized(&cluster("aab", &[&[1]]), 4)),
@@ -176,9 +196,15 @@ fn the_replication_factor_changes_with_as_few_copies_as_possible() {
 fn no_copy_is_removed_while_a_replica_is_damaged() {
     let mut cluster = cluster("----", &[&[1, 2, 3]]);
     cluster.topics[0].partitions[0].replicas[0].is_damaged = true;
-    for directive in [Directive::Drain(3), Directive::Replicas(cluster.topics[0].id, 2)] {
+    for directive in [
+        Directive::Drain(3),
+        Directive::Replicas(cluster.topics[0].id, 2),
+    ] {
         let plan = planned(&cluster, [directive]);
-        assert_eq!((reasons(&plan), plan.moves), (vec![Reason::Waiting], vec![]));
+        assert_eq!(
+            (reasons(&plan), plan.moves),
+            (vec![Reason::Waiting], vec![])
+        );
     }
 }
 
@@ -226,7 +252,10 @@ fn changes_wait_for_a_broker_that_is_restarting() {
     );
     cluster.brokers.get_mut(&3).unwrap().dirs.clear();
     assert_eq!(
-        reasons(&planned(&cluster, [Directive::Drain(1), Directive::Drain(4)])),
+        reasons(&planned(
+            &cluster,
+            [Directive::Drain(1), Directive::Drain(4)]
+        )),
         [Reason::Waiting]
     );
 }
@@ -239,7 +268,10 @@ fn a_lower_factor_waits_until_the_remaining_replicas_are_in_sync() {
         .iter_mut()
         .for_each(|replica| replica.is_in_sync = false);
     assert_eq!(
-        reasons(&planned(&cluster, [Directive::Replicas(cluster.topics[0].id, 3)])),
+        reasons(&planned(
+            &cluster,
+            [Directive::Replicas(cluster.topics[0].id, 3)]
+        )),
         [Reason::Waiting]
     );
 }
@@ -253,7 +285,10 @@ fn no_move_exceeds_a_replica_limit() {
         assert_eq!((replicas_after(&plan)[3], reasons(&plan)), (3, vec![]));
     }
     cluster.brokers.get_mut(&5).unwrap().replicas_max = Some(26);
-    for directive in [Directive::Drain(1), Directive::Replicas(cluster.topics[0].id, 4)] {
+    for directive in [
+        Directive::Drain(1),
+        Directive::Replicas(cluster.topics[0].id, 4),
+    ] {
         let plan = planned(&cluster, [directive]);
         assert_eq!(replicas_after(&plan)[3..], [3, 26]);
         assert_eq!(
@@ -275,9 +310,15 @@ fn a_broker_with_a_hanging_disk_gets_no_replica_and_replaces_none() {
     pair.brokers.get_mut(&2).unwrap().has_hanging_disk = true;
     let plan = planned(
         &pair,
-        [Directive::Drain(1), Directive::Replicas(pair.topics[0].id, 1)],
+        [
+            Directive::Drain(1),
+            Directive::Replicas(pair.topics[0].id, 1),
+        ],
     );
-    assert_eq!((targets(&plan), reasons(&plan)), (vec![], vec![Reason::Waiting]));
+    assert_eq!(
+        (targets(&plan), reasons(&plan)),
+        (vec![], vec![Reason::Waiting])
+    );
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! The invariants, checked against the true state of the world and without the balancer's own calculations.
+//! The invariants, checked against the true state of the world and without the balancer's own
+//! calculations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,8 @@ pub struct Checks {
     /// Load moves of the current round, and when earlier ones were accepted.
     load_moves: BTreeSet<TopicPartition>,
     copied_ms: BTreeMap<TopicPartition, u64>,
-    /// Names of the requests to copy replicas that the previous round has observed, and of the configs that it has changed.
+    /// Names of the requests to copy replicas that the previous round has observed, and of the
+    /// configs that it has changed.
     known_requests: BTreeSet<String>,
 }
 
@@ -40,7 +42,8 @@ impl Checks {
     }
 
     fn forget_copies_after_command(&mut self, observed: &Cluster, round: &Round) {
-        let copies = |directive: &&Directive| matches!(directive, Directive::Balance | Directive::Fill(_));
+        let copies =
+            |directive: &&Directive| matches!(directive, Directive::Balance | Directive::Fill(_));
         let requests = observed.directives.iter().filter(copies);
         let mut requests: BTreeSet<_> = requests.map(Directive::to_string).collect();
         if !requests.is_subset(&self.known_requests) {
@@ -72,7 +75,12 @@ impl Checks {
             .brokers
             .iter()
             .filter(|(_, broker)| broker.is_fenced);
-        let since = |id: &i32| self.fenced_since_ms.get(id).copied().unwrap_or(world.now_ms);
+        let since = |id: &i32| {
+            self.fenced_since_ms
+                .get(id)
+                .copied()
+                .unwrap_or(world.now_ms)
+        };
         self.fenced_since_ms = fenced.map(|(id, _)| (*id, since(id))).collect();
         self.load_moves.clear();
         self.forget_copies_after_command(observed, round);
@@ -101,10 +109,9 @@ impl Checks {
                 .is_none_or(|since| world.now_ms - since >= 30 * 60_000)
         };
         let is_draining = |id: i32| {
-            cluster
-                .directives
-                .iter()
-                .any(|it| matches!(it, Directive::Drain(of) | Directive::DrainDir(of, _) if *of == id))
+            cluster.directives.iter().any(
+                |it| matches!(it, Directive::Drain(of) | Directive::DrainDir(of, _) if *of == id),
+            )
         };
         let has_factor = cluster
             .directives
@@ -162,7 +169,10 @@ impl Checks {
                 self.foreign_configs.retain(|key, _| key.0 != *id);
             }
             Action::AlterBroker(id, _) => {
-                assert!(!world.cluster.brokers[id].is_fenced, "would time out: {action:?}")
+                assert!(
+                    !world.cluster.brokers[id].is_fenced,
+                    "would time out: {action:?}"
+                )
             }
             _ => {}
         }
@@ -175,18 +185,29 @@ impl Checks {
         }
         let context = format!("{change:?} of {partition:?}");
         let (target, replicas) = (change.target.as_ref(), partition.replicas.iter());
-        let stays = |replica: &&Replica| target.map_or(!replica.is_adding, |to| to.contains(&replica.broker));
+        let stays = |replica: &&Replica| {
+            target.map_or(!replica.is_adding, |to| to.contains(&replica.broker))
+        };
         let added = target
             .into_iter()
             .flatten()
             .filter(|id| !change.expected.contains(id))
             .count();
-        let least = in_sync(replicas.clone()).min(world.topic(&change.partition.topic).unwrap().min_isr);
-        let is_safe = partition.leader.is_some() && in_sync(replicas.filter(stays)) + added >= least;
+        let least =
+            in_sync(replicas.clone()).min(world.topic(&change.partition.topic).unwrap().min_isr);
+        let is_safe =
+            partition.leader.is_some() && in_sync(replicas.filter(stays)) + added >= least;
         assert!(is_safe, "invariant 2: {context}");
-        let (is_running, is_own) = (partition.is_reassigning(), world.own.contains(&change.partition));
+        let (is_running, is_own) = (
+            partition.is_reassigning(),
+            world.own.contains(&change.partition),
+        );
         assert!(
-            if target.is_some() { !is_running } else { is_own },
+            if target.is_some() {
+                !is_running
+            } else {
+                is_own
+            },
             "invariant 3: {context}"
         );
         // The Admin API does not show the cordons of a broker that does not respond.
@@ -204,10 +225,15 @@ impl Checks {
             .flatten()
             .filter(|id| !change.expected.contains(id))
         {
-            assert!(is_throttled(world, change, *added), "not throttled: {context}");
+            assert!(
+                is_throttled(world, change, *added),
+                "not throttled: {context}"
+            );
         }
         if self.load_moves.contains(&change.partition) && added > 0 {
-            let last_ms = self.copied_ms.insert(change.partition.clone(), world.now_ms);
+            let last_ms = self
+                .copied_ms
+                .insert(change.partition.clone(), world.now_ms);
             let has_cooled = last_ms.is_none_or(|last_ms| world.now_ms - last_ms >= 6 * 3_600_000);
             assert!(has_cooled, "invariant 6: {context}");
         }
@@ -253,10 +279,15 @@ impl Checks {
                         .iter()
                         .filter(|_| directive.partition.topic_id == topic.id)
                     {
-                        entries.remove(format!("{}:{broker}", directive.partition.partition).as_str());
+                        entries
+                            .remove(format!("{}:{broker}", directive.partition.partition).as_str());
                     }
                 }
-                assert!(entries.is_empty(), "invariant 5: {entries:?} of {}", topic.name);
+                assert!(
+                    entries.is_empty(),
+                    "invariant 5: {entries:?} of {}",
+                    topic.name
+                );
             }
         }
     }
@@ -268,7 +299,8 @@ impl Checks {
                     .topics
                     .iter()
                     .find(|topic| topic.id == directive.partition.topic_id);
-                let partition = topic.map(|topic| &topic.partitions[directive.partition.partition as usize]);
+                let partition =
+                    topic.map(|topic| &topic.partitions[directive.partition.partition as usize]);
                 assert!(
                     partition.is_some_and(Partition::is_reassigning),
                     "invariant 5: {directive:?}"
@@ -293,7 +325,11 @@ fn is_throttled(world: &World, change: &Reassignment, added: i32) -> bool {
         world.topic(&change.partition.topic).unwrap(),
         world.partition(&change.partition).unwrap(),
     );
-    let source = (&topic.throttled_leaders, partition.leader.unwrap(), LEADER_RATE);
+    let source = (
+        &topic.throttled_leaders,
+        partition.leader.unwrap(),
+        LEADER_RATE,
+    );
     [source, (&topic.throttled_followers, added, FOLLOWER_RATE)]
         .into_iter()
         .all(|(list, id, rate)| {
@@ -311,16 +347,21 @@ fn is_throttled(world: &World, change: &Reassignment, added: i32) -> bool {
 
 fn check_racks(world: &World, change: &Move) {
     let pairs = |brokers: &[i32]| {
-        let racks: Vec<_> = brokers.iter().map(|id| &world.cluster.brokers[id].rack).collect();
+        let racks: Vec<_> = brokers
+            .iter()
+            .map(|id| &world.cluster.brokers[id].rack)
+            .collect();
         racks
             .iter()
             .map(|rack| racks.iter().filter(|other| *other == rack).count())
             .sum::<usize>()
     };
-    let is_relaxed = change
-        .from
-        .iter()
-        .any(|id| world.cluster.directives.contains(&Directive::RelaxRacks(*id)));
+    let is_relaxed = change.from.iter().any(|id| {
+        world
+            .cluster
+            .directives
+            .contains(&Directive::RelaxRacks(*id))
+    });
     let is_resized = change.to.len() != change.from.len();
     assert!(
         is_relaxed || is_resized || pairs(&change.to) <= pairs(&change.from),
@@ -361,9 +402,16 @@ fn check_space(
             "bad destination: {change:?}"
         );
         let running = world.cluster.partitions().flat_map(|moving| {
-            let replicas = moving.replicas.iter().filter(|replica| replica.broker == id);
-            let copies =
-                replicas.flat_map(|replica| [replica.log.filter(|_| replica.is_adding), replica.future_log]);
+            let replicas = moving
+                .replicas
+                .iter()
+                .filter(|replica| replica.broker == id);
+            let copies = replicas.flat_map(|replica| {
+                [
+                    replica.log.filter(|_| replica.is_adding),
+                    replica.future_log,
+                ]
+            });
             let online = moving.replicas.iter().filter(|replica| !replica.is_offline);
             let size_bytes = online
                 .map(|replica| replica.log.unwrap().size_bytes)
@@ -377,8 +425,13 @@ fn check_space(
         let started = incoming.entry((id, index)).or_default();
         *started += partition.size_bytes();
         let used_bytes = dir.total_bytes - dir.usable_bytes + running.sum::<u64>() + *started;
-        let percent = if change.cause == Cause::Repair { 90 } else { 80 };
-        // Other files, here the removed logs, do not make a directory full whose logs are tiny (decision 30).
+        let percent = if change.cause == Cause::Repair {
+            90
+        } else {
+            80
+        };
+        // Other files, here the removed logs, do not make a directory full whose logs are tiny
+        // (decision 30).
         let replicas = world
             .cluster
             .partitions()
@@ -412,8 +465,8 @@ fn check_full_destinations(world: &World, round: &Round) {
         });
         // Invariant 2 comes first.
         let mut blocked = round.status.plan.blocked.iter();
-        let is_unsafe =
-            blocked.any(|it| it.reason == Reason::NoLeader || it.message.contains("cannot be cancelled"));
+        let is_unsafe = blocked
+            .any(|it| it.reason == Reason::NoLeader || it.message.contains("cannot be cancelled"));
         assert!(
             !is_full || is_cancelled || is_unsafe,
             "invariant 4: {name} continues"
@@ -430,7 +483,10 @@ fn check_progress(cluster: &Cluster, round: &Round) {
         .map(|change| (&change.topic, change.partition));
     let own = status.running.iter().filter(|running| running.is_own);
     let moving: BTreeSet<_> = planned
-        .chain(own.clone().map(|running| (&running.topic, running.partition)))
+        .chain(
+            own.clone()
+                .map(|running| (&running.topic, running.partition)),
+        )
         .collect();
     let is_blocked = !status.plan.blocked.is_empty();
     assert!(
@@ -461,7 +517,10 @@ fn check_required_work(cluster: &Cluster, round: &Round, moving: &BTreeSet<(&Str
     for topic in &cluster.topics {
         for partition in &topic.partitions {
             let must_leave = |replica: &&Replica| {
-                let dirs = cluster.brokers.get(&replica.broker).map(|broker| &broker.dirs);
+                let dirs = cluster
+                    .brokers
+                    .get(&replica.broker)
+                    .map(|broker| &broker.dirs);
                 let path = replica
                     .log
                     .zip(dirs)
@@ -469,12 +528,17 @@ fn check_required_work(cluster: &Cluster, round: &Round, moving: &BTreeSet<(&Str
                 let has = |directive| cluster.directives.contains(&directive);
                 has(Directive::Drain(replica.broker))
                     || has(Directive::DrainDir(replica.broker, path))
-                    || (repairs && replica.is_offline && !has(Directive::Maintenance(replica.broker)))
+                    || (repairs
+                        && replica.is_offline
+                        && !has(Directive::Maintenance(replica.broker)))
             };
             let is_resized = |directive: &Directive| matches!(directive, Directive::Replicas(of, n) if *of == topic.id && *n != partition.target_replicas().len());
-            let mut remaining = partition.replicas.iter().filter(|replica| !replica.is_removing);
-            let has_work =
-                remaining.any(|replica| must_leave(&replica)) || cluster.directives.iter().any(is_resized);
+            let mut remaining = partition
+                .replicas
+                .iter()
+                .filter(|replica| !replica.is_removing);
+            let has_work = remaining.any(|replica| must_leave(&replica))
+                || cluster.directives.iter().any(is_resized);
             let is_moving = moving.contains(&(&topic.name, partition.index));
             if has_work && !is_moving {
                 assert!(explained > 0, "invariant 8: {} {partition:?}", topic.name);

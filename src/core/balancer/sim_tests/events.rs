@@ -47,15 +47,24 @@ fn add_topic(cluster: &mut Cluster, random: &mut Rng) {
         random.u64(..8 * GIB) >> random.u8(..6),
         random.u64(..2 * MIB) >> random.u8(..6),
     );
-    let partitions = (0..random.usize(1..=12)).filter(|_| factor > 0).map(|index| {
-        random.shuffle(&mut brokers);
-        partition(index, &brokers[..factor], size_bytes + index as u64, written)
-    });
+    let partitions = (0..random.usize(1..=12))
+        .filter(|_| factor > 0)
+        .map(|index| {
+            random.shuffle(&mut brokers);
+            partition(
+                index,
+                &brokers[..factor],
+                size_bytes + index as u64,
+                written,
+            )
+        });
     cluster.add_topic(partitions.collect());
 }
 
 fn any_broker(world: &World, random: &mut Rng) -> i32 {
-    random.choice(world.cluster.brokers.keys().copied()).unwrap_or(1)
+    random
+        .choice(world.cluster.brokers.keys().copied())
+        .unwrap_or(1)
 }
 
 fn any_partition(world: &World, random: &mut Rng) -> Option<TopicPartition> {
@@ -69,7 +78,9 @@ fn any_partition(world: &World, random: &mut Rng) -> Option<TopicPartition> {
 pub fn failure(world: &mut World, random: &mut Rng) {
     let id = any_broker(world, random);
     match (random.u8(..8), world.cluster.brokers.get_mut(&id)) {
-        (0, Some(broker)) if broker.dirs.len() > 1 => broker.dirs[random.usize(..2)].is_offline = true,
+        (0, Some(broker)) if broker.dirs.len() > 1 => {
+            broker.dirs[random.usize(..2)].is_offline = true
+        }
         (1, _) => {
             let replicas = world
                 .cluster
@@ -107,7 +118,10 @@ pub fn heal(simulation: &mut Simulation) {
         world.withdraw(&Directive::Maintenance(id));
         let broker = world.cluster.brokers.get_mut(&id).unwrap();
         broker.is_fenced = false;
-        broker.dirs.iter_mut().for_each(|dir| dir.is_offline = false);
+        broker
+            .dirs
+            .iter_mut()
+            .for_each(|dir| dir.is_offline = false);
     }
     let replicas = world
         .cluster
@@ -127,16 +141,22 @@ fn set_broker_config(simulation: &mut Simulation, id: i32, key: &str, value: Str
         .checks
         .foreign_configs
         .insert((id, key.to_owned()), value.clone());
-    simulation
-        .world
-        .execute(&Action::AlterBroker(id, vec![ConfigChange::set(key, value)]));
+    simulation.world.execute(&Action::AlterBroker(
+        id,
+        vec![ConfigChange::set(key, value)],
+    ));
 }
 
 /// A change by an operator or another tool, without the balancer.
 pub fn operator(simulation: &mut Simulation, random: &mut Rng) {
     let world = &mut simulation.world;
     let id = any_broker(world, random);
-    let Some(broker) = world.cluster.brokers.get(&id).filter(|broker| !broker.is_fenced) else {
+    let Some(broker) = world
+        .cluster
+        .brokers
+        .get(&id)
+        .filter(|broker| !broker.is_fenced)
+    else {
         return;
     };
     match random.u8(..9) {
@@ -177,7 +197,10 @@ pub fn operator(simulation: &mut Simulation, random: &mut Rng) {
                     format!("0:{id},1:{id}")
                 };
                 (topic.throttled_leaders, topic.throttled_followers) = (list.clone(), list.clone());
-                simulation.checks.foreign_lists.insert(topic.name.clone(), list);
+                simulation
+                    .checks
+                    .foreign_lists
+                    .insert(topic.name.clone(), list);
             }
         }
         7 => any_partition(world, random)
@@ -203,8 +226,7 @@ pub fn competing_reassignment(world: &mut World, round: &Round, random: &mut Rng
 fn reassign(world: &mut World, partition: TopicPartition, broker: i32) {
     let expected = world.partition(&partition).unwrap().brokers();
     let target = [&expected[..expected.len() - 1], &[broker]].concat();
-    let is_marked =
-        |directive: &Directive| matches!(directive, Directive::Move(directive) if directive.target == target);
+    let is_marked = |directive: &Directive| matches!(directive, Directive::Move(directive) if directive.target == target);
     if !expected.contains(&broker) && !world.cluster.directives.iter().any(is_marked) {
         let target = Some(target);
         world.reassign(&Reassignment {

@@ -1,12 +1,17 @@
-//! Random simulation of the balancer with failures, other tools and interrupted drivers. It checks these invariants:
+//! Random simulation of the balancer with failures, other tools and interrupted drivers. It checks
+//! these invariants:
 //!
 //! 1. With default settings and no command, the balancer writes nothing.
-//! 2. It never shrinks an ISR below its size and `min.insync.replicas`, and does not touch partitions without a leader.
-//! 3. It never changes a reassignment, throttle or cordon that it does not own, and never replaces a running move.
-//! 4. A move starts only if its destination stays below 80 % (90 % for repairs), and is cancelled at 95 %.
+//! 2. It never shrinks an ISR below its size and `min.insync.replicas`, and does not touch
+//!    partitions without a leader.
+//! 3. It never changes a reassignment, throttle or cordon that it does not own, and never replaces
+//!    a running move.
+//! 4. A move starts only if its destination stays below 80 % (90 % for repairs), and is cancelled
+//!    at 95 %.
 //! 5. A directive or throttle entry without a reassignment is removed within one round.
-//! 6. Racks, load and leaders wait for maintenance and for fenced brokers, and skip under-replicated partitions. One driver
-//!    copies a partition for load at most once in 6 hours, unless an operator adds a request.
+//! 6. Racks, load and leaders wait for maintenance and for fenced brokers, and skip
+//!    under-replicated partitions. One driver copies a partition for load at most once in 6 hours,
+//!    unless an operator adds a request.
 //! 7. It unregisters only a fenced broker that no partition lists.
 //! 8. Unfinished work is either moving or has a reason.
 
@@ -43,7 +48,11 @@ impl Simulation {
     }
 
     fn plan(&mut self, observed: &Cluster, stops: bool) -> Round {
-        let decide = if stops { Balancer::stop } else { Balancer::round };
+        let decide = if stops {
+            Balancer::stop
+        } else {
+            Balancer::round
+        };
         let round = decide(&mut self.balancer, observed, self.world.now_ms);
         self.checks.round(&self.world, observed, &round, stops);
         round
@@ -143,7 +152,9 @@ fn play(seed: u64) -> BTreeSet<String> {
     }
     events::heal(&mut simulation);
     assert!(simulation.run_until_quiet(60, true).status.is_idle);
-    simulation.checks.only_foreign_configs_remain(&simulation.world);
+    simulation
+        .checks
+        .only_foreign_configs_remain(&simulation.world);
     seen
 }
 
@@ -152,7 +163,8 @@ fn the_invariants_hold_whatever_happens() {
     let results = for_each_seed(100, play);
     let seen: BTreeSet<&str> = results.iter().flatten().map(String::as_str).collect();
     let causes = "repair disk drain replication-factor racks load leaders";
-    let reasons = "too-few-brokers no-space cordoned min-isr no-leader foreign-move write-rate too-many-failures waiting paused";
+    let reasons = "too-few-brokers no-space cordoned min-isr no-leader foreign-move write-rate \
+                   too-many-failures waiting paused";
     let missing = causes
         .split(' ')
         .chain(reasons.split(' '))

@@ -29,7 +29,9 @@ impl Simulation {
     /// Makes terabytes move within a few rounds.
     fn with_fast_copies(cluster: Cluster) -> Self {
         let mut simulation = Self::new(cluster);
-        simulation.world.set_default(format!("{PREFIX}rate"), 100 * GIB);
+        simulation
+            .world
+            .set_default(format!("{PREFIX}rate"), 100 * GIB);
         simulation
     }
 
@@ -52,7 +54,10 @@ fn reasons(round: &Round) -> Vec<Reason> {
 /// Returns brokers of 1 TiB with twelve partitions of 10 GiB on the first three.
 fn small_cluster(racks: &str) -> Simulation {
     let mut cluster = Cluster::with_racks(racks, TIB);
-    cluster.add_assignment(&[&[1, 2, 3][..], &[2, 3, 1], &[3, 1, 2]].repeat(4), 10 * GIB);
+    cluster.add_assignment(
+        &[&[1, 2, 3][..], &[2, 3, 1], &[3, 1, 2]].repeat(4),
+        10 * GIB,
+    );
     Simulation::new(cluster)
 }
 
@@ -90,7 +95,8 @@ fn executed_plans_copy_few_bytes() {
     check_targets(&results, results.len() / 20);
 }
 
-/// The figures are one round old and have 20 % of noise, and the topics have their daily peaks at different hours.
+/// The figures are one round old and have 20 % of noise, and the topics have their daily peaks at
+/// different hours.
 #[test]
 fn noise_and_daily_cycles_cause_no_oscillation() {
     for_each_seed(1, |seed| {
@@ -114,8 +120,10 @@ fn noise_and_daily_cycles_cause_no_oscillation() {
                 {
                     let cycle = 1.0 + 0.5 * ((hour - peak) / 24.0 * std::f64::consts::TAU).cos();
                     let factor = cycle * (0.8 + 0.4 * random.f64());
-                    traffic.produced_bytes_per_s = (traffic.produced_bytes_per_s as f64 * factor) as u64;
-                    traffic.consumed_bytes_per_s = (traffic.consumed_bytes_per_s as f64 * factor) as u64;
+                    traffic.produced_bytes_per_s =
+                        (traffic.produced_bytes_per_s as f64 * factor) as u64;
+                    traffic.consumed_bytes_per_s =
+                        (traffic.consumed_bytes_per_s as f64 * factor) as u64;
                 }
             }
             let round = simulation.plan(&observed, false);
@@ -141,19 +149,26 @@ fn noise_and_daily_cycles_cause_no_oscillation() {
             seconds = if round.status.is_idle { 1200 } else { 60 };
             simulation.world.advance(seconds);
         }
-        assert!(departures.len() > 100, "the new brokers have not been filled");
+        assert!(
+            departures.len() > 100,
+            "the new brokers have not been filled"
+        );
     });
 }
 
 #[test]
 fn a_repair_waits_and_copies_only_the_lost_bytes() {
-    let mut simulation = Simulation::with_fast_copies(balanced(&mut Rng::with_seed(1), 9, 300, 1.5));
+    let mut simulation =
+        Simulation::with_fast_copies(balanced(&mut Rng::with_seed(1), 9, 300, 1.5));
     simulation.enable("new-brokers,dead-brokers,disks,racks,leaders");
     let lost_bytes = simulation.world.cluster.bytes_on(5);
     simulation.world.set_fenced(5, true);
     for _ in 0..30 {
         let round = simulation.step(60, false);
-        assert_eq!((reasons(&round), round.actions), (vec![Reason::Waiting], vec![]));
+        assert_eq!(
+            (reasons(&round), round.actions),
+            (vec![Reason::Waiting], vec![])
+        );
     }
     assert!(simulation.run_until_quiet(600, false).status.is_idle);
     assert_eq!(
@@ -169,7 +184,8 @@ fn a_repair_waits_and_copies_only_the_lost_bytes() {
     );
 }
 
-/// `ottla reassign apply --throttle` starts any number of moves with the directives of the balancer.
+/// `ottla reassign apply --throttle` starts any number of moves with the directives of the
+/// balancer.
 #[test]
 fn other_moves_do_not_delay_a_repair() {
     for count in [4, 500] {
@@ -220,7 +236,10 @@ fn a_repair_needs_no_figures() {
             .for_each(|replica| replica.log = None);
     }
     let round = simulation.balancer.round(&observed, 0);
-    assert_eq!((round.started.len(), round.started[0].cause), (12, Cause::Repair));
+    assert_eq!(
+        (round.started.len(), round.started[0].cause),
+        (12, Cause::Repair)
+    );
 }
 
 #[test]
@@ -229,7 +248,8 @@ fn an_outage_of_a_zone_moves_no_bytes() {
         let mut simulation = Simulation::new(balanced(&mut Rng::with_seed(1), brokers, 100, 1.5));
         simulation.enable(ALL);
         let zone: Vec<i32> = (2..=brokers as i32).step_by(3).collect();
-        zone.iter().for_each(|id| simulation.world.set_fenced(*id, true));
+        zone.iter()
+            .for_each(|id| simulation.world.set_fenced(*id, true));
         let rounds: Vec<Round> = (0..24).map(|_| simulation.step(300, false)).collect();
         let expected = [
             (3, Reason::TooFewBrokers),
@@ -266,7 +286,8 @@ fn a_drained_broker_is_unregistered_after_it_has_stopped() {
     );
     assert!(!simulation.world.cluster.brokers.contains_key(&1));
 
-    // Apache Kafka keeps the configs of an unregistered broker, so a new one with its id starts cordoned.
+    // Apache Kafka keeps the configs of an unregistered broker, so a new one with its id starts
+    // cordoned.
     simulation.world.cluster.brokers.insert(
         1,
         crate::Broker {
@@ -278,7 +299,10 @@ fn a_drained_broker_is_unregistered_after_it_has_stopped() {
     (0..10).for_each(|_| drop(simulation.step(60, false)));
     simulation.run_until_quiet(60, false);
     assert_eq!(simulation.world.cluster.bytes_on(1), 90 * GIB);
-    assert_eq!(simulation.world.cluster.brokers[&1].configs, Some([].into()));
+    assert_eq!(
+        simulation.world.cluster.brokers[&1].configs,
+        Some([].into())
+    );
 }
 
 #[test]
@@ -298,7 +322,10 @@ fn a_move_to_a_dead_destination_gets_another_one() {
             .brokers()
             .contains(&dead)
     );
-    assert_eq!(simulation.run_until_quiet(60, false).status.drained_brokers, [3]);
+    assert_eq!(
+        simulation.run_until_quiet(60, false).status.drained_brokers,
+        [3]
+    );
 }
 
 #[test]
@@ -306,9 +333,14 @@ fn a_move_to_a_hanging_disk_gets_another_destination_after_a_minute() {
     let mut simulation = small_cluster("-----");
     simulation.request(&Directive::Drain(3));
     let first = simulation.step(1, false).started.remove(0);
-    let (mut cluster, mut balancer) = (simulation.world.cluster.clone(), crate::Balancer::default());
+    let (mut cluster, mut balancer) =
+        (simulation.world.cluster.clone(), crate::Balancer::default());
     let destination = first.added().next().unwrap();
-    cluster.brokers.get_mut(&destination).unwrap().has_hanging_disk = true;
+    cluster
+        .brokers
+        .get_mut(&destination)
+        .unwrap()
+        .has_hanging_disk = true;
     let mut cancels = |now_ms| {
         let actions = balancer.round(&cluster, now_ms).actions;
         actions.iter().any(|action| {
@@ -321,7 +353,9 @@ fn a_move_to_a_hanging_disk_gets_another_destination_after_a_minute() {
 #[test]
 fn a_full_directory_sheds_to_its_neighbour_first_and_only_once() {
     let mut cluster = Cluster::with_racks("----", TIB);
-    cluster.brokers.insert(1, broker(None, &[135 * GIB, 15 * GIB]));
+    cluster
+        .brokers
+        .insert(1, broker(None, &[135 * GIB, 15 * GIB]));
     cluster.add_assignment(&[&[1, 2, 3][..]; 12], 10 * GIB);
     let mut simulation = Simulation::new(cluster);
     simulation.enable("disks");
@@ -366,7 +400,10 @@ fn growing_partitions_do_not_fill_a_small_destination() {
     let mut simulation = Simulation::new(cluster);
     simulation.world.grows = true;
     simulation.request(&Directive::Drain(3));
-    assert_eq!(simulation.run_until_quiet(10, false).status.drained_brokers, [3]);
+    assert_eq!(
+        simulation.run_until_quiet(10, false).status.drained_brokers,
+        [3]
+    );
     assert!((1..80).contains(&simulation.usage_percent(4, 0)));
 }
 
@@ -379,23 +416,35 @@ fn a_drained_directory_stays_cordoned_until_it_is_removed() {
     assert_eq!(node.configs.as_ref().unwrap()[CORDONED], "/data/0");
     node.dirs[0].path = "/data/new".to_owned();
     simulation.run_until_quiet(60, false);
-    simulation.checks.only_foreign_configs_remain(&simulation.world);
+    simulation
+        .checks
+        .only_foreign_configs_remain(&simulation.world);
 }
 
 #[test]
 fn the_rate_includes_the_writes_unless_an_operator_has_set_it() {
     let busy = || {
         let mut cluster = Cluster::with_racks("--", TIB);
-        cluster.add_topic(vec![crate::test_clusters::partition(0, &[1], GIB, 20 * MIB)]);
+        cluster.add_topic(vec![crate::test_clusters::partition(
+            0,
+            &[1],
+            GIB,
+            20 * MIB,
+        )]);
         let mut simulation = Simulation::new(cluster);
         simulation.request(&Directive::Drain(1));
         simulation.request(&Directive::Limit(10 * MIB));
         simulation
     };
-    assert_eq!(busy().run_until_quiet(10, false).status.drained_brokers, [1]);
+    assert_eq!(
+        busy().run_until_quiet(10, false).status.drained_brokers,
+        [1]
+    );
     let mut simulation = busy();
     let rate = ConfigChange::set(FOLLOWER_RATE, 10 * MIB);
-    simulation.world.execute(&Action::AlterBroker(2, vec![rate]));
+    simulation
+        .world
+        .execute(&Action::AlterBroker(2, vec![rate]));
     simulation.step(10, false);
     assert_eq!(reasons(&simulation.step(10, false)), [Reason::WriteRate]);
 }
@@ -441,7 +490,10 @@ fn only_automatic_requests_wait_for_the_cooldown() {
         simulation.enable("new-brokers");
         simulation.run_until_quiet(60, false);
         simulation.world.advance(HOUR_S);
-        assert_eq!(reasons(&simulation.run_until_quiet(60, false)), [Reason::Waiting]);
+        assert_eq!(
+            reasons(&simulation.run_until_quiet(60, false)),
+            [Reason::Waiting]
+        );
         if has_command {
             simulation.request(&Directive::Balance);
         } else {
@@ -480,7 +532,10 @@ fn a_fill_stays_open_while_it_is_held_up() {
 fn the_cordon_of_a_stuck_drain_does_not_block_a_repair() {
     let mut simulation = small_cluster("abcb");
     simulation.request(&Directive::Drain(1));
-    assert_eq!(reasons(&simulation.run_until_quiet(10, false)), [Reason::Racks]);
+    assert_eq!(
+        reasons(&simulation.run_until_quiet(10, false)),
+        [Reason::Racks]
+    );
     simulation.request(&Directive::Drain(2));
     simulation.world.set_fenced(2, true);
     simulation.run_until_quiet(60, false);

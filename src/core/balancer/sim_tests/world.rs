@@ -1,5 +1,5 @@
-//! A model of a Kafka cluster: its controller, replication and disks. It knows what an operator has set, and what the
-//! balancer has.
+//! A model of a Kafka cluster: its controller, replication and disks. It knows what an operator has
+//! set, and what the balancer has.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,8 @@ use ottla_config::balancer::{BalancerSettings, Directive};
 
 use crate::test_clusters::MIB;
 use crate::{
-    Action, Cluster, ConfigChange, ConfigOperation, DirChange, Log, Partition, Reassignment, Replica, Topic,
+    Action, Cluster, ConfigChange, ConfigOperation, DirChange, Log, Partition, Reassignment,
+    Replica, Topic,
 };
 
 pub const CORDONED: &str = "cordoned.log.dirs";
@@ -56,15 +57,16 @@ impl World {
     pub fn observe(&self) -> Cluster {
         let mut cluster = self.cluster.clone();
         let brokers = cluster.brokers.iter_mut();
-        for (_, broker) in brokers.filter(|(id, broker)| broker.is_fenced || Some(**id) == self.unresponsive)
+        for (_, broker) in
+            brokers.filter(|(id, broker)| broker.is_fenced || Some(**id) == self.unresponsive)
         {
             (broker.dirs, broker.configs) = (Vec::new(), None);
         }
         let replicas = cluster
             .partitions_mut()
             .flat_map(|partition| &mut partition.replicas);
-        for replica in
-            replicas.filter(|replica| replica.is_offline || Some(replica.broker) == self.unresponsive)
+        for replica in replicas
+            .filter(|replica| replica.is_offline || Some(replica.broker) == self.unresponsive)
         {
             (replica.log, replica.future_log) = (None, None);
         }
@@ -76,7 +78,9 @@ impl World {
     }
 
     pub fn partition(&self, name: &TopicPartition) -> Option<&Partition> {
-        self.topic(&name.topic)?.partitions.get(name.partition as usize)
+        self.topic(&name.topic)?
+            .partitions
+            .get(name.partition as usize)
     }
 
     fn partition_mut(&mut self, name: &TopicPartition) -> Option<&mut Partition> {
@@ -97,7 +101,9 @@ impl World {
     }
 
     pub fn withdraw(&mut self, directive: &Directive) {
-        self.execute(&Action::AlterDefaults(vec![ConfigChange::delete(directive)]));
+        self.execute(&Action::AlterDefaults(vec![ConfigChange::delete(
+            directive,
+        )]));
     }
 
     pub fn set_fenced(&mut self, broker: i32, is_fenced: bool) {
@@ -122,7 +128,8 @@ impl World {
                     .defaults
                     .iter()
                     .map(|(name, value)| (name.as_str(), value.as_str()));
-                cluster.settings = BalancerSettings::from_configs([RATE].into_iter().chain(defaults));
+                cluster.settings =
+                    BalancerSettings::from_configs([RATE].into_iter().chain(defaults));
             }
             Action::AlterBroker(id, changes) => {
                 alter(
@@ -139,7 +146,9 @@ impl World {
             Action::AlterTopics(topics) => topics
                 .iter()
                 .for_each(|(name, changes)| self.alter_topic(name, changes)),
-            Action::MoveToDirs(changes) => changes.iter().for_each(|change| self.move_to_dir(change)),
+            Action::MoveToDirs(changes) => {
+                changes.iter().for_each(|change| self.move_to_dir(change))
+            }
             Action::Reassign(changes) => {
                 for change in changes {
                     if self.reassign(change) {
@@ -152,9 +161,9 @@ impl World {
                     let partition = self
                         .partition_mut(name)
                         .filter(|partition| partition.replicas[0].is_in_sync);
-                    partition
-                        .into_iter()
-                        .for_each(|partition| partition.leader = Some(partition.replicas[0].broker));
+                    partition.into_iter().for_each(|partition| {
+                        partition.leader = Some(partition.replicas[0].broker)
+                    });
                 }
             }
             Action::Unregister(id) => {
@@ -167,7 +176,12 @@ impl World {
     }
 
     fn alter_topic(&mut self, name: &str, changes: &[ConfigChange]) {
-        for topic in self.cluster.topics.iter_mut().filter(|topic| topic.name == name) {
+        for topic in self
+            .cluster
+            .topics
+            .iter_mut()
+            .filter(|topic| topic.name == name)
+        {
             for change in changes {
                 let is_leaders = change.name.starts_with("leader");
                 let list = if is_leaders {
@@ -222,7 +236,8 @@ impl World {
         let old = partition.replicas.clone();
         let replicas = match &change.target {
             Some(target)
-                if partition.is_reassigning() || !target.iter().all(|id| self.takes_replicas(*id)) =>
+                if partition.is_reassigning()
+                    || !target.iter().all(|id| self.takes_replicas(*id)) =>
             {
                 return false;
             }
@@ -231,7 +246,9 @@ impl World {
                 let listed = target
                     .iter()
                     .map(|id| kept(id).unwrap_or_else(|| self.new_replica(&change.partition, *id)));
-                let removed = old.iter().filter(|replica| !target.contains(&replica.broker));
+                let removed = old
+                    .iter()
+                    .filter(|replica| !target.contains(&replica.broker));
                 let removed = removed.map(|replica| Replica {
                     is_removing: true,
                     ..replica.clone()
@@ -299,7 +316,9 @@ impl World {
                 .map_or(UNTHROTTLED_BYTES_PER_S, |rate| rate.parse().unwrap())
         };
         for partition in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-            let Some(leader) = partition.leader else { continue };
+            let Some(leader) = partition.leader else {
+                continue;
+            };
             let written = partition
                 .traffic
                 .map_or(0, |traffic| traffic.produced_bytes_per_s);
@@ -316,8 +335,9 @@ impl World {
                     UNTHROTTLED_BYTES_PER_S
                 };
                 let copy = |log: &mut Log| {
-                    log.size_bytes =
-                        end.min(log.size_bytes + (rate + if self.grows { written } else { 0 }) * seconds);
+                    log.size_bytes = end.min(
+                        log.size_bytes + (rate + if self.grows { written } else { 0 }) * seconds,
+                    );
                     log.size_bytes == end
                 };
                 replica.is_in_sync |= replica.log.as_mut().is_some_and(copy);
@@ -375,7 +395,8 @@ impl World {
             .filter(|name| self.partition(name).is_some_and(Partition::is_reassigning))
             .collect();
         self.cluster.update_space();
-        self.deleted.retain(|(.., until_ms)| *until_ms > self.now_ms);
+        self.deleted
+            .retain(|(.., until_ms)| *until_ms > self.now_ms);
         for (broker, log, _) in &self.deleted {
             if let Some(broker) = self.cluster.brokers.get_mut(broker) {
                 let dir = &mut broker.dirs[log.dir];
@@ -390,13 +411,15 @@ impl World {
             let others = in_sync(partition.replicas.iter()) > 1;
             let replica = &mut partition.replicas[position];
             let broker = self.cluster.brokers.get(&replica.broker);
-            replica.is_offline = broker
-                .is_none_or(|broker| broker.is_fenced || broker.dirs[replica.log.unwrap().dir].is_offline);
+            replica.is_offline = broker.is_none_or(|broker| {
+                broker.is_fenced || broker.dirs[replica.log.unwrap().dir].is_offline
+            });
             replica.is_in_sync &= !(replica.is_offline && others);
         }
     }
 
-    /// Completes a reassignment when its new replicas are in sync, without regard to `min.insync.replicas`.
+    /// Completes a reassignment when its new replicas are in sync, without regard to
+    /// `min.insync.replicas`.
     fn complete(&mut self, partition: &mut Partition, topic: &str, min_isr: usize) {
         let replicas = &partition.replicas;
         let remaining = in_sync(replicas.iter().filter(|replica| !replica.is_removing));
@@ -407,11 +430,18 @@ impl World {
             return;
         }
         let adding = replicas.iter().filter(|replica| replica.is_adding).count();
-        let is_shorter = adding < replicas.iter().filter(|replica| replica.is_removing).count();
+        let is_shorter = adding
+            < replicas
+                .iter()
+                .filter(|replica| replica.is_removing)
+                .count();
         if is_shorter && replicas.iter().any(|it| !it.is_removing && !it.is_in_sync) {
             return;
         }
-        if self.own.contains(&TopicPartition::new(topic, partition.index)) {
+        if self
+            .own
+            .contains(&TopicPartition::new(topic, partition.index))
+        {
             let original = in_sync(replicas.iter().filter(|replica| !replica.is_adding));
             assert!(
                 remaining >= original.min(min_isr),

@@ -25,7 +25,8 @@ pub const OPEN_DIRECT: i32 = libc::O_DIRECT;
 
 /// nix does not define this type for musl.
 const XFS_SUPER_MAGIC: FsType = FsType(0x5846_5342);
-/// File systems that cannot return to a snapshot while they are mounted. ZFS and Btrfs can, and keep their mount id and inodes.
+/// File systems that cannot return to a snapshot while they are mounted. ZFS and Btrfs can, and
+/// keep their mount id and inodes.
 const WITHOUT_ROLLBACK: [FsType; 4] = [
     EXT4_SUPER_MAGIC,
     XFS_SUPER_MAGIC,
@@ -46,19 +47,25 @@ pub fn tcp_socket(domain: Domain) -> io::Result<Socket> {
     Socket::new(domain, Type::STREAM.nonblocking(), Some(Protocol::TCP))
 }
 
-/// Writes up to `len` bytes of `file` to `target`, and returns their number. It is 0 at the end of the file.
+/// Writes up to `len` bytes of `file` to `target`, and returns their number. It is 0 at the end of
+/// the file.
 #[inline]
 pub fn send_file(target: impl AsFd, file: &File, position: u64, len: usize) -> io::Result<usize> {
     Ok(sendfile64(target, file, Some(&mut offset(position)?), len)?)
 }
 
-/// Reads the data at `position` that is already in the page cache. Returns `WouldBlock` if none of it is cached.
+/// Reads the data at `position` that is already in the page cache. Returns `WouldBlock` if none of
+/// it is cached.
 pub fn read_now(file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
     preadv2(file, buffer, position)
 }
 
 /// Like [`read_now`], for uninitialized memory. The returned number of bytes is initialized.
-pub fn read_now_uninit(file: &File, buffer: &mut [MaybeUninit<u8>], position: u64) -> io::Result<usize> {
+pub fn read_now_uninit(
+    file: &File,
+    buffer: &mut [MaybeUninit<u8>],
+    position: u64,
+) -> io::Result<usize> {
     preadv2(file, buffer, position)
 }
 
@@ -75,9 +82,17 @@ fn preadv2(file: &File, buffer: &mut [impl Byte], position: u64) -> io::Result<u
         iov_base: buffer.as_mut_ptr().cast(),
         iov_len: size_of_val(buffer),
     };
-    // SAFETY: `vector` describes `buffer`, which is borrowed mutably and may hold any bytes. The file stays open until
-    // this function returns.
-    let read = unsafe { libc::preadv2(file.as_raw_fd(), &raw const vector, 1, position, libc::RWF_NOWAIT) };
+    // SAFETY: `vector` describes `buffer`, which is borrowed mutably and may hold any bytes. The
+    // file stays open until this function returns.
+    let read = unsafe {
+        libc::preadv2(
+            file.as_raw_fd(),
+            &raw const vector,
+            1,
+            position,
+            libc::RWF_NOWAIT,
+        )
+    };
     usize::try_from(read).map_err(|_| io::Error::last_os_error())
 }
 
@@ -99,8 +114,9 @@ pub fn sync_file_system(dir: &File) -> io::Result<()> {
     Ok(nix::unistd::syncfs(dir)?)
 }
 
-/// Returns a text that changes whenever the file system of `file` may have lost unsynced writes: with each boot, and each time that
-/// it is mounted. Returns `None` if the kernel cannot show that. Blocks.
+/// Returns a text that changes whenever the file system of `file` may have lost unsynced writes:
+/// with each boot, and each time that it is mounted. Returns `None` if the kernel cannot show that.
+/// Blocks.
 pub fn page_cache_id(file: &File) -> Option<String> {
     if !WITHOUT_ROLLBACK.contains(&fstatfs(file).ok()?.filesystem_type()) {
         return None;
@@ -115,10 +131,15 @@ pub fn page_cache_id(file: &File) -> Option<String> {
     Some(format!("{}/{device}/{mount}", boot_id.trim()))
 }
 
-/// Returns the inode number of the directory that ext4 and XFS have in sysfs while they are mounted. The numbers increase until the
-/// next boot. Unlike a mount id, this one is the same in each container.
+/// Returns the inode number of the directory that ext4 and XFS have in sysfs while they are
+/// mounted. The numbers increase until the next boot. Unlike a mount id, this one is the same in
+/// each container.
 fn superblock_id(device: u64) -> Option<u64> {
-    let link = format!("/sys/dev/block/{}:{}", libc::major(device), libc::minor(device));
+    let link = format!(
+        "/sys/dev/block/{}:{}",
+        libc::major(device),
+        libc::minor(device)
+    );
     let device_dir = fs::canonicalize(link).ok()?;
     let name = device_dir.file_name()?;
 
@@ -134,8 +155,8 @@ fn unique_mount_id(file: &File) -> Option<u64> {
     let flags = libc::c_long::from(libc::AT_EMPTY_PATH);
     let mask = libc::c_ulong::from(libc::STATX_MNT_ID_UNIQUE);
 
-    // SAFETY: the path is a C string, and the call writes at most one `statx`, for which all zeros are valid. glibc 2.26 has no
-    // function for this call. If it fails, the mask stays empty.
+    // SAFETY: the path is a C string, and the call writes at most one `statx`, for which all zeros
+    // are valid. glibc 2.26 has no function for this call. If it fails, the mask stays empty.
     let status = unsafe {
         libc::syscall(
             libc::SYS_statx,
@@ -150,7 +171,8 @@ fn unique_mount_id(file: &File) -> Option<u64> {
     (status.stx_mask & libc::STATX_MNT_ID_UNIQUE != 0).then_some(status.stx_mnt_id)
 }
 
-/// Advises the kernel that the data read through this descriptor is not needed again. Failures are ignored.
+/// Advises the kernel that the data read through this descriptor is not needed again. Failures are
+/// ignored.
 pub fn advise_no_reuse(file: &File) {
     // `POSIX_FADV_DONTNEED` would also evict the pages that other readers use.
     let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_NOREUSE);

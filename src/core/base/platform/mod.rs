@@ -1,6 +1,7 @@
 //! System calls that differ between Linux and macOS (decision 49).
 //!
-//! `linux` and `portable` have the same items. macOS uses `portable`, and so does Linux with the feature of that name.
+//! `linux` and `portable` have the same items. macOS uses `portable`, and so does Linux with the
+//! feature of that name.
 
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod linux;
@@ -34,7 +35,10 @@ pub struct DiskSpace {
 }
 
 /// Returns the space of the file system that contains `path`. Blocks.
-#[allow(clippy::useless_conversion, reason = "block counts have 32 bits on macOS")]
+#[allow(
+    clippy::useless_conversion,
+    reason = "block counts have 32 bits on macOS"
+)]
 pub fn disk_space(path: &Path) -> io::Result<DiskSpace> {
     let volume = statvfs(path)?;
     Ok(DiskSpace {
@@ -45,11 +49,11 @@ pub fn disk_space(path: &Path) -> io::Result<DiskSpace> {
     })
 }
 
-/// A free port of the loopback interface, for a node whose address must be known before it starts. While the value exists, Linux
-/// selects the port for no other socket.
+/// A free port of the loopback interface, for a node whose address must be known before it starts.
+/// While the value exists, Linux selects the port for no other socket.
 pub struct ReservedPort {
-    /// Bound but not listening, so connections are refused unless the node listens. `None` on macOS, where two sockets cannot
-    /// have the same address.
+    /// Bound but not listening, so connections are refused unless the node listens. `None` on
+    /// macOS, where two sockets cannot have the same address.
     _socket: Option<Socket>,
     pub address: SocketAddr,
 }
@@ -58,8 +62,8 @@ impl ReservedPort {
     pub fn new() -> io::Result<Self> {
         let socket = tcp_socket(Domain::IPV4)?;
         socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into())?;
-        // SO_REUSEADDR lets the node bind the same port. It is set after `bind`, because otherwise two reservations could get the
-        // same port.
+        // SO_REUSEADDR lets the node bind the same port. It is set after `bind`, because otherwise
+        // two reservations could get the same port.
         socket.set_reuse_address(true)?;
         Ok(Self {
             address: socket
@@ -74,8 +78,13 @@ impl ReservedPort {
 /// Raises the soft limit on open files as far as the system allows. Returns the hard limit.
 pub fn raise_open_file_limit() -> io::Result<u64> {
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    // macOS reports no hard limit, but guarantees only OPEN_MAX. The hard limit of Linux is always finite.
-    let highest = if hard == libc::RLIM_INFINITY { 10_240 } else { hard };
+    // macOS reports no hard limit, but guarantees only OPEN_MAX. The hard limit of Linux is always
+    // finite.
+    let highest = if hard == libc::RLIM_INFINITY {
+        10_240
+    } else {
+        hard
+    };
     if soft < highest {
         setrlimit(Resource::RLIMIT_NOFILE, highest, hard)?;
     }
@@ -91,17 +100,24 @@ pub fn user_id() -> u32 {
 #[allow(unsafe_code)]
 pub fn ignores_hangup() -> bool {
     let mut action = MaybeUninit::<libc::sigaction>::zeroed();
-    // SAFETY: without a new action, the call only writes the current one. All zeros are a valid `sigaction`.
+    // SAFETY: without a new action, the call only writes the current one. All zeros are a valid
+    // `sigaction`.
     unsafe {
         libc::sigaction(libc::SIGHUP, std::ptr::null(), action.as_mut_ptr());
         action.assume_init().sa_sigaction == libc::SIG_IGN
     }
 }
 
-/// Syncs a file and removes it from the page cache, if the system supports that. For tests of cold reads.
+/// Syncs a file and removes it from the page cache, if the system supports that. For tests of cold
+/// reads.
 pub fn evict(file: &File) -> io::Result<()> {
     file.sync_all()?;
     #[cfg(target_os = "linux")]
-    nix::fcntl::posix_fadvise(file, 0, 0, nix::fcntl::PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
+    nix::fcntl::posix_fadvise(
+        file,
+        0,
+        0,
+        nix::fcntl::PosixFadviseAdvice::POSIX_FADV_DONTNEED,
+    )?;
     Ok(())
 }

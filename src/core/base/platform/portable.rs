@@ -42,8 +42,16 @@ pub fn read_now(file: &File, buffer: &mut [u8], position: u64) -> io::Result<usi
     file.read_at(buffer, position)
 }
 
-pub fn read_now_uninit(file: &File, buffer: &mut [MaybeUninit<u8>], position: u64) -> io::Result<usize> {
-    read_now(file, buffer.write_copy_of_slice(&vec![0; buffer.len()]), position)
+pub fn read_now_uninit(
+    file: &File,
+    buffer: &mut [MaybeUninit<u8>],
+    position: u64,
+) -> io::Result<usize> {
+    read_now(
+        file,
+        buffer.write_copy_of_slice(&vec![0; buffer.len()]),
+        position,
+    )
 }
 
 /// Appends zeros.
@@ -55,7 +63,8 @@ pub fn allocate(file: &File, len: u64) -> io::Result<()> {
 
 pub fn preallocate(_file: &File, _len: u64) {}
 
-/// Syncs all file systems. POSIX allows `sync` to return before the data is written, and it reports no errors.
+/// Syncs all file systems. POSIX allows `sync` to return before the data is written, and it reports
+/// no errors.
 pub fn sync_file_system(dir: &File) -> io::Result<()> {
     nix::unistd::sync();
     // On macOS, this is `F_FULLFSYNC`, which also flushes the cache of the disk.
@@ -102,7 +111,10 @@ mod tests {
             }
         };
         assert_eq!(full.kind(), io::ErrorKind::WouldBlock);
-        assert_eq!(send_file(socket, &file, content.len() as u64, 1).unwrap(), 0);
+        assert_eq!(
+            send_file(socket, &file, content.len() as u64, 1).unwrap(),
+            0
+        );
         let mut received = Vec::new();
         peer.read_to_end(&mut received).unwrap();
         assert!(received == content[7..position]);

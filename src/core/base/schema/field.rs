@@ -50,10 +50,14 @@ impl Layout {
     }
 
     pub fn tagged(self) -> Self {
-        Self { tagged: true, ..self }
+        Self {
+            tagged: true,
+            ..self
+        }
     }
 
-    /// Returns the layout for the elements or fields of a value. Only the value itself can be a tagged field.
+    /// Returns the layout for the elements or fields of a value. Only the value itself can be a
+    /// tagged field.
     pub fn inside(self) -> Self {
         Self {
             tagged: false,
@@ -68,10 +72,15 @@ pub trait Field: Sized {
     fn write(&self, writer: &mut Writer, layout: Layout) -> Result<(), SchemaError>;
 }
 
-/// A type that can be nullable in Kafka's schemas. For such a type `T`, `Option<T>` is also a [`Field`].
+/// A type that can be nullable in Kafka's schemas. For such a type `T`, `Option<T>` is also a
+/// [`Field`].
 pub trait NullableField: Sized {
     fn read_nullable(reader: &mut Reader<'_>, layout: Layout) -> Result<Option<Self>, SchemaError>;
-    fn write_nullable(value: Option<&Self>, writer: &mut Writer, layout: Layout) -> Result<(), SchemaError>;
+    fn write_nullable(
+        value: Option<&Self>,
+        writer: &mut Writer,
+        layout: Layout,
+    ) -> Result<(), SchemaError>;
 }
 
 impl<T: NullableField> Field for Option<T> {
@@ -123,8 +132,8 @@ impl Field for Uuid {
     }
 }
 
-/// Implements [`Field`] for types that encode null as a special length. The encoding is the same as for nullable
-/// fields, but null is an error.
+/// Implements [`Field`] for types that encode null as a special length. The encoding is the same as
+/// for nullable fields, but null is an error.
 macro_rules! never_null {
     () => {
         fn read(reader: &mut Reader<'_>, layout: Layout) -> Result<Self, SchemaError> {
@@ -157,7 +166,11 @@ impl NullableField for String {
         reader.nullable_string(layout)
     }
 
-    fn write_nullable(value: Option<&Self>, writer: &mut Writer, layout: Layout) -> Result<(), SchemaError> {
+    fn write_nullable(
+        value: Option<&Self>,
+        writer: &mut Writer,
+        layout: Layout,
+    ) -> Result<(), SchemaError> {
         writer.nullable_string(value.map(String::as_str), layout)
     }
 }
@@ -171,7 +184,11 @@ impl NullableField for Bytes {
         reader.nullable_bytes(layout)
     }
 
-    fn write_nullable(value: Option<&Self>, writer: &mut Writer, layout: Layout) -> Result<(), SchemaError> {
+    fn write_nullable(
+        value: Option<&Self>,
+        writer: &mut Writer,
+        layout: Layout,
+    ) -> Result<(), SchemaError> {
         writer.nullable_bytes(value.map(AsRef::as_ref), layout)
     }
 }
@@ -193,7 +210,11 @@ impl<T: Field> NullableField for Vec<T> {
         Ok(Some(items))
     }
 
-    fn write_nullable(value: Option<&Self>, writer: &mut Writer, layout: Layout) -> Result<(), SchemaError> {
+    fn write_nullable(
+        value: Option<&Self>,
+        writer: &mut Writer,
+        layout: Layout,
+    ) -> Result<(), SchemaError> {
         writer.length(value.map(Vec::len), layout, true)?;
         for item in value.into_iter().flatten() {
             item.write(writer, layout.inside())?;
@@ -202,14 +223,20 @@ impl<T: Field> NullableField for Vec<T> {
     }
 }
 
-/// Tagged fields of a struct that differ from their defaults. They are written in the order of their tags.
+/// Tagged fields of a struct that differ from their defaults. They are written in the order of
+/// their tags.
 #[derive(Debug, Default)]
 pub struct TaggedFields {
     fields: Vec<(u32, Bytes)>,
 }
 
 impl TaggedFields {
-    pub fn add<F: Field>(&mut self, tag: u32, value: &F, layout: Layout) -> Result<(), SchemaError> {
+    pub fn add<F: Field>(
+        &mut self,
+        tag: u32,
+        value: &F,
+        layout: Layout,
+    ) -> Result<(), SchemaError> {
         let mut writer = Writer::new();
         value.write(&mut writer, layout)?;
         self.fields.push((tag, writer.into_bytes()));

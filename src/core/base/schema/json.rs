@@ -1,7 +1,8 @@
 //! JSON output of messages, in the format of Apache Kafka's tools.
 //!
-//! Fields have Kafka's names (the Rust names in camel case) and are in schema order. Fields that the version does not
-//! have, and tagged fields with default values, are omitted. Ids are in Kafka's text form, bytes in base64.
+//! Fields have Kafka's names (the Rust names in camel case) and are in schema order. Fields that
+//! the version does not have, and tagged fields with default values, are omitted. Ids are in
+//! Kafka's text form, bytes in base64.
 
 use std::sync::Arc;
 
@@ -34,7 +35,10 @@ pub struct JsonObject<'a> {
 impl<'a> JsonObject<'a> {
     pub fn begin(out: &'a mut String) -> Self {
         out.push('{');
-        Self { out, is_empty: true }
+        Self {
+            out,
+            is_empty: true,
+        }
     }
 
     /// `name` is the Rust name of the field.

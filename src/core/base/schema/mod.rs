@@ -1,10 +1,11 @@
-//! Declarative serialization of Kafka messages. A message is declared once, as a struct with versions and tags.
-//! [`record_schema!`](crate::record_schema) generates its `decode` and `encode` methods.
+//! Declarative serialization of Kafka messages. A message is declared once, as a struct with
+//! versions and tags. [`record_schema!`](crate::record_schema) generates its `decode` and `encode`
+//! methods.
 //!
-//! Three kinds of messages use it: the records of the metadata log, the records of the coordinators' topics, and the
-//! requests and responses that the `kafka-protocol` crate does not have. Input is untrusted: lengths are checked
-//! against the remaining bytes, memory is never allocated based on an announced size, and invalid bytes result in a
-//! [`SchemaError`].
+//! Three kinds of messages use it: the records of the metadata log, the records of the
+//! coordinators' topics, and the requests and responses that the `kafka-protocol` crate does not
+//! have. Input is untrusted: lengths are checked against the remaining bytes, memory is never
+//! allocated based on an announced size, and invalid bytes result in a [`SchemaError`].
 //!
 //! # Writing a schema
 //!
@@ -45,13 +46,14 @@
 //! # }
 //! ```
 //!
-//! Types: `i8 i16 i32 i64 u16 u32 f64 bool Uuid String Bytes`, `Vec` of any of these or of a struct, a struct, and
-//! `Option` of `String`, `Bytes`, `Vec` or a struct for fields that are nullable in Kafka. A nullable struct is
-//! preceded by a byte (−1 or 1), or by a varint (0 or 1) if it is the value of a tagged field. Both cases are handled
-//! here.
+//! Types: `i8 i16 i32 i64 u16 u32 f64 bool Uuid String Bytes`, `Vec` of any of these or of a
+//! struct, a struct, and `Option` of `String`, `Bytes`, `Vec` or a struct for fields that are
+//! nullable in Kafka. A nullable struct is preceded by a byte (−1 or 1), or by a varint (0 or 1) if
+//! it is the value of a tagged field. Both cases are handled here.
 //!
-//! Unknown tagged fields are skipped. If a field has a non-default value but does not exist in the version, it is
-//! omitted without an error. The caller that selects the version is responsible for the possible loss of data.
+//! Unknown tagged fields are skipped. If a field has a non-default value but does not exist in the
+//! version, it is omitted without an error. The caller that selects the version is responsible for
+//! the possible loss of data.
 
 mod field;
 pub mod json;

@@ -34,13 +34,19 @@ impl<'a> Reader<'a> {
     }
 
     pub fn take(&mut self, len: usize) -> Result<&'a [u8], SchemaError> {
-        let (taken, rest) = self.rest.split_at_checked(len).ok_or(SchemaError::Truncated)?;
+        let (taken, rest) = self
+            .rest
+            .split_at_checked(len)
+            .ok_or(SchemaError::Truncated)?;
         self.rest = rest;
         Ok(taken)
     }
 
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], SchemaError> {
-        let (taken, rest) = self.rest.split_first_chunk::<N>().ok_or(SchemaError::Truncated)?;
+        let (taken, rest) = self
+            .rest
+            .split_first_chunk::<N>()
+            .ok_or(SchemaError::Truncated)?;
         self.rest = rest;
         Ok(*taken)
     }
@@ -65,7 +71,8 @@ impl<'a> Reader<'a> {
         self.array().map(Uuid::from_bytes)
     }
 
-    /// Reads an unsigned varint of at most five bytes. As in Java, bits beyond the 32nd are dropped without an error.
+    /// Reads an unsigned varint of at most five bytes. As in Java, bits beyond the 32nd are dropped
+    /// without an error.
     pub fn uvarint(&mut self) -> Result<u32, SchemaError> {
         let mut value = 0u32;
         for i in 0..VARINT_BYTES_MAX {
@@ -78,8 +85,9 @@ impl<'a> Reader<'a> {
         Err(SchemaError::OverlongVarint)
     }
 
-    /// Reads the length of a string or, if `wide`, of a byte array. `None` means null. The length of a string has 16
-    /// bits in non-flexible versions, and the same maximum applies in flexible versions.
+    /// Reads the length of a string or, if `wide`, of a byte array. `None` means null. The length
+    /// of a string has 16 bits in non-flexible versions, and the same maximum applies in flexible
+    /// versions.
     pub fn length(&mut self, layout: Layout, wide: bool) -> Result<Option<usize>, SchemaError> {
         let length = match (layout.is_flexible(), wide) {
             (true, _) => i64::from(self.uvarint()?) - 1,
@@ -95,7 +103,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads the element count of an array. `None` means null. A count that exceeds the remaining bytes is an error.
+    /// Reads the element count of an array. `None` means null. A count that exceeds the remaining
+    /// bytes is an error.
     pub fn count(&mut self, layout: Layout) -> Result<Option<usize>, SchemaError> {
         let count = self.length(layout, true)?;
         match count {
@@ -114,7 +123,9 @@ impl<'a> Reader<'a> {
 
     pub fn nullable_bytes(&mut self, layout: Layout) -> Result<Option<Bytes>, SchemaError> {
         match self.length(layout, true)? {
-            Some(len) => self.take(len).map(|bytes| Some(Bytes::copy_from_slice(bytes))),
+            Some(len) => self
+                .take(len)
+                .map(|bytes| Some(Bytes::copy_from_slice(bytes))),
             None => Ok(None),
         }
     }
@@ -128,7 +139,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads the tagged fields of a struct. `field` is called for each one with a reader for its bytes.
+    /// Reads the tagged fields of a struct. `field` is called for each one with a reader for its
+    /// bytes.
     pub fn tagged_fields(
         &mut self,
         mut field: impl FnMut(u32, &mut Reader<'a>) -> Result<(), SchemaError>,

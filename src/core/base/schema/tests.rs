@@ -66,10 +66,10 @@ fn flexible_and_plain_bytes_are_kafkas() {
     assert_eq!(&encode(&value, 0)[..], &plain[..]);
     let flexible = [
         &head[..],
-        &[3, b'a', b'b', 0, 1],             // name, rack = null, secret = empty
+        &[3, b'a', b'b', 0, 1], // name, rack = null, secret = empty
         &[2, 0, 0, 0, 5, 1, 4, 2, 2, b'x'], // one part with its tag 4
-        &[0, 0, 0, 9],                      // late
-        &[0xff],                            // maybe = null, outside a tag: -1
+        &[0, 0, 0, 9],          // late
+        &[0xff],                // maybe = null, outside a tag: -1
         &[2, 0, 5, 2, 0, 0, 0, 1, 1, 1, 0], // tag 0: [1]; tag 1: null inside a tag: varint 0
     ]
     .concat();

@@ -1,4 +1,5 @@
-//! Writer for messages. It appends to a growing buffer and returns an error if a length does not fit into its field.
+//! Writer for messages. It appends to a growing buffer and returns an error if a length does not
+//! fit into its field.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -72,11 +73,18 @@ impl Writer {
     }
 
     /// Counterpart of [`super::Reader::length`].
-    pub fn length(&mut self, len: Option<usize>, layout: Layout, wide: bool) -> Result<(), SchemaError> {
+    pub fn length(
+        &mut self,
+        len: Option<usize>,
+        layout: Layout,
+        wide: bool,
+    ) -> Result<(), SchemaError> {
         let too_long = || SchemaError::TooLong(len.unwrap_or(0));
         if layout.is_flexible() {
             let value = len.map_or(Some(0), |len| len.checked_add(1));
-            let value = value.and_then(|v| u32::try_from(v).ok()).ok_or_else(too_long)?;
+            let value = value
+                .and_then(|v| u32::try_from(v).ok())
+                .ok_or_else(too_long)?;
             self.uvarint(value);
         } else if wide {
             self.i32(len.map_or(Ok(-1), i32::try_from).map_err(|_| too_long())?);
@@ -86,7 +94,11 @@ impl Writer {
         Ok(())
     }
 
-    pub fn nullable_string(&mut self, text: Option<&str>, layout: Layout) -> Result<(), SchemaError> {
+    pub fn nullable_string(
+        &mut self,
+        text: Option<&str>,
+        layout: Layout,
+    ) -> Result<(), SchemaError> {
         // Kafka's strings are limited to 32767 bytes in both encodings.
         if let Some(text) = text
             && text.len() > i16::MAX as usize
@@ -98,7 +110,11 @@ impl Writer {
         Ok(())
     }
 
-    pub fn nullable_bytes(&mut self, bytes: Option<&[u8]>, layout: Layout) -> Result<(), SchemaError> {
+    pub fn nullable_bytes(
+        &mut self,
+        bytes: Option<&[u8]>,
+        layout: Layout,
+    ) -> Result<(), SchemaError> {
         self.length(bytes.map(<[u8]>::len), layout, true)?;
         self.put(bytes.unwrap_or(&[]));
         Ok(())

@@ -1,6 +1,7 @@
-//! Validation of dynamic broker configuration changes. The broker that receives the request validates the change
-//! against its own `server.properties` before the controller writes it. As in Kafka, invalid broker settings are
-//! rejected with InvalidRequest, and invalid topic settings with InvalidConfig.
+//! Validation of dynamic broker configuration changes. The broker that receives the request
+//! validates the change against its own `server.properties` before the controller writes it. As in
+//! Kafka, invalid broker settings are rejected with InvalidRequest, and invalid topic settings with
+//! InvalidConfig.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +20,8 @@ use crate::tiered::SAME_AS_TOTAL_RETENTION;
 use crate::value::parse_value;
 use crate::vendors;
 
-/// Ottla loads no Java classes. It always builds principals like Kafka's default class, so other classes are rejected.
+/// Ottla loads no Java classes. It always builds principals like Kafka's default class, so other
+/// classes are rejected.
 const PRINCIPAL_BUILDER: &str = "principal.builder.class";
 const INVALID: &str = "Invalid dynamic configuration";
 /// Checks that the operation is allowed for the key.
@@ -50,13 +52,18 @@ fn check_vendor(key: &str, value: &str) -> Result<(), ConfigError> {
     })
 }
 
-/// Validates each dynamic value on its own. Unlike [`validate_broker`], this does not depend on the configuration file.
-pub fn validate_broker_values(own: &BTreeMap<&str, &str>, is_per_broker: bool) -> Result<(), ConfigError> {
+/// Validates each dynamic value on its own. Unlike [`validate_broker`], this does not depend on the
+/// configuration file.
+pub fn validate_broker_values(
+    own: &BTreeMap<&str, &str>,
+    is_per_broker: bool,
+) -> Result<(), ConfigError> {
     refuse(own, is_read_only, "Cannot update these configs dynamically")?;
     refuse(
         own,
         is_security_key,
-        "These security configs can be dynamically updated only per-listener using the listener prefix",
+        "These security configs can be dynamically updated only per-listener using the listener \
+         prefix",
     )?;
     for (name, text) in own {
         let def = defs::find(Scope::Broker, listener_base(name).unwrap_or(name));
@@ -72,14 +79,15 @@ pub fn validate_broker_values(own: &BTreeMap<&str, &str>, is_per_broker: bool) -
         }
     }
     if !is_per_broker {
-        let why = "Cannot update these configs at default cluster level, broker id must be specified";
+        let why =
+            "Cannot update these configs at default cluster level, broker id must be specified";
         refuse(own, is_per_broker_key, why)?;
     }
     Ok(())
 }
 
-/// Validates the complete set of dynamic values of one broker, or of the cluster-wide default, and returns the
-/// resulting effective configuration. `layers` is the current effective configuration.
+/// Validates the complete set of dynamic values of one broker, or of the cluster-wide default, and
+/// returns the resulting effective configuration. `layers` is the current effective configuration.
 pub fn validate_broker(
     own: &BTreeMap<&str, &str>,
     is_per_broker: bool,
@@ -99,7 +107,9 @@ pub fn validate_broker(
         .next();
     if let Some(error) = broken {
         let why = error.problem;
-        return Err(ConfigError::bad_request(format!("requirement failed: {why}")));
+        return Err(ConfigError::bad_request(format!(
+            "requirement failed: {why}"
+        )));
     }
     if let Some(error) = group_rules::problems(&after).into_iter().next() {
         return Err(ConfigError::bad_request(error.problem));
@@ -110,10 +120,11 @@ pub fn validate_broker(
         .or_else(|| check_connections(layers, &after))
         .or_else(|| check_reporters(layers, &after));
     if let Some(why) = by_kafka {
-        // Kafka's message contains the name of a Java exception. Ottla returns the same text, because scripts may
-        // search for it.
+        // Kafka's message contains the name of a Java exception. Ottla returns the same text,
+        // because scripts may search for it.
         return Err(ConfigError::bad_request(format!(
-            "Invalid value org.apache.kafka.common.config.ConfigException: {why} for configuration {INVALID}"
+            "Invalid value org.apache.kafka.common.config.ConfigException: {why} for \
+             configuration {INVALID}"
         )));
     }
     match check_listeners(layers, &after).or_else(|| check_logins(layers, &after)) {
@@ -122,12 +133,19 @@ pub fn validate_broker(
     }
 }
 
-fn refuse(own: &BTreeMap<&str, &str>, is_bad: fn(&str) -> bool, why: &str) -> Result<(), ConfigError> {
+fn refuse(
+    own: &BTreeMap<&str, &str>,
+    is_bad: fn(&str) -> bool,
+    why: &str,
+) -> Result<(), ConfigError> {
     let names: Vec<&str> = own.keys().copied().filter(|name| is_bad(name)).collect();
     if names.is_empty() {
         Ok(())
     } else {
-        Err(ConfigError::bad_request(format!("{why}: [{}]", names.join(", "))))
+        Err(ConfigError::bad_request(format!(
+            "{why}: [{}]",
+            names.join(", ")
+        )))
     }
 }
 
@@ -138,7 +156,8 @@ fn is_read_only(name: &str) -> bool {
 fn is_per_broker_key(name: &str) -> bool {
     match listener_base(name) {
         Some(base) => !is_cluster_listener_key(base),
-        None => defs::find(Scope::Broker, name).is_some_and(|def| def.update_mode == UpdateMode::PerBroker),
+        None => defs::find(Scope::Broker, name)
+            .is_some_and(|def| def.update_mode == UpdateMode::PerBroker),
     }
 }
 
@@ -187,27 +206,37 @@ fn check_threads(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<St
         let of = |config: &EffectiveConfig| config.of_listener(&listener.name, NETWORK);
         (NETWORK, of(before), of(after))
     });
-    pools.into_iter().chain(listeners).find_map(|(key, old, new)| {
-        let (cleaner, other) = match new {
-            _ if new == old => return None,
-            _ if new < 1 => ("should be at least 1", "should be at least 1"),
-            _ if new < old / 2 => (
-                "cannot be reduced to less than half the current value",
-                "should be at least half the current value",
-            ),
-            _ if new > old.saturating_mul(2) => (
-                "cannot be increased to more than double the current value",
-                "should not be greater than double the current value",
-            ),
-            _ => return None,
-        };
-        let current = if new < 1 { String::new() } else { format!(" {old}") };
-        Some(if key.name() == keys::LOG_CLEANER_THREADS.name() {
-            format!("Log cleaner threads {cleaner}{current}")
-        } else {
-            format!("Dynamic thread count update validation failed for {key}={new}, value {other}{current}")
+    pools
+        .into_iter()
+        .chain(listeners)
+        .find_map(|(key, old, new)| {
+            let (cleaner, other) = match new {
+                _ if new == old => return None,
+                _ if new < 1 => ("should be at least 1", "should be at least 1"),
+                _ if new < old / 2 => (
+                    "cannot be reduced to less than half the current value",
+                    "should be at least half the current value",
+                ),
+                _ if new > old.saturating_mul(2) => (
+                    "cannot be increased to more than double the current value",
+                    "should not be greater than double the current value",
+                ),
+                _ => return None,
+            };
+            let current = if new < 1 {
+                String::new()
+            } else {
+                format!(" {old}")
+            };
+            Some(if key.name() == keys::LOG_CLEANER_THREADS.name() {
+                format!("Log cleaner threads {cleaner}{current}")
+            } else {
+                format!(
+                    "Dynamic thread count update validation failed for {key}={new}, value \
+                     {other}{current}"
+                )
+            })
         })
-    })
 }
 
 /// Local retention must not exceed total retention.
@@ -232,7 +261,9 @@ fn check_local_retention(after: &EffectiveConfig) -> Option<String> {
             _ if local > most => format!("Value must not be more than {of} property value: {most}"),
             _ => return None,
         };
-        Some(format!("Invalid value {local} for configuration {key}: {why}"))
+        Some(format!(
+            "Invalid value {local} for configuration {key}: {why}"
+        ))
     })
 }
 
@@ -257,7 +288,10 @@ fn check_remote_copy_lag(after: &EffectiveConfig) -> Option<String> {
         };
         let lag = after.get(key);
         (0..lag).contains(&local).then(|| {
-            format!("Invalid value {lag} for configuration {key}: Value must not exceed {local_key} (effective value: {local})")
+            format!(
+                "Invalid value {lag} for configuration {key}: Value must not exceed {local_key} \
+                 (effective value: {local})"
+            )
         })
     })
 }
@@ -275,19 +309,27 @@ fn check_connections(before: &EffectiveConfig, after: &EffectiveConfig) -> Optio
     Some(format!("Invalid {key} 0"))
 }
 
-/// Ottla loads no Java classes, so any reporter other than the default is rejected as a class that cannot be found.
+/// Ottla loads no Java classes, so any reporter other than the default is rejected as a class that
+/// cannot be found.
 fn check_reporters(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<String> {
     const KEY: Key<Vec<String>> = keys::METRIC_REPORTERS;
     let (old, new) = (before.get(KEY), after.get(KEY));
-    let is_unknown =
-        |name: &String| name != "org.apache.kafka.common.metrics.JmxReporter" && !old.contains(name);
+    let is_unknown = |name: &String| {
+        name != "org.apache.kafka.common.metrics.JmxReporter" && !old.contains(name)
+    };
     new.iter().any(is_unknown).then(|| {
-        format!("Validation of dynamic config update of Set({KEY}) failed with class class kafka.server.DynamicMetricsReporters")
+        format!(
+            "Validation of dynamic config update of Set({KEY}) failed with class class \
+             kafka.server.DynamicMetricsReporters"
+        )
     })
 }
 
 fn check_listeners(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<String> {
-    let keys = [keys::LISTENERS.def, keys::LISTENER_SECURITY_PROTOCOL_MAP.def];
+    let keys = [
+        keys::LISTENERS.def,
+        keys::LISTENER_SECURITY_PROTOCOL_MAP.def,
+    ];
     let changed = keys
         .into_iter()
         .find(|key| before.value(key) != after.value(key))?
@@ -295,13 +337,17 @@ fn check_listeners(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<
     Some(format!("Ottla cannot change {changed} at runtime"))
 }
 
-/// Rejects SASL settings that prevent all logins. They take effect at the next restart, after which no client could log
-/// in to revert the change.
+/// Rejects SASL settings that prevent all logins. They take effect at the next restart, after which
+/// no client could log in to revert the change.
 fn check_logins(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<String> {
     before.of_logins().ok()?;
 
     let was_usable = before.ignored_inter_broker_mechanism().is_none();
-    let newly_ignored = || after.ignored_inter_broker_mechanism().filter(|_| was_usable);
+    let newly_ignored = || {
+        after
+            .ignored_inter_broker_mechanism()
+            .filter(|_| was_usable)
+    };
     let refused = after.of_logins().err().or_else(newly_ignored);
     refused.map(|error| error.to_string())
 }
@@ -357,8 +403,8 @@ pub(super) mod tests {
         );
         assert_eq!(
             refusal(&[("ssl.keystore.location", "/k")], true),
-            "These security configs can be dynamically updated only per-listener using the listener prefix: \
-             [ssl.keystore.location]"
+            "These security configs can be dynamically updated only per-listener using the \
+             listener prefix: [ssl.keystore.location]"
         );
         assert_eq!(
             refusal(&[("log.retention.ms", "soon")], false),
@@ -366,25 +412,30 @@ pub(super) mod tests {
         );
         assert_eq!(
             refusal(&[("cordoned.log.dirs", "*")], false),
-            "Cannot update these configs at default cluster level, broker id must be specified: [cordoned.log.dirs]"
+            "Cannot update these configs at default cluster level, broker id must be specified: \
+             [cordoned.log.dirs]"
         );
         assert_eq!(
             refusal(&[("num.io.threads", "17")], false),
-            "Invalid value org.apache.kafka.common.config.ConfigException: Dynamic thread count update validation failed for \
-             num.io.threads=17, value should not be greater than double the current value 8 for configuration Invalid \
-             dynamic configuration"
+            "Invalid value org.apache.kafka.common.config.ConfigException: Dynamic thread count \
+             update validation failed for num.io.threads=17, value should not be greater than \
+             double the current value 8 for configuration Invalid dynamic configuration"
         );
-        assert!(refusal(&[("cordoned.log.dirs", "/nowhere")], true).contains("Missing entry: /nowhere"));
+        assert!(
+            refusal(&[("cordoned.log.dirs", "/nowhere")], true).contains("Missing entry: /nowhere")
+        );
         assert!(
             refusal(&[("log.retention.ms", "0")], false)
                 .starts_with("requirement failed: log.retention.ms must be")
         );
         assert_eq!(
             refusal(&[("principal.builder.class", "a.B")], true),
-            "Invalid value a.B for configuration principal.builder.class: Class a.B could not be found."
+            "Invalid value a.B for configuration principal.builder.class: Class a.B could not be \
+             found."
         );
         assert!(
-            refusal(&[("listeners", "PLAINTEXT://:1")], true).contains("cannot change listeners at runtime")
+            refusal(&[("listeners", "PLAINTEXT://:1")], true)
+                .contains("cannot change listeners at runtime")
         );
     }
 
@@ -415,7 +466,8 @@ pub(super) mod tests {
             (
                 "log.local.retention.ms",
                 "-1",
-                "for configuration log.local.retention.ms: Value must not be -1 as log.retention.ms value is set as 604800000.",
+                "for configuration log.local.retention.ms: Value must not be -1 as \
+                 log.retention.ms value is set as 604800000.",
             ),
             ("max.connections", "0", "Invalid max.connections 0"),
             (
@@ -437,17 +489,25 @@ pub(super) mod tests {
             let message = refusal(&[(key, value)], false);
             assert!(message.contains(expected), "{message}");
         }
-        let jmx = BTreeMap::from([("metric.reporters", "org.apache.kafka.common.metrics.JmxReporter")]);
+        let jmx = BTreeMap::from([(
+            "metric.reporters",
+            "org.apache.kafka.common.metrics.JmxReporter",
+        )]);
         validate_broker(&jmx, false, &effective(&[])).expect("the default");
     }
 
     #[test]
     fn the_remote_copy_lag_must_not_exceed_the_local_retention() {
         let too_late = refusal(&[("log.remote.copy.lag.ms", "604800001")], false);
-        assert!(too_late.contains("must not exceed log.local.retention.ms (effective value: 604800000)"));
+        assert!(
+            too_late
+                .contains("must not exceed log.local.retention.ms (effective value: 604800000)")
+        );
         let lag = ("log.remote.copy.lag.bytes", "10");
         let too_large = refusal(&[lag, ("log.local.retention.bytes", "9")], false);
-        assert!(too_large.contains("must not exceed log.local.retention.bytes (effective value: 9)"));
+        assert!(
+            too_large.contains("must not exceed log.local.retention.bytes (effective value: 9)")
+        );
         for retention in ["-2", "-1", "10"] {
             let own = BTreeMap::from([lag, ("log.local.retention.bytes", retention)]);
             validate_broker(&own, false, &effective(&[])).expect(retention);

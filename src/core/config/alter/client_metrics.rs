@@ -27,7 +27,8 @@ pub fn validate_client_metrics(name: &str, own: &BTreeMap<&str, &str>) -> Result
         match (*key, parse_value(def, text)?) {
             ("interval.ms", Value::Int(interval_ms)) if !INTERVAL_MS.contains(&interval_ms) => {
                 return Err(ConfigError::bad_request(format!(
-                    "Invalid value {interval_ms} for interval.ms, interval must be between 100 and 3600000 (1 hour)"
+                    "Invalid value {interval_ms} for interval.ms, interval must be between 100 \
+                     and 3600000 (1 hour)"
                 )));
             }
             ("match", _) => split_list(text)
@@ -50,13 +51,15 @@ const PROPERTIES: &[&str] = &[
     "client_source_port",
 ];
 
-/// Limits the work that a telemetry request can cause, because it may have to compile the patterns of all subscriptions.
+/// Limits the work that a telemetry request can cause, because it may have to compile the patterns
+/// of all subscriptions.
 const PATTERN_LIMITS: Limits = Limits {
     program_bytes: 128 << 10,
     backtracks: 10_000,
 };
 
-/// Compiles the pattern of a `match` entry; it has to match the whole value. `None` if it is invalid or too large.
+/// Compiles the pattern of a `match` entry; it has to match the whole value. `None` if it is
+/// invalid or too large.
 pub fn pattern_of(text: &str) -> Option<JavaPattern> {
     JavaPattern::whole(text.trim(), PATTERN_LIMITS).ok()
 }
@@ -91,7 +94,11 @@ mod tests {
     #[test]
     fn subscriptions() {
         check(&[("metrics", "org.apache.kafka.,*"), ("interval.ms", "100")]).expect("good");
-        check(&[("match", "client_id=app-.*,client_software_name=apache-kafka-java")]).expect("good");
+        check(&[(
+            "match",
+            "client_id=app-.*,client_software_name=apache-kafka-java",
+        )])
+        .expect("good");
         check(&[("match", r"client_id=(?!test)[\w-.]+")]).expect("Java syntax");
         let refusal = check(&[("interval.ms", "99")]).expect_err("a refusal");
         assert_eq!(refusal.code, ErrorCode::InvalidRequest);

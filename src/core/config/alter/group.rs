@@ -1,4 +1,5 @@
-//! Validation of group configuration changes. Each value must be within the bounds that the broker configuration sets.
+//! Validation of group configuration changes. Each value must be within the bounds that the broker
+//! configuration sets.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +14,15 @@ use crate::value::parse_value;
 const TAGS_KEY: &str = "streams.rack.aware.assignment.tags";
 
 /// Validates the complete set of values that are set on a group.
-pub fn validate_group(own: &BTreeMap<&str, &str>, effective: &EffectiveConfig) -> Result<(), ConfigError> {
+pub fn validate_group(
+    own: &BTreeMap<&str, &str>,
+    effective: &EffectiveConfig,
+) -> Result<(), ConfigError> {
     for (name, text) in own {
         let Some(def) = defs::find(Scope::Group, name) else {
-            return Err(ConfigError::invalid(format!("Unknown group config name: {name}")));
+            return Err(ConfigError::invalid(format!(
+                "Unknown group config name: {name}"
+            )));
         };
         parse_value(def, text)?;
     }
@@ -27,7 +33,10 @@ pub fn validate_group(own: &BTreeMap<&str, &str>, effective: &EffectiveConfig) -
     if let Some(message) = duplicates {
         return Err(ConfigError::invalid(message));
     }
-    for bound in BOUNDS.iter().filter(|bound| own.contains_key(bound.key.name())) {
+    for bound in BOUNDS
+        .iter()
+        .filter(|bound| own.contains_key(bound.key.name()))
+    {
         bound.check(group.get(bound.key), effective)?;
     }
     if let Some(message) = group_rules::unknown_streams_assignor(own, effective) {
@@ -186,7 +195,11 @@ mod tests {
 
     #[test]
     fn a_dead_letter_queue_is_not_an_internal_topic() {
-        validate_group(&BTreeMap::from([(QUEUE_KEY.name(), "_queue")]), &effective(&[])).expect("valid");
+        validate_group(
+            &BTreeMap::from([(QUEUE_KEY.name(), "_queue")]),
+            &effective(&[]),
+        )
+        .expect("valid");
         assert_eq!(
             refusal(&[(QUEUE_KEY.name(), "__queue")]),
             "errors.deadletterqueue.topic.name: DLQ topic name must not start with '__'"
@@ -200,7 +213,10 @@ mod tests {
             &effective(&[]),
         )
         .expect("within");
-        assert_eq!(refusal(&[("session", "1")]), "Unknown group config name: session");
+        assert_eq!(
+            refusal(&[("session", "1")]),
+            "Unknown group config name: session"
+        );
         assert_eq!(
             refusal(&[("consumer.session.timeout.ms", "44999")]),
             "consumer.session.timeout.ms must be in the range 45000 to 60000 inclusive."
@@ -230,7 +246,11 @@ mod tests {
                 "21",
                 "must be less than or equal to 20",
             ),
-            (TAGS_KEY, "zone, zone", "must not contain duplicate tag keys."),
+            (
+                TAGS_KEY,
+                "zone, zone",
+                "must not contain duplicate tag keys.",
+            ),
             (
                 "streams.assignor.name",
                 "other",

@@ -1,9 +1,9 @@
-//! Validation of configuration changes before they are written to the metadata log, with Kafka's error codes and
-//! messages.
+//! Validation of configuration changes before they are written to the metadata log, with Kafka's
+//! error codes and messages.
 //!
-//! The controller calls [`apply`] and one of the `validate_*` functions. Changes of broker keys are first validated by
-//! the broker that receives the request ([`validate_broker`]), because only that broker knows its own
-//! `server.properties`.
+//! The controller calls [`apply`] and one of the `validate_*` functions. Changes of broker keys are
+//! first validated by the broker that receives the request ([`validate_broker`]), because only that
+//! broker knows its own `server.properties`.
 
 mod broker;
 pub mod client_metrics;
@@ -68,7 +68,11 @@ pub struct Change {
 const VALUE_LENGTH_MAX: usize = i16::MAX as usize;
 
 /// Returns the value of a key after a change, or `None` if the key is no longer set.
-pub fn apply(scope: Scope, current: Option<&str>, change: &Change) -> Result<Option<String>, ConfigError> {
+pub fn apply(
+    scope: Scope,
+    current: Option<&str>,
+    change: &Change,
+) -> Result<Option<String>, ConfigError> {
     let value = change.value.as_deref().unwrap_or_default();
     let after = match change.op {
         Op::Set => Some(value.to_owned()),
@@ -83,10 +87,12 @@ pub fn apply(scope: Scope, current: Option<&str>, change: &Change) -> Result<Opt
         Op::Append | Op::Subtract => Some(edit_list(scope, current, change, value)),
     };
     match after {
-        Some(text) if text.encode_utf16().count() > VALUE_LENGTH_MAX => Err(ConfigError::invalid(format!(
-            "The configuration value cannot be added because it exceeds the maximum value size of {VALUE_LENGTH_MAX} \
-             bytes."
-        ))),
+        Some(text) if text.encode_utf16().count() > VALUE_LENGTH_MAX => {
+            Err(ConfigError::invalid(format!(
+                "The configuration value cannot be added because it exceeds the maximum value \
+                 size of {VALUE_LENGTH_MAX} bytes."
+            )))
+        }
         after => Ok(after),
     }
 }
@@ -108,7 +114,8 @@ fn edit_list(scope: Scope, current: Option<&str>, change: &Change, value: &str) 
         let mut seen: HashSet<&str> = items.iter().copied().collect();
         items.extend(value.split(',').filter(|item| seen.insert(item)));
     } else {
-        // Number of occurrences to remove, by item: an item that `value` contains twice is removed twice.
+        // Number of occurrences to remove, by item: an item that `value` contains twice is removed
+        // twice.
         let mut removals: HashMap<&str, usize> = HashMap::new();
         for item in value.split(',') {
             *removals.entry(item).or_default() += 1;
@@ -154,9 +161,18 @@ mod tests {
             topic(Some("compact,delete"), Op::Subtract, "delete,other").as_deref(),
             Some("compact")
         );
-        assert_eq!(topic(Some("delete"), Op::Subtract, "delete").as_deref(), Some(""));
-        assert_eq!(topic(Some("a,b,a"), Op::Subtract, "a").as_deref(), Some("b,a"));
-        assert_eq!(topic(Some("a"), Op::Append, "b,b,a,c").as_deref(), Some("a,b,c"));
+        assert_eq!(
+            topic(Some("delete"), Op::Subtract, "delete").as_deref(),
+            Some("")
+        );
+        assert_eq!(
+            topic(Some("a,b,a"), Op::Subtract, "a").as_deref(),
+            Some("b,a")
+        );
+        assert_eq!(
+            topic(Some("a"), Op::Append, "b,b,a,c").as_deref(),
+            Some("a,b,c")
+        );
         assert_eq!(topic(Some("x"), Op::Set, "y").as_deref(), Some("y"));
         assert_eq!(topic(Some("x"), Op::Delete, ""), None);
     }

@@ -10,7 +10,8 @@ use crate::settings::Settings;
 use crate::tiered::{SAME_AS_TOTAL_RETENTION, TierLimits};
 use crate::value::parse_value;
 
-/// Validates the complete set of values that are set on a topic. `before` contains the current values.
+/// Validates the complete set of values that are set on a topic. `before` contains the current
+/// values.
 pub fn validate_topic(
     own: &BTreeMap<&str, &str>,
     before: &BTreeMap<&str, &str>,
@@ -18,7 +19,9 @@ pub fn validate_topic(
 ) -> Result<(), ConfigError> {
     for (name, text) in own {
         let Some(def) = defs::find(Scope::Topic, name) else {
-            return Err(ConfigError::invalid(format!("Unknown topic config name: {name}")));
+            return Err(ConfigError::invalid(format!(
+                "Unknown topic config name: {name}"
+            )));
         };
         parse_value(def, text)?;
     }
@@ -29,7 +32,8 @@ pub fn validate_topic(
     );
     if least_ms > most_ms {
         return Err(ConfigError::invalid(format!(
-            "conflict topic config setting min.compaction.lag.ms ({least_ms}) > max.compaction.lag.ms ({most_ms})"
+            "conflict topic config setting min.compaction.lag.ms ({least_ms}) > \
+             max.compaction.lag.ms ({most_ms})"
         )));
     }
     validate_tiering(&topic, before, effective)
@@ -46,15 +50,17 @@ fn validate_tiering(
     let is_tiered = topic.get(keys::topic::REMOTE_STORAGE_ENABLE);
     if is_tiered && !effective.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE) {
         return Err(ConfigError::invalid(
-            "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage. \
-             Set ottla.tiered.url on the brokers, and remote.log.storage.system.enable=true on dedicated controllers.",
+            "Tiered Storage functionality is disabled in the broker. Topic cannot be configured \
+             with remote log storage. Set ottla.tiered.url on the brokers, and \
+             remote.log.storage.system.enable=true on dedicated controllers.",
         ));
     }
     if was_tiered && !is_tiered && !topic.get(keys::topic::REMOTE_LOG_DELETE_ON_DISABLE) {
         return Err(ConfigError::invalid(
-            "It is invalid to disable remote storage without deleting remote data. If you want to keep the remote data \
-             and turn to read only, please set `remote.storage.enable=true,remote.log.copy.disable=true`. If you want to \
-             disable remote storage and delete all remote data, please set \
+            "It is invalid to disable remote storage without deleting remote data. If you want to \
+             keep the remote data and turn to read only, please set \
+             `remote.storage.enable=true,remote.log.copy.disable=true`. If you want to disable \
+             remote storage and delete all remote data, please set \
              `remote.storage.enable=false,remote.log.delete.on.disable=true`.",
         ));
     }
@@ -71,7 +77,8 @@ fn tiering_conflict(topic: &impl Settings<keys::Topic>) -> Option<String> {
         .iter()
         .any(|policy| policy != "delete")
     {
-        let why = "Remote log storage only supports topics with cleanup.policy=delete or cleanup.policy being an empty list.";
+        let why = "Remote log storage only supports topics with cleanup.policy=delete or \
+                   cleanup.policy being an empty list.";
         return Some(why.to_owned());
     }
     let limits = [
@@ -80,24 +87,44 @@ fn tiering_conflict(topic: &impl Settings<keys::Topic>) -> Option<String> {
             TierLimits::of_size(topic),
             keys::topic::LOCAL_RETENTION_BYTES,
         ),
-        ("ms", TierLimits::of_time(topic), keys::topic::LOCAL_RETENTION_MS),
+        (
+            "ms",
+            TierLimits::of_time(topic),
+            keys::topic::LOCAL_RETENTION_MS,
+        ),
     ];
     limits.into_iter().find_map(|(unit, limits, key)| {
-        let TierLimits { retention, local_retention: local, copy_lag } = limits;
-        let invalid = |why: String| Some(format!("Invalid value {local} for configuration {key}: {why}"));
+        let TierLimits {
+            retention,
+            local_retention: local,
+            copy_lag,
+        } = limits;
+        let invalid = |why: String| {
+            Some(format!(
+                "Invalid value {local} for configuration {key}: {why}"
+            ))
+        };
         let is_own = topic.get(key) != SAME_AS_TOTAL_RETENTION && local != retention;
         if is_own && local < 0 {
-            invalid(format!("Value must not be -1 as retention.{unit} value is set as {retention}."))
+            invalid(format!(
+                "Value must not be -1 as retention.{unit} value is set as {retention}."
+            ))
         } else if (0..local).contains(&retention) {
-            invalid(format!("Value must not be more than retention.{unit} property value: {retention}"))
+            invalid(format!(
+                "Value must not be more than retention.{unit} property value: {retention}"
+            ))
         } else if is_own && topic.get(keys::topic::REMOTE_LOG_COPY_DISABLE) {
             Some(format!(
-                "When `remote.log.copy.disable` is set to true, the `{key}` and `retention.{unit}` must be set to the identical value \
-                 because there will be no more logs copied to the remote storage."
+                "When `remote.log.copy.disable` is set to true, the `{key}` and \
+                 `retention.{unit}` must be set to the identical value because there will be no \
+                 more logs copied to the remote storage."
             ))
         } else {
             (0..copy_lag).contains(&local).then(|| {
-                format!("Invalid value {copy_lag} for configuration remote.copy.lag.{unit}: Value must not exceed {key} (effective value: {local})")
+                format!(
+                    "Invalid value {copy_lag} for configuration remote.copy.lag.{unit}: Value \
+                     must not exceed {key} (effective value: {local})"
+                )
             })
         }
     })

@@ -7,14 +7,16 @@ use ottla_base::{TopicIdPartition, Uuid};
 
 use super::PREFIX;
 
-/// A config whose name is its content, because Apache Kafka's brokers hide the values of unknown configs.
+/// A config whose name is its content, because Apache Kafka's brokers hide the values of unknown
+/// configs.
 ///
 /// The `Owns…` directives are configs of one broker. All others are cluster-wide defaults.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Directive {
     /// `paused`: no move starts.
     Paused,
-    /// `unconfirmed`: Apache Kafka's controller may have stored requests without authorization, so no broker executes any.
+    /// `unconfirmed`: Apache Kafka's controller may have stored requests without authorization, so
+    /// no broker executes any.
     Unconfirmed,
     /// `rebalance`: even out replicas and leaders.
     Balance,
@@ -26,33 +28,41 @@ pub enum Directive {
     Drain(i32),
     /// `drain.<broker>.<path in hexadecimal>`: move all replicas out of this log directory.
     DrainDir(i32, String),
-    /// `decommissioned.<broker>`: the controller has unregistered this drained broker. The value lists the ids of its log
-    /// directories. If the broker returns with one of them, the controller sets [`Self::Drain`] again.
+    /// `decommissioned.<broker>`: the controller has unregistered this drained broker. The value
+    /// lists the ids of its log directories. If the broker returns with one of them, the controller
+    /// sets [`Self::Drain`] again.
     Decommissioned(i32),
-    /// `relax.racks.<broker>`: the replicas that leave this broker may share a rack with other replicas.
+    /// `relax.racks.<broker>`: the replicas that leave this broker may share a rack with other
+    /// replicas.
     RelaxRacks(i32),
     /// `replicas.<topic id>.<factor>`: change the replication factor.
     Replicas(Uuid, usize),
     /// `limit.<bytes per second>`: replaces the configured rate until all requests are complete.
     Limit(u64),
-    /// `maintenance.<node>`: the node may be stopped. The value is a [`Maintenance`](super::Maintenance).
+    /// `maintenance.<node>`: the node may be stopped. The value is a
+    /// [`Maintenance`](super::Maintenance).
     Maintenance(i32),
     /// `move.<topic id>.<partition>.<target>.<throttled leaders>.<throttled followers>`
     Move(MoveDirective),
-    /// `dir.move.<topic id>.<partition>.<broker>`: the balancer has started this move between log directories.
+    /// `dir.move.<topic id>.<partition>.<broker>`: the balancer has started this move between log
+    /// directories.
     DirMove(TopicIdPartition, i32),
-    /// `owns.<name of a rate>.<bytes per second>`: the balancer has set this throttle rate, if it still has this value.
+    /// `owns.<name of a rate>.<bytes per second>`: the balancer has set this throttle rate, if it
+    /// still has this value.
     OwnsRate(String, u64),
-    /// `owns.cordon.<path in hexadecimal>`: the balancer has added this path, or `*`, to `cordoned.log.dirs`.
+    /// `owns.cordon.<path in hexadecimal>`: the balancer has added this path, or `*`, to
+    /// `cordoned.log.dirs`.
     OwnsCordon(String),
 }
 
-/// A reassignment that the balancer owns while it has this target. In the name, `-` separates broker ids.
+/// A reassignment that the balancer owns while it has this target. In the name, `-` separates
+/// broker ids.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MoveDirective {
     pub partition: TopicIdPartition,
     pub target: Vec<i32>,
-    /// Brokers that the balancer has added for this partition to `leader.replication.throttled.replicas`.
+    /// Brokers that the balancer has added for this partition to
+    /// `leader.replication.throttled.replicas`.
     pub throttled_leaders: Vec<i32>,
     /// The same for `follower.replication.throttled.replicas`.
     pub throttled_followers: Vec<i32>,
@@ -62,8 +72,8 @@ impl Directive {
     /// Value of all directives except [`Self::Maintenance`] and [`Self::Decommissioned`].
     pub const VALUE: &str = "true";
 
-    /// Parses the full name of a config. Only the spelling that `to_string` returns is a directive, so that it can be deleted by
-    /// that name.
+    /// Parses the full name of a config. Only the spelling that `to_string` returns is a directive,
+    /// so that it can be deleted by that name.
     pub fn parse(name: &str) -> Option<Self> {
         let words: Vec<&str> = name.strip_prefix(PREFIX)?.split('.').collect();
         let directive = match words[..] {
@@ -88,7 +98,9 @@ impl Directive {
                 throttled_leaders: ids(leaders)?,
                 throttled_followers: ids(followers)?,
             }),
-            ["dir", "move", topic, index, broker] => Self::DirMove(partition(topic, index)?, id(broker)?),
+            ["dir", "move", topic, index, broker] => {
+                Self::DirMove(partition(topic, index)?, id(broker)?)
+            }
             ["owns", "cordon", path] => Self::OwnsCordon(from_hex(path)?),
             ["owns", ref key @ .., "rate" | "second", rate] => {
                 let key = words.get(1..key.len() + 2)?.join(".");
@@ -102,7 +114,8 @@ impl Directive {
 
 impl fmt::Display for Directive {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let partition = |of: &TopicIdPartition| format!("{}.{}", uuid_to_string(of.topic_id), of.partition);
+        let partition =
+            |of: &TopicIdPartition| format!("{}.{}", uuid_to_string(of.topic_id), of.partition);
         let ids = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join("-");
         f.write_str(PREFIX)?;
         match self {
@@ -115,7 +128,9 @@ impl fmt::Display for Directive {
             Self::DrainDir(broker, path) => write!(f, "drain.{broker}.{}", to_hex(path)),
             Self::Decommissioned(broker) => write!(f, "decommissioned.{broker}"),
             Self::RelaxRacks(broker) => write!(f, "relax.racks.{broker}"),
-            Self::Replicas(topic, factor) => write!(f, "replicas.{}.{factor}", uuid_to_string(*topic)),
+            Self::Replicas(topic, factor) => {
+                write!(f, "replicas.{}.{factor}", uuid_to_string(*topic))
+            }
             Self::Limit(rate) => write!(f, "limit.{rate}"),
             Self::Maintenance(node) => write!(f, "maintenance.{node}"),
             Self::Move(directive) => write!(
@@ -158,7 +173,9 @@ fn to_hex(text: &str) -> String {
 fn from_hex(hex: &str) -> Option<String> {
     let byte = |at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
     let bytes = (0..hex.len()).step_by(2).map(byte).collect::<Option<_>>()?;
-    String::from_utf8(bytes).ok().filter(|text| !text.is_empty())
+    String::from_utf8(bytes)
+        .ok()
+        .filter(|text| !text.is_empty())
 }
 
 #[cfg(test)]

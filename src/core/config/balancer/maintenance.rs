@@ -9,7 +9,8 @@ const ALLOW_UNAVAILABLE: &str = ",allow-unavailable";
 pub struct Maintenance {
     /// Milliseconds since the epoch.
     pub expiry_ms: i64,
-    /// Accepts the interruption of partitions, and of a quorum, that have too few members to survive any restart.
+    /// Accepts the interruption of partitions, and of a quorum, that have too few members to
+    /// survive any restart.
     pub allows_unavailable: bool,
 }
 

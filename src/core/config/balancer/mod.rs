@@ -1,8 +1,8 @@
-//! Settings and state of the balancer. Both are dynamic broker configs with the prefix [`PREFIX`], which Apache Kafka stores
-//! without knowing them (decision 30).
+//! Settings and state of the balancer. Both are dynamic broker configs with the prefix [`PREFIX`],
+//! which Apache Kafka stores without knowing them (decision 30).
 //!
-//! Tools that manage configs must not touch them. DescribeConfigs therefore lists them only on request, and only
-//! IncrementalAlterConfigs changes them (decision 42).
+//! Tools that manage configs must not touch them. DescribeConfigs therefore lists them only on
+//! request, and only IncrementalAlterConfigs changes them (decision 42).
 
 mod directives;
 mod maintenance;
@@ -22,7 +22,8 @@ pub fn is_key(name: &str) -> bool {
     name.starts_with(PREFIX)
 }
 
-/// Returns whether the cluster-wide default with this name influences which moves start or are cancelled. See [`Directive::Unconfirmed`].
+/// Returns whether the cluster-wide default with this name influences which moves start or are
+/// cancelled. See [`Directive::Unconfirmed`].
 pub fn needs_confirmation(name: &str) -> bool {
     let directive = Directive::parse(name);
     is_key(name)

@@ -46,17 +46,21 @@ impl Automation {
 pub struct BalancerSettings {
     /// `auto`
     pub auto: BTreeSet<Automation>,
-    /// `repair.delay.ms`: how long a broker or log directory is offline before its replicas are replaced.
+    /// `repair.delay.ms`: how long a broker or log directory is offline before its replicas are
+    /// replaced.
     pub repair_delay_ms: u64,
-    /// `disk.max.percent`: usage at which a log directory sheds replicas. The other disk thresholds follow it.
+    /// `disk.max.percent`: usage at which a log directory sheds replicas. The other disk thresholds
+    /// follow it.
     pub disk_max_percent: u64,
     /// `rate`: bytes per second of all moves, for each broker and direction.
     pub rate: u64,
     /// `tolerance.percent`: deviation from the mean at which balancing stops.
     pub tolerance_percent: u64,
-    /// `cooldown.ms`: minimum time before the automation copies a partition again only to even out the load.
+    /// `cooldown.ms`: minimum time before the automation copies a partition again only to even out
+    /// the load.
     pub cooldown_ms: u64,
-    /// `exclude.topics`: a Java regular expression. These topics move only for repairs, full disks and drains.
+    /// `exclude.topics`: a Java regular expression. These topics move only for repairs, full disks
+    /// and drains.
     pub exclude_topics: String,
 }
 
@@ -75,7 +79,8 @@ impl Default for BalancerSettings {
 }
 
 impl BalancerSettings {
-    /// Reads the settings from configs. Ignores other configs and invalid values, which Apache Kafka's controller accepts.
+    /// Reads the settings from configs. Ignores other configs and invalid values, which Apache
+    /// Kafka's controller accepts.
     pub fn from_configs<'a>(configs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
         let mut settings = Self::default();
         for (name, value) in configs {
@@ -88,8 +93,18 @@ impl BalancerSettings {
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
         const POSITIVE: RangeInclusive<u64> = 1..=1 << 50;
         let number = |range: RangeInclusive<u64>| {
-            let number = value.trim().parse().ok().filter(|number| range.contains(number));
-            number.ok_or_else(|| format!("expected a number from {} to {}", range.start(), range.end()))
+            let number = value
+                .trim()
+                .parse()
+                .ok()
+                .filter(|number| range.contains(number));
+            number.ok_or_else(|| {
+                format!(
+                    "expected a number from {} to {}",
+                    range.start(),
+                    range.end()
+                )
+            })
         };
         match name.strip_prefix(PREFIX).unwrap_or_default() {
             "auto" => self.auto = automations(value)?,
@@ -107,7 +122,10 @@ impl BalancerSettings {
 
 fn automations(list: &str) -> Result<BTreeSet<Automation>, String> {
     let find = |name| Automation::ALL.into_iter().find(|kind| kind.name() == name);
-    let names = list.split(',').map(str::trim).filter(|name| !name.is_empty());
+    let names = list
+        .split(',')
+        .map(str::trim)
+        .filter(|name| !name.is_empty());
     let kinds: Option<_> = names.map(find).collect();
     kinds.ok_or_else(|| {
         format!(

@@ -5,7 +5,8 @@ use ottla_pattern::{JavaPattern, Limits};
 use super::{BalancerSettings, Directive, Maintenance};
 use crate::error::ConfigError;
 
-/// Validates a value that a request sets for one broker or for the cluster-wide default. The error is INVALID_CONFIG.
+/// Validates a value that a request sets for one broker or for the cluster-wide default. The error
+/// is INVALID_CONFIG.
 ///
 /// Stored values are never validated, because Apache Kafka's controller accepts any.
 pub fn validate(name: &str, value: &str, is_per_broker: bool) -> Result<(), ConfigError> {
@@ -57,7 +58,12 @@ mod tests {
             ("maintenance.4", "17", false, ""),
             ("maintenance.4", "17,allow-unavailable", false, ""),
             ("owns.cordon.2a", "true", true, ""),
-            ("owns.cordon.2a", "true", false, "only be set for a single broker"),
+            (
+                "owns.cordon.2a",
+                "true",
+                false,
+                "only be set for a single broker",
+            ),
             ("drain.4", "true", true, "only be set as the default"),
             ("rate", "5", true, "only be set as the default"),
             ("paused", "false", false, "delete the key"),

@@ -33,7 +33,8 @@ config_defs! { GROUP_COORDINATORS for Broker:
         "Maximum number of members of a consumer group.";
     GROUP_CONSUMER_MIGRATION_POLICY "group.consumer.migration.policy" String = "bidirectional",
         OneOfIgnoringCase(&["BIDIRECTIONAL", "DISABLED", "DOWNGRADE", "UPGRADE"]), Medium ReadOnly Used,
-        "Conversions between the classic and the consumer protocol that are allowed while a group has members.";
+        "Conversions between the classic and the consumer protocol that are allowed while a group \
+         has members.";
     GROUP_CONSUMER_MIN_ASSIGNMENT_INTERVAL_MS
         "group.consumer.min.assignment.interval.ms" Int = "0", AtLeast(0), Medium ReadOnly Used,
         "Minimum value of `consumer.assignment.interval.ms` for a group.";
@@ -49,7 +50,8 @@ config_defs! { GROUP_COORDINATORS for Broker:
         "Time without a heartbeat after which a member of a consumer group is removed.";
     GROUP_COORDINATOR_APPEND_LINGER_MS
         "group.coordinator.append.linger.ms" Int = "-1", AtLeast(-1), Medium ReadOnly NotApplicable,
-        "How long the group coordinator collects records before it writes them; -1 adapts to the load.";
+        "How long the group coordinator collects records before it writes them; -1 adapts to the \
+         load.";
     GROUP_COORDINATOR_BACKGROUND_THREADS "group.coordinator.background.threads" Int = "2", AtLeast(1), High ReadOnly Used,
         "Maximum number of threads that resolve the regular expressions of consumer groups.";
     GROUP_COORDINATOR_CACHED_BUFFER_MAX_BYTES "group.coordinator.cached.buffer.max.bytes" Int = "1048588",
@@ -129,7 +131,8 @@ config_defs! { GROUP_COORDINATORS for Broker:
          `__share_group_state`.";
     GROUP_SHARE_RECORD_LOCK_DURATION_MS
         "group.share.record.lock.duration.ms" Int = "30000", Between(1000, 3_600_000), Medium ReadOnly Used,
-        "Acquisition lock timeout: how long a consumer can hold a record before it is delivered again.";
+        "Acquisition lock timeout: how long a consumer can hold a record before it is delivered \
+         again.";
     GROUP_SHARE_SESSION_TIMEOUT_MS "group.share.session.timeout.ms" Int = "45000", AtLeast(1), Medium ReadOnly Used,
         "Time without a heartbeat after which a member of a share group is removed.";
     GROUP_STREAMS_ACCEPTABLE_RECOVERY_LAG
@@ -196,7 +199,8 @@ config_defs! { GROUP_COORDINATORS for Broker:
     OFFSETS_RETENTION_CHECK_INTERVAL_MS "offsets.retention.check.interval.ms" Long = "600000", AtLeast(1), High ReadOnly Used,
         "Interval at which offsets are checked for expiry.";
     OFFSETS_RETENTION_MINUTES "offsets.retention.minutes" Int = "10080", AtLeast(1), High ReadOnly Used,
-        "How long committed offsets are kept after the group becomes empty or no longer subscribes to the topic.";
+        "How long committed offsets are kept after the group becomes empty or no longer subscribes \
+         to the topic.";
     OFFSETS_TOPIC_COMPRESSION_CODEC "offsets.topic.compression.codec" Int = "0", Any, High ReadOnly Used,
         "Codec number in which `__consumer_offsets` is written; 0 means none.";
     OFFSETS_TOPIC_NUM_PARTITIONS "offsets.topic.num.partitions" Int = "50", AtLeast(1), High ReadOnly Used,
@@ -207,13 +211,15 @@ config_defs! { GROUP_COORDINATORS for Broker:
         "Segment size of `__consumer_offsets`.";
     SHARE_COORDINATOR_APPEND_LINGER_MS
         "share.coordinator.append.linger.ms" Int = "-1", AtLeast(-1), Medium ReadOnly NotApplicable,
-        "How long the share coordinator collects records before it writes them; -1 adapts to the load.";
+        "How long the share coordinator collects records before it writes them; -1 adapts to the \
+         load.";
     SHARE_COORDINATOR_CACHED_BUFFER_MAX_BYTES "share.coordinator.cached.buffer.max.bytes" Int = "1048588",
         AtLeast(524_288), Medium ClusterWide NotApplicable,
         "Maximum size of the write buffer that the share coordinator keeps for reuse.";
     SHARE_COORDINATOR_COLD_PARTITION_SNAPSHOT_INTERVAL_MS "share.coordinator.cold.partition.snapshot.interval.ms" Int = "300000",
         AtLeast(1), Low ReadOnly Used internal,
-        "Interval at which the state of an inactive share partition is written as a snapshot again.";
+        "Interval at which the state of an inactive share partition is written as a snapshot \
+         again.";
     SHARE_COORDINATOR_LOAD_BUFFER_SIZE "share.coordinator.load.buffer.size" Int = "5242880", AtLeast(1), High ReadOnly Used,
         "Buffer in bytes with which `__share_group_state` is read at load.";
     SHARE_COORDINATOR_SNAPSHOT_UPDATE_RECORDS_PER_SNAPSHOT "share.coordinator.snapshot.update.records.per.snapshot" Int = "500",
@@ -242,5 +248,6 @@ config_defs! { GROUP_COORDINATORS for Broker:
         "Timeout for the replication of share group state.";
     SHARE_FETCH_PURGATORY_PURGE_INTERVAL_REQUESTS
         "share.fetch.purgatory.purge.interval.requests" Int = "1000", Any, Medium ReadOnly NotApplicable,
-        "How many finished share fetches Kafka keeps before it purges them; Ottla has no purgatory.";
+        "How many finished share fetches Kafka keeps before it purges them; Ottla has no \
+         purgatory.";
 }

@@ -66,7 +66,8 @@ config_defs! { KRAFT for Broker:
     METADATA_LOG_SEGMENT_MS "metadata.log.segment.ms" Long = "604800000", Any, High ReadOnly Used,
         "Age at which the metadata log rolls to a new segment.";
     METADATA_MAX_IDLE_INTERVAL_MS "metadata.max.idle.interval.ms" Int = "500", AtLeast(0), Low ReadOnly Used,
-        "Interval at which the active controller appends no-op records when it is idle; 0 disables them.";
+        "Interval at which the active controller appends no-op records when it is idle; 0 disables \
+         them.";
     METADATA_MAX_RETENTION_BYTES "metadata.max.retention.bytes" Long = "104857600", Any, High ReadOnly Used,
         "Total size of metadata segments and snapshots above which the oldest are deleted.";
     METADATA_MAX_RETENTION_MS "metadata.max.retention.ms" Long = "604800000", Any, High ReadOnly Used,
@@ -76,7 +77,8 @@ config_defs! { KRAFT for Broker:
     PROCESS_ROLES "process.roles" List = required, SomeOf(&["broker", "controller"]), High ReadOnly Used,
         "Roles of this node: `broker`, `controller` or both.";
     SASL_MECHANISM_CONTROLLER_PROTOCOL "sasl.mechanism.controller.protocol" String = "GSSAPI", Any, High ReadOnly Used,
-        "SASL mechanism for connections to the controller: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or GSSAPI.";
+        "SASL mechanism for connections to the controller: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, \
+         OAUTHBEARER or GSSAPI.";
     SERVER_MAX_STARTUP_TIME_MS
         "server.max.startup.time.ms" Long = "9223372036854775807", AtLeast(0), Medium ReadOnly Used internal,
         "Maximum startup time; the process exits if it takes longer.";

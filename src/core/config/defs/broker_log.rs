@@ -1,4 +1,5 @@
-//! Broker keys for logs: defaults of topic keys, log directories, flushing, retention and compaction.
+//! Broker keys for logs: defaults of topic keys, log directories, flushing, retention and
+//! compaction.
 //!
 //! A test in [`super`] compares names, types, defaults and ranges with Apache Kafka 4.4.0.
 
@@ -21,7 +22,8 @@ config_defs! { LOG for Broker:
     LOG_CLEANER_BACKOFF_MS "log.cleaner.backoff.ms" Long = "15000", AtLeast(0), Medium ClusterWide Used,
         "How long a cleaner thread sleeps when there is nothing to clean.";
     LOG_CLEANER_DEDUPE_BUFFER_SIZE "log.cleaner.dedupe.buffer.size" Long = "134217728", Any, Medium ClusterWide Used,
-        "Total size of the offset maps of all cleaner threads, in bytes; more than 1 MiB per thread.";
+        "Total size of the offset maps of all cleaner threads, in bytes; more than 1 MiB per \
+         thread.";
     LOG_CLEANER_DELETE_RETENTION_MS "log.cleaner.delete.retention.ms" Long = "86400000", AtLeast(0), Medium ClusterWide Used,
         "Default of the topic configuration `delete.retention.ms`.";
     LOG_CLEANER_ENABLE "log.cleaner.enable" Boolean = "true", Any, Medium ReadOnly Used,
@@ -48,14 +50,15 @@ config_defs! { LOG for Broker:
     LOG_DIR "log.dir" List = "/tmp/kafka-logs", DistinctSome, High ReadOnly Used,
         "Log directory if `log.dirs` is not set.";
     LOG_DIR_FAILURE_TIMEOUT_MS "log.dir.failure.timeout.ms" Long = "30000", AtLeast(1), Low ReadOnly Used,
-        "Time after which a broker stops if it cannot report a failed log directory to the controller.";
+        "Time after which a broker stops if it cannot report a failed log directory to the \
+         controller.";
     LOG_DIRS "log.dirs" List = null, DistinctSome, High ReadOnly Used,
         "Log directories, separated by commas; takes precedence over `log.dir`.";
     LOG_FLUSH_INTERVAL_MESSAGES "log.flush.interval.messages" Long = "9223372036854775807", AtLeast(1), High ClusterWide Used,
         "Default of the topic configuration `flush.messages`.";
     LOG_FLUSH_INTERVAL_MS "log.flush.interval.ms" Long = null, Any, High ClusterWide Used,
-        "Default of the topic configuration `flush.ms`; when not given, `log.flush.scheduler.interval.ms` \
-         counts.";
+        "Default of the topic configuration `flush.ms`; when not given, \
+         `log.flush.scheduler.interval.ms` counts.";
     LOG_FLUSH_OFFSET_CHECKPOINT_INTERVAL_MS
         "log.flush.offset.checkpoint.interval.ms" Int = "60000", AtLeast(0), High ReadOnly Used,
         "Interval at which the recovery points of the logs are checkpointed.";
@@ -88,13 +91,13 @@ config_defs! { LOG for Broker:
         "Default of the topic configuration `retention.ms`, in hours; counts when neither \
          `log.retention.ms` nor `log.retention.minutes` is given.";
     LOG_RETENTION_MINUTES "log.retention.minutes" Int = null, Any, High ReadOnly Used,
-        "Default of the topic configuration `retention.ms`, in minutes; counts when `log.retention.ms` is \
-         not given.";
+        "Default of the topic configuration `retention.ms`, in minutes; counts when \
+         `log.retention.ms` is not given.";
     LOG_RETENTION_MS "log.retention.ms" Long = null, Any, High ClusterWide Used,
         "Default of the topic configuration `retention.ms`; -1 means for ever.";
     LOG_ROLL_HOURS "log.roll.hours" Int = "168", AtLeast(1), High ReadOnly Used,
-        "Default of the topic configuration `segment.ms`, in hours; counts when `log.roll.ms` is not \
-         given.";
+        "Default of the topic configuration `segment.ms`, in hours; counts when `log.roll.ms` is \
+         not given.";
     LOG_ROLL_JITTER_HOURS "log.roll.jitter.hours" Int = "0", AtLeast(0), High ReadOnly Used,
         "Default of the topic configuration `segment.jitter.ms`, in hours; counts when \
          `log.roll.jitter.ms` is not given.";

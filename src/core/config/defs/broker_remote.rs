@@ -72,7 +72,8 @@ config_defs! { REMOTE for Broker:
     REMOTE_LOG_METADATA_MANAGER_CLASS_NAME
         "remote.log.metadata.manager.class.name" String = "org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager",
         NonEmpty, Medium ReadOnly Used,
-        "Java class that stores the metadata of remote segments. Ottla implements only the default.";
+        "Java class that stores the metadata of remote segments. Ottla implements only the \
+         default.";
     REMOTE_LOG_METADATA_MANAGER_CLASS_PATH
         "remote.log.metadata.manager.class.path" String = null, Any, Medium ReadOnly NotApplicable,
         "Class path of `remote.log.metadata.manager.class.name`.";
@@ -81,7 +82,8 @@ config_defs! { REMOTE for Broker:
         "Prefix of the configs for `remote.log.metadata.manager.class.name`.";
     REMOTE_LOG_METADATA_MANAGER_LISTENER_NAME
         "remote.log.metadata.manager.listener.name" String = null, NonEmpty, Medium ReadOnly NotApplicable,
-        "Listener that the remote log metadata manager connects to. Ottla uses the inter-broker listener.";
+        "Listener that the remote log metadata manager connects to. Ottla uses the inter-broker \
+         listener.";
     REMOTE_LOG_READER_MAX_PENDING_TASKS
         "remote.log.reader.max.pending.tasks" Int = "100", AtLeast(1), Medium ReadOnly NotApplicable,
         "Maximum number of queued reads from the remote tier.";
@@ -89,7 +91,8 @@ config_defs! { REMOTE for Broker:
         "Threads that read from the remote tier.";
     REMOTE_LOG_STORAGE_MANAGER_CLASS_NAME
         "remote.log.storage.manager.class.name" String = null, NonEmpty, Medium ReadOnly Used,
-        "Java class that stores remote segments. Ottla implements only `io.aiven.kafka.tieredstorage.RemoteStorageManager`.";
+        "Java class that stores remote segments. Ottla implements only \
+         `io.aiven.kafka.tieredstorage.RemoteStorageManager`.";
     REMOTE_LOG_STORAGE_MANAGER_CLASS_PATH
         "remote.log.storage.manager.class.path" String = null, Any, Medium ReadOnly NotApplicable,
         "Class path of `remote.log.storage.manager.class.name`.";
@@ -97,5 +100,6 @@ config_defs! { REMOTE for Broker:
         "remote.log.storage.manager.impl.prefix" String = "rsm.config.", NonEmpty, Medium ReadOnly Used,
         "Prefix of the configs for `remote.log.storage.manager.class.name`.";
     REMOTE_LOG_STORAGE_SYSTEM_ENABLE "remote.log.storage.system.enable" Boolean = "false", Any, Medium ReadOnly Used,
-        "Enables tiered storage. Controllers need it, too. `ottla.tiered.url` changes the default to `true`.";
+        "Enables tiered storage. Controllers need it, too. `ottla.tiered.url` changes the default \
+         to `true`.";
 }

@@ -30,7 +30,8 @@ config_defs! { REPLICATION for Broker:
         "Number of fetchers per leader; each has its own connection.";
     PRODUCER_PURGATORY_PURGE_INTERVAL_REQUESTS
         "producer.purgatory.purge.interval.requests" Int = "1000", Any, Medium ReadOnly NotApplicable,
-        "How many finished produce requests Kafka keeps before it purges them; Ottla has no purgatory.";
+        "How many finished produce requests Kafka keeps before it purges them; Ottla has no \
+         purgatory.";
     REPLICA_FETCH_BACKOFF_MS "replica.fetch.backoff.ms" Int = "1000", AtLeast(0), Medium ReadOnly Used,
         "Backoff of a replica fetcher after an error.";
     REPLICA_FETCH_MAX_BYTES "replica.fetch.max.bytes" Int = "1048576", AtLeast(0), Medium ReadOnly Used,
@@ -45,14 +46,17 @@ config_defs! { REPLICATION for Broker:
         "replica.high.watermark.checkpoint.interval.ms" Long = "5000", Any, High ReadOnly Used,
         "Interval at which high watermarks are checkpointed.";
     REPLICA_LAG_TIME_MAX_MS "replica.lag.time.max.ms" Long = "30000", Any, High ReadOnly Used,
-        "Time after which a follower that has not caught up with the leader is removed from the ISR.";
+        "Time after which a follower that has not caught up with the leader is removed from the \
+         ISR.";
     REPLICA_SELECTOR_CLASS "replica.selector.class" String = null, Any, Medium ReadOnly Used,
-        "Selects the replica that a consumer fetches from: Kafka's RackAwareReplicaSelector, or none for the leader.";
+        "Selects the replica that a consumer fetches from: Kafka's RackAwareReplicaSelector, or \
+         none for the leader.";
     REPLICA_SOCKET_RECEIVE_BUFFER_BYTES "replica.socket.receive.buffer.bytes" Int = "65536", Any, High ReadOnly NotApplicable,
         "Receive buffer of replica fetchers. Ottla uses the automatic buffer size of the kernel.";
     REPLICA_SOCKET_TIMEOUT_MS "replica.socket.timeout.ms" Int = "30000", Any, High ReadOnly Used,
         "Timeout of a follower's Fetch request; at least `replica.fetch.wait.max.ms`.";
     UNCLEAN_LEADER_ELECTION_INTERVAL_MS
         "unclean.leader.election.interval.ms" Long = "300000", AtLeast(1), Medium ReadOnly Used internal,
-        "Interval at which the controller checks for partitions that need an unclean leader election.";
+        "Interval at which the controller checks for partitions that need an unclean leader \
+         election.";
 }

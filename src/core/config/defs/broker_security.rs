@@ -6,10 +6,11 @@ use crate::def::config_defs;
 
 config_defs! { SECURITY for Broker:
     AUTHORIZER_CLASS_NAME "authorizer.class.name" String = "", NonNull, Low ReadOnly Used,
-        "Authorizer of the cluster: empty for none, or Kafka's StandardAuthorizer; Ottla refuses any \
-         other class.";
+        "Authorizer of the cluster: empty for none, or Kafka's StandardAuthorizer; Ottla refuses \
+         any other class.";
     CONNECTIONS_MAX_REAUTH_MS "connections.max.reauth.ms" Long = "0", Any, Medium ReadOnly Used,
-        "Maximum lifetime of a SASL session before the client must authenticate again; 0 means no limit.";
+        "Maximum lifetime of a SASL session before the client must authenticate again; 0 means no \
+         limit.";
     DELEGATION_TOKEN_EXPIRY_CHECK_INTERVAL_MS
         "delegation.token.expiry.check.interval.ms" Long = "3600000", AtLeast(1), Low ReadOnly Used,
         "Interval at which delegation tokens are checked for expiry.";
@@ -18,16 +19,18 @@ config_defs! { SECURITY for Broker:
     DELEGATION_TOKEN_MAX_LIFETIME_MS "delegation.token.max.lifetime.ms" Long = "604800000", AtLeast(1), Medium ReadOnly Used,
         "Maximum lifetime of a delegation token, including renewals.";
     DELEGATION_TOKEN_SECRET_KEY "delegation.token.secret.key" Password = null, Any, Medium ReadOnly Used,
-        "Secret that signs delegation tokens; it must be the same on all nodes. Without it, delegation tokens are disabled.";
+        "Secret that signs delegation tokens; it must be the same on all nodes. Without it, \
+         delegation tokens are disabled.";
     PRINCIPAL_BUILDER_CLASS
         "principal.builder.class" Class = "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder",
         Any, Medium PerBroker Accepted,
-        "Java class that builds the principal of a connection. Ottla has Kafka's default and refuses any other class.";
+        "Java class that builds the principal of a connection. Ottla has Kafka's default and \
+         refuses any other class.";
     SASL_CLIENT_CALLBACK_HANDLER_CLASS "sasl.client.callback.handler.class" Class = null, Any, Medium ReadOnly Accepted,
         "Java class for client-side SASL callbacks; Ottla runs no Java plugins.";
     SASL_ENABLED_MECHANISMS "sasl.enabled.mechanisms" List = "GSSAPI", Distinct, Medium PerBroker Used,
-        "SASL mechanisms that clients can use. In the file, a listener prefix sets them for a single listener. Dynamic changes \
-         take effect at the next start.";
+        "SASL mechanisms that clients can use. In the file, a listener prefix sets them for a \
+         single listener. Dynamic changes take effect at the next start.";
     SASL_JAAS_CONFIG "sasl.jaas.config" Password = null, Any, Medium PerBroker Used,
         "Login module and its options for a SASL mechanism, in JAAS syntax. Only \
          `listener.name.<listener>.<mechanism>.sasl.jaas.config` in the file has an effect.";
@@ -39,15 +42,16 @@ config_defs! { SECURITY for Broker:
         "sasl.kerberos.principal.to.local.rules" List = "DEFAULT", Distinct, Medium PerBroker Used,
         "Rules that map Kerberos principals to short names. The first matching rule applies.";
     SASL_KERBEROS_SERVICE_NAME "sasl.kerberos.service.name" String = null, Any, Medium PerBroker Used,
-        "Kerberos service name of the brokers. Clients need it; this node takes its own principal from the login module.";
+        "Kerberos service name of the brokers. Clients need it; this node takes its own principal \
+         from the login module.";
     SASL_KERBEROS_TICKET_RENEW_JITTER "sasl.kerberos.ticket.renew.jitter" Double = "0.05", Any, Medium PerBroker Accepted,
         "Random factor added to the renewal time of a Kerberos ticket.";
     SASL_KERBEROS_TICKET_RENEW_WINDOW_FACTOR
         "sasl.kerberos.ticket.renew.window.factor" Double = "0.8", Any, Medium PerBroker Accepted,
         "Fraction of the lifetime of a Kerberos ticket after which it is renewed.";
     SASL_LOGIN_CALLBACK_HANDLER_CLASS "sasl.login.callback.handler.class" Class = null, Any, Medium ReadOnly Used,
-        "Callback handler for the logins of this node at other nodes. Ottla implements Kafka's own OAuth handlers and refuses \
-         other classes.";
+        "Callback handler for the logins of this node at other nodes. Ottla implements Kafka's own \
+         OAuth handlers and refuses other classes.";
     SASL_LOGIN_CLASS "sasl.login.class" Class = null, Any, Medium ReadOnly Accepted,
         "Java class that logs in for SASL; Ottla runs no Java plugins.";
     SASL_LOGIN_CONNECT_TIMEOUT_MS "sasl.login.connect.timeout.ms" Int = null, Any, Low ReadOnly Used,
@@ -67,11 +71,12 @@ config_defs! { SECURITY for Broker:
     SASL_LOGIN_RETRY_BACKOFF_MS "sasl.login.retry.backoff.ms" Long = "100", Any, Low ReadOnly Accepted,
         "Initial backoff between attempts to connect to the OAuth provider.";
     SASL_MECHANISM_INTER_BROKER_PROTOCOL "sasl.mechanism.inter.broker.protocol" String = "GSSAPI", Any, Medium PerBroker Used,
-        "SASL mechanism for connections between brokers: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or GSSAPI. Dynamic \
-         changes take effect at the next start.";
+        "SASL mechanism for connections between brokers: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, \
+         OAUTHBEARER or GSSAPI. Dynamic changes take effect at the next start.";
     SASL_OAUTHBEARER_ALLOW_UNVERIFIED_AUDIENCE
         "sasl.oauthbearer.allow.unverified.audience" Boolean = "false", Any, Medium ReadOnly Used,
-        "Whether OAuth tokens for any audience are accepted if `sasl.oauthbearer.expected.audience` is not set.";
+        "Whether OAuth tokens for any audience are accepted if \
+         `sasl.oauthbearer.expected.audience` is not set.";
     SASL_OAUTHBEARER_ALLOW_UNVERIFIED_ISSUER
         "sasl.oauthbearer.allow.unverified.issuer" Boolean = "false", Any, Medium ReadOnly Used,
         "Suppresses the startup warning if `sasl.oauthbearer.expected.issuer` is not set.";
@@ -130,12 +135,13 @@ config_defs! { SECURITY for Broker:
     SASL_OAUTHBEARER_JWT_RETRIEVER_CLASS
         "sasl.oauthbearer.jwt.retriever.class" Class = "org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever",
         Any, Medium ReadOnly Used,
-        "Class that obtains OAuth tokens. Ottla implements Kafka's default, client credentials and file retrievers and refuses \
-         other classes.";
+        "Class that obtains OAuth tokens. Ottla implements Kafka's default, client credentials and \
+         file retrievers and refuses other classes.";
     SASL_OAUTHBEARER_JWT_VALIDATOR_CLASS
         "sasl.oauthbearer.jwt.validator.class" Class = "org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator",
         Any, Medium ReadOnly Used,
-        "Class that validates OAuth tokens. Ottla implements Kafka's default and BrokerJwtValidator and refuses other classes.";
+        "Class that validates OAuth tokens. Ottla implements Kafka's default and \
+         BrokerJwtValidator and refuses other classes.";
     SASL_OAUTHBEARER_SCOPE "sasl.oauthbearer.scope" String = null, Any, Medium ReadOnly Used,
         "Scope of the requested OAuth tokens.";
     SASL_OAUTHBEARER_SCOPE_CLAIM_NAME "sasl.oauthbearer.scope.claim.name" String = "scope", Any, Low ReadOnly Used,
@@ -145,8 +151,8 @@ config_defs! { SECURITY for Broker:
     SASL_OAUTHBEARER_TOKEN_ENDPOINT_URL "sasl.oauthbearer.token.endpoint.url" String = null, Any, Medium ReadOnly Used,
         "URL of the token endpoint of the OAuth provider.";
     SASL_SERVER_CALLBACK_HANDLER_CLASS "sasl.server.callback.handler.class" Class = null, Any, Medium ReadOnly Used,
-        "Callback handler that validates OAuth tokens of clients. Ottla implements Kafka's own handlers and refuses other \
-         classes, also for other mechanisms.";
+        "Callback handler that validates OAuth tokens of clients. Ottla implements Kafka's own \
+         handlers and refuses other classes, also for other mechanisms.";
     SASL_SERVER_MAX_RECEIVE_SIZE "sasl.server.max.receive.size" Int = "524288", Any, Medium ReadOnly Used,
         "Maximum size of a SASL message before the client is authenticated.";
     SECURITY_PROVIDERS "security.providers" String = null, Any, Low ReadOnly NotApplicable,
@@ -156,8 +162,8 @@ config_defs! { SECURITY for Broker:
     SSL_ALLOW_SAN_CHANGES "ssl.allow.san.changes" Boolean = "false", Any, Low ReadOnly Used,
         "Allow the subject alternative names to change when a key store is reloaded.";
     SSL_CIPHER_SUITES "ssl.cipher.suites" List = "", Distinct, Medium PerBroker Used,
-        "Enabled TLS cipher suites, by their Java names. Empty enables all that Ottla supports (AES-GCM and ChaCha20 with \
-         forward secrecy).";
+        "Enabled TLS cipher suites, by their Java names. Empty enables all that Ottla supports \
+         (AES-GCM and ChaCha20 with forward secrecy).";
     SSL_CLIENT_AUTH "ssl.client.auth" String = "none", OneOf(&["required", "requested", "none"]), Medium PerBroker Used,
         "Whether client certificates are `required`, `requested`, or not used (`none`).";
     SSL_ENABLED_PROTOCOLS "ssl.enabled.protocols" List = "TLSv1.2,TLSv1.3", Distinct, Medium PerBroker Used,
@@ -165,7 +171,8 @@ config_defs! { SECURITY for Broker:
     SSL_ENDPOINT_IDENTIFICATION_ALGORITHM "ssl.endpoint.identification.algorithm" String = "https", Any, Low PerBroker Used,
         "Host name verification for connections to other nodes: `https`, or empty to disable it.";
     SSL_ENGINE_FACTORY_CLASS "ssl.engine.factory.class" Class = null, Any, Low PerBroker Accepted,
-        "Java class that creates TLS engines. If a listener uses TLS, Ottla refuses any class except the default one of Kafka.";
+        "Java class that creates TLS engines. If a listener uses TLS, Ottla refuses any class \
+         except the default one of Kafka.";
     SSL_KEY_PASSWORD "ssl.key.password" Password = null, Any, Medium PerBroker Used,
         "Password of the private key.";
     SSL_KEYMANAGER_ALGORITHM "ssl.keymanager.algorithm" String = "SunX509", Any, Medium PerBroker NotApplicable,
@@ -185,15 +192,18 @@ config_defs! { SECURITY for Broker:
     SSL_PROTOCOL "ssl.protocol" String = "TLSv1.3", Any, Medium PerBroker Used,
         "Java's TLS context. `ssl.enabled.protocols` sets the enabled versions.";
     SSL_PROVIDER "ssl.provider" String = null, Any, Medium PerBroker NotApplicable,
-        "Java security provider for TLS. If a listener uses TLS, Ottla refuses any provider except SunJSSE.";
+        "Java security provider for TLS. If a listener uses TLS, Ottla refuses any provider except \
+         SunJSSE.";
     SSL_SECURE_RANDOM_IMPLEMENTATION "ssl.secure.random.implementation" String = null, Any, Low PerBroker NotApplicable,
         "Java random number generator for TLS; has no effect in Ottla.";
     SSL_TRUSTMANAGER_ALGORITHM "ssl.trustmanager.algorithm" String = "PKIX", Any, Medium PerBroker NotApplicable,
-        "Java trust manager algorithm. If a listener uses TLS, Ottla refuses any algorithm except those of Java.";
+        "Java trust manager algorithm. If a listener uses TLS, Ottla refuses any algorithm except \
+         those of Java.";
     SSL_TRUSTSTORE_CERTIFICATES "ssl.truststore.certificates" Password = null, Any, Medium PerBroker Used,
         "Trusted certificates in PEM, as text.";
     SSL_TRUSTSTORE_LOCATION "ssl.truststore.location" String = null, Any, Medium PerBroker Used,
-        "File of the trusted certificates. Default: the certificate authorities of the operating system.";
+        "File of the trusted certificates. Default: the certificate authorities of the operating \
+         system.";
     SSL_TRUSTSTORE_PASSWORD "ssl.truststore.password" Password = null, Any, Medium PerBroker Used,
         "Password of the trust store file.";
     SSL_TRUSTSTORE_TYPE "ssl.truststore.type" String = "JKS", Any, Medium PerBroker Used,

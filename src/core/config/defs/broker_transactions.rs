@@ -23,7 +23,8 @@ config_defs! { TRANSACTIONS for Broker:
         "Maximum transaction timeout that a producer can request.";
     TRANSACTION_PARTITION_VERIFICATION_ENABLE
         "transaction.partition.verification.enable" Boolean = "true", Any, Low ClusterWide Used,
-        "Verify that a partition belongs to an ongoing transaction before transactional records are appended.";
+        "Verify that a partition belongs to an ongoing transaction before transactional records \
+         are appended.";
     TRANSACTION_REMOVE_EXPIRED_TRANSACTION_CLEANUP_INTERVAL_MS
         "transaction.remove.expired.transaction.cleanup.interval.ms" Int = "3600000",
         AtLeast(1), Low ReadOnly Used,

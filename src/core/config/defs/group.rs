@@ -9,14 +9,16 @@ config_defs! { GROUP for Group:
         "Minimum interval between two assignments of this consumer group.";
     CONSUMER_ASSIGNOR_OFFLOAD_ENABLE
         "consumer.assignor.offload.enable" Boolean = "true", Any, Medium ClusterWide NotApplicable internal,
-        "Whether Apache Kafka computes the assignments of this consumer group on a background thread.";
+        "Whether Apache Kafka computes the assignments of this consumer group on a background \
+         thread.";
     CONSUMER_HEARTBEAT_INTERVAL_MS "consumer.heartbeat.interval.ms" Int = "5000", AtLeast(1), Medium ClusterWide Used,
         "Heartbeat interval of the members of this consumer group.";
     CONSUMER_SESSION_TIMEOUT_MS "consumer.session.timeout.ms" Int = "45000", AtLeast(1), Medium ClusterWide Used,
         "Time without a heartbeat after which a member of this consumer group is removed.";
     ERRORS_DEADLETTERQUEUE_COPY_RECORD_ENABLE
         "errors.deadletterqueue.copy.record.enable" Boolean = "false", Any, Medium ClusterWide Used,
-        "Whether records in the dead-letter queue contain the key and value of the original record.";
+        "Whether records in the dead-letter queue contain the key and value of the original \
+         record.";
     ERRORS_DEADLETTERQUEUE_TOPIC_NAME "errors.deadletterqueue.topic.name" String = "", Any, Medium ClusterWide Used,
         "Dead-letter queue of this share group: the topic for rejected and undeliverable records.";
     SHARE_ASSIGNMENT_INTERVAL_MS "share.assignment.interval.ms" Int = "1000", AtLeast(0), Medium ClusterWide Used,
@@ -25,8 +27,8 @@ config_defs! { GROUP for Group:
         "share.assignor.offload.enable" Boolean = "true", Any, Medium ClusterWide NotApplicable internal,
         "Whether Apache Kafka computes the assignments of this share group on a background thread.";
     SHARE_AUTO_OFFSET_RESET "share.auto.offset.reset" String = "latest", ShareOffsetReset, Medium ClusterWide Used,
-        "Initial offset of this share group in a partition: `latest`, `earliest`, or `by_duration:` followed by an ISO 8601 \
-         duration.";
+        "Initial offset of this share group in a partition: `latest`, `earliest`, or \
+         `by_duration:` followed by an ISO 8601 duration.";
     SHARE_DELIVERY_COUNT_LIMIT "share.delivery.count.limit" Int = "5", AtLeast(2), Medium ClusterWide Used,
         "Maximum number of delivery attempts for a record of this share group.";
     SHARE_HEARTBEAT_INTERVAL_MS "share.heartbeat.interval.ms" Int = "5000", AtLeast(1), Medium ClusterWide Used,
@@ -37,7 +39,8 @@ config_defs! { GROUP for Group:
     SHARE_PARTITION_MAX_RECORD_LOCKS "share.partition.max.record.locks" Int = "2000", AtLeast(100), Medium ClusterWide Used,
         "Maximum number of acquired records of a share partition of this group.";
     SHARE_RECORD_LOCK_DURATION_MS "share.record.lock.duration.ms" Int = "30000", AtLeast(1000), Medium ClusterWide Used,
-        "Acquisition lock timeout: how long a consumer of this share group can hold a record before it is delivered again.";
+        "Acquisition lock timeout: how long a consumer of this share group can hold a record \
+         before it is delivered again.";
     SHARE_RENEW_ACKNOWLEDGE_ENABLE "share.renew.acknowledge.enable" Boolean = "true", Any, Medium ClusterWide Used,
         "Whether consumers of this share group can renew acquisition locks.";
     SHARE_SESSION_TIMEOUT_MS "share.session.timeout.ms" Int = "45000", AtLeast(1), Medium ClusterWide Used,
@@ -51,7 +54,8 @@ config_defs! { GROUP for Group:
         "Task assignor of this streams group; one of `group.streams.assignors`.";
     STREAMS_ASSIGNOR_OFFLOAD_ENABLE
         "streams.assignor.offload.enable" Boolean = "true", Any, Medium ClusterWide NotApplicable internal,
-        "Whether Apache Kafka computes the assignments of this streams group on a background thread.";
+        "Whether Apache Kafka computes the assignments of this streams group on a background \
+         thread.";
     STREAMS_HEARTBEAT_INTERVAL_MS "streams.heartbeat.interval.ms" Int = "5000", AtLeast(1), Medium ClusterWide Used,
         "Heartbeat interval of the members of this streams group.";
     STREAMS_INITIAL_REBALANCE_DELAY_MS "streams.initial.rebalance.delay.ms" Int = "3000", AtLeast(0), Medium ClusterWide Used,

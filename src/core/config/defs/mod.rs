@@ -1,5 +1,5 @@
-//! Tables of all configuration keys of Apache Kafka 4.4.0, and of the keys that only Ottla has. A test compares the
-//! former with Kafka's own definitions.
+//! Tables of all configuration keys of Apache Kafka 4.4.0, and of the keys that only Ottla has. A
+//! test compares the former with Kafka's own definitions.
 
 pub mod broker_dynamic;
 pub mod broker_group;
@@ -62,12 +62,17 @@ pub fn all(scope: Scope) -> Box<dyn Iterator<Item = &'static ConfigDef>> {
     }
 }
 
-/// Returns the definition of a key. For brokers, this includes keys that can only be set dynamically and Ottla's own
-/// keys.
+/// Returns the definition of a key. For brokers, this includes keys that can only be set
+/// dynamically and Ottla's own keys.
 pub fn find(scope: Scope, name: &str) -> Option<&'static ConfigDef> {
     static INDEX: OnceLock<HashMap<(Scope, &'static str), &'static ConfigDef>> = OnceLock::new();
     let index = INDEX.get_or_init(|| {
-        let scopes = [Scope::Topic, Scope::Broker, Scope::Group, Scope::ClientMetrics];
+        let scopes = [
+            Scope::Topic,
+            Scope::Broker,
+            Scope::Group,
+            Scope::ClientMetrics,
+        ];
         let fixed = scopes
             .into_iter()
             .flat_map(|scope| all(scope).map(move |def| ((scope, def.name), def)));
@@ -124,7 +129,17 @@ mod tests {
     fn the_tables_are_kafkas() {
         let mut seen: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for row in kafka_rows() {
-            let [scope, name, kind, default, valid, importance, internal, mode] = row[..] else {
+            let [
+                scope,
+                name,
+                kind,
+                default,
+                valid,
+                importance,
+                internal,
+                mode,
+            ] = row[..]
+            else {
                 panic!("a row of eight: {row:?}")
             };
             let def = ours(scope).find(|def| def.name == name);
@@ -172,11 +187,17 @@ mod tests {
 
     #[test]
     fn every_default_passes_its_own_check_and_every_key_is_explained() {
-        for scope in [Scope::Topic, Scope::Broker, Scope::Group, Scope::ClientMetrics] {
+        for scope in [
+            Scope::Topic,
+            Scope::Broker,
+            Scope::Group,
+            Scope::ClientMetrics,
+        ] {
             for def in all(scope) {
                 assert!(def.doc.ends_with('.') && def.doc.len() > 15, "{}", def.name);
                 if let Some(text) = def.default.value() {
-                    let value = parse_value(def, text).unwrap_or_else(|e| panic!("{}: {e}", def.name));
+                    let value =
+                        parse_value(def, text).unwrap_or_else(|e| panic!("{}: {e}", def.name));
                     assert_eq!(value.to_text(), text, "{}", def.name);
                 }
                 assert_eq!(find(scope, def.name).map(|d| d.name), Some(def.name));

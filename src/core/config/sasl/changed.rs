@@ -1,7 +1,8 @@
 //! Dynamic settings for TLS and SASL other than the stores. They follow the rules of Apache Kafka:
 //!
 //! - Values without a listener prefix take effect at the next start, and only on broker listeners.
-//! - Values with a listener prefix, including login modules, are stored and described, but never take effect.
+//! - Values with a listener prefix, including login modules, are stored and described, but never
+//!   take effect.
 
 use std::sync::Arc;
 
@@ -16,17 +17,25 @@ use crate::synonyms::store_key;
 use crate::{classes, java_restrictions, keys, peer_connections, tls};
 
 impl EffectiveConfig {
-    /// Returns the startup configuration with the dynamic values that take effect at a start. The error names one that
-    /// Ottla cannot apply. An unusable inter-broker mechanism is ignored, because it does not affect which clients can log in.
+    /// Returns the startup configuration with the dynamic values that take effect at a start. The
+    /// error names one that Ottla cannot apply. An unusable inter-broker mechanism is ignored,
+    /// because it does not affect which clients can log in.
     pub fn of_logins(&self) -> Result<Arc<BrokerConfig>, SettingError> {
         let mechanism = keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL.name();
         validated(self.at_start()).or_else(|first| {
             let retried = validated(self.at_start_without(Some(mechanism)));
-            retried.map_err(|second| if first.key == mechanism { second } else { first })
+            retried.map_err(|second| {
+                if first.key == mechanism {
+                    second
+                } else {
+                    first
+                }
+            })
         })
     }
 
-    /// Returns why [`Self::of_logins`] ignores the dynamic `sasl.mechanism.inter.broker.protocol`, if it does.
+    /// Returns why [`Self::of_logins`] ignores the dynamic `sasl.mechanism.inter.broker.protocol`,
+    /// if it does.
     pub fn ignored_inter_broker_mechanism(&self) -> Option<SettingError> {
         validated(self.at_start())
             .err()
@@ -45,7 +54,10 @@ impl EffectiveConfig {
                 || key == keys::PRINCIPAL_BUILDER_CLASS.name();
             is_security && ignored != Some(key)
         };
-        let values: Vec<_> = self.broker_pairs().filter(|(key, _)| applies(key)).collect();
+        let values: Vec<_> = self
+            .broker_pairs()
+            .filter(|(key, _)| applies(key))
+            .collect();
         if values.is_empty() || !self.node().is_broker {
             return self.node().clone();
         }
@@ -55,22 +67,29 @@ impl EffectiveConfig {
         Arc::new(config)
     }
 
-    /// Returns the dynamic keys for listeners and authorization that differ from the file, but never take effect.
+    /// Returns the dynamic keys for listeners and authorization that differ from the file, but
+    /// never take effect.
     pub fn keys_without_effect(&self) -> Vec<&str> {
         let has_no_effect = |key: &&str| {
             let Some(rest) = key.strip_prefix("listener.name.") else {
                 return [SUPER_USERS, ALLOW_EVERYONE].contains(key);
             };
-            let mut bases = rest.match_indices('.').filter_map(|(dot, _)| rest.get(dot + 1..));
+            let mut bases = rest
+                .match_indices('.')
+                .filter_map(|(dot, _)| rest.get(dot + 1..));
             store_key(key).is_none() && !bases.any(is_cluster_listener_key)
         };
         let pairs = self.cluster_pairs().chain(self.broker_pairs());
         let differing = pairs.filter(|(key, value)| self.node().raw_value(key) != Some(value));
-        differing.map(|(key, _)| key).filter(has_no_effect).collect()
+        differing
+            .map(|(key, _)| key)
+            .filter(has_no_effect)
+            .collect()
     }
 }
 
-/// Checks the security settings if they include dynamic values. Those of the file were checked when it was loaded.
+/// Checks the security settings if they include dynamic values. Those of the file were checked when
+/// it was loaded.
 fn validated(config: Arc<BrokerConfig>) -> Result<Arc<BrokerConfig>, SettingError> {
     if config.without_dynamic.is_none() {
         return Ok(config);
@@ -106,9 +125,13 @@ mod tests {
     #[test]
     fn dynamic_mechanisms_are_validated() {
         let plain =
-            "org.apache.kafka.common.security.plain.PlainLoginModule required user_a=\"b\";".to_owned();
+            "org.apache.kafka.common.security.plain.PlainLoginModule required user_a=\"b\";"
+                .to_owned();
         let properties = [
-            ("listeners", "PLAINTEXT://:9092,SAFE://:9094,CONTROLLER://:9093"),
+            (
+                "listeners",
+                "PLAINTEXT://:9092,SAFE://:9094,CONTROLLER://:9093",
+            ),
             (
                 "listener.security.protocol.map",
                 "PLAINTEXT:PLAINTEXT,SAFE:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
@@ -124,7 +147,9 @@ mod tests {
         let node = Arc::new(BrokerConfig::load(&source).unwrap());
         let mechanisms = |own: &[(&str, &str)]| {
             let config = EffectiveConfig::new(node.clone(), [], own.iter().copied()).of_logins()?;
-            let offers = config.sasl(config.listeners.by_name("SAFE").unwrap()).mechanisms;
+            let offers = config
+                .sasl(config.listeners.by_name("SAFE").unwrap())
+                .mechanisms;
             let names: Vec<_> = offers.iter().map(|offer| offer.mechanism.name()).collect();
             Ok::<_, SettingError>(names.join(","))
         };

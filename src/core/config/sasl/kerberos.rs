@@ -1,6 +1,7 @@
-//! GSSAPI settings of a listener: service principal and keytab, configured as for Java's `Krb5LoginModule`, and the
-//! rules that map client principals to names. A server does not contact a KDC, so it only uses a few settings of
-//! `krb5.conf`, and the file is optional. The KDC addresses in it are only needed for logging in to other nodes.
+//! GSSAPI settings of a listener: service principal and keytab, configured as for Java's
+//! `Krb5LoginModule`, and the rules that map client principals to names. A server does not contact
+//! a KDC, so it only uses a few settings of `krb5.conf`, and the file is optional. The KDC
+//! addresses in it are only needed for logging in to other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -69,7 +70,8 @@ pub(crate) fn client_settings(
     let kdcs: Vec<Address> = kdcs.map(|(_, kdc)| kdc).collect();
     if kdcs.is_empty() {
         let why = format!(
-            "GSSAPI connections to other nodes (listener {}) require a krb5.conf with a kdc of {realm}, in /etc or named by -Djava.security.krb5.conf in KAFKA_OPTS",
+            "GSSAPI connections to other nodes (listener {}) require a krb5.conf with a kdc of \
+             {realm}, in /etc or named by -Djava.security.krb5.conf in KAFKA_OPTS",
             listener.name
         );
         return Err(SettingError::new(key, why));
@@ -88,20 +90,23 @@ impl Reader<'_> {
         options: Option<&Options>,
         findings: &mut Findings,
     ) -> Option<KerberosSettings> {
-        // The service name is only used by clients. It is still required here, because Apache Kafka does not start
-        // without it and the same file must remain valid for Kafka.
+        // The service name is only used by clients. It is still required here, because Apache Kafka
+        // does not start without it and the same file must remain valid for Kafka.
         let named = self.try_kerberos(options).and_then(|settings| {
             self.service_name(options)?;
             Ok(settings)
         });
-        named.map_err(|problem| findings.problems.push(problem)).ok()
+        named
+            .map_err(|problem| findings.problems.push(problem))
+            .ok()
     }
 
     fn try_kerberos(&self, options: Option<&Options>) -> Result<KerberosSettings, SettingError> {
         let key = self.key(GSSAPI, keys::SASL_JAAS_CONFIG);
         let options = options.ok_or_else(|| {
             let why = format!(
-                "listener {} enables GSSAPI: specify a keytab here, or in a JAAS file named by -Djava.security.auth.login.config in KAFKA_OPTS",
+                "listener {} enables GSSAPI: specify a keytab here, or in a JAAS file named by \
+                 -Djava.security.auth.login.config in KAFKA_OPTS",
                 self.listener.name
             );
             SettingError::new(key.clone(), why)
@@ -116,15 +121,22 @@ impl Reader<'_> {
             options.get("principal"),
             is_on("useKeyTab") && is_on("storeKey"),
         ) else {
-            let why = "GSSAPI requires useKeyTab=true storeKey=true keyTab=\"...\" principal=\"...\" here";
+            let why = "GSSAPI requires useKeyTab=true storeKey=true keyTab=\"...\" \
+                       principal=\"...\" here";
             return Err(SettingError::new(key, why));
         };
         let file = Krb5Conf::of(self)?;
-        let own_realm = principal.rsplit_once('@').map(|(_, realm)| realm.to_owned());
-        let default_realm = file.default_realm.or_else(|| own_realm.clone()).ok_or_else(|| {
-            let why = "the principal must include its realm, because krb5.conf has no default_realm";
-            SettingError::new(key.clone(), why)
-        })?;
+        let own_realm = principal
+            .rsplit_once('@')
+            .map(|(_, realm)| realm.to_owned());
+        let default_realm = file
+            .default_realm
+            .or_else(|| own_realm.clone())
+            .ok_or_else(|| {
+                let why =
+                    "the principal must include its realm, because krb5.conf has no default_realm";
+                SettingError::new(key.clone(), why)
+            })?;
         let rules = (self.source_key(None, RULES), self.get(None, RULES));
         Ok(KerberosSettings {
             key,
@@ -135,7 +147,10 @@ impl Reader<'_> {
             },
             rules,
             default_realm,
-            clock_skew_ms: file.clock_skew_s.unwrap_or(CLOCK_SKEW_S).saturating_mul(1000),
+            clock_skew_ms: file
+                .clock_skew_s
+                .unwrap_or(CLOCK_SKEW_S)
+                .saturating_mul(1000),
             permitted_ciphers: file.permitted_ciphers,
         })
     }
@@ -150,7 +165,8 @@ impl Reader<'_> {
             (Some(own), _) => return Ok(own.to_owned()),
             (None, Some(configured)) => return Ok(configured),
             (None, None) => format!(
-                "listener {} enables GSSAPI: specify the service name, such as kafka for the principal kafka/host@REALM",
+                "listener {} enables GSSAPI: specify the service name, such as kafka for the \
+                 principal kafka/host@REALM",
                 self.listener.name
             ),
         };
@@ -190,9 +206,12 @@ impl Krb5Conf {
         files.add_file(path)?;
         let mut settings = Self::parse(&files.text);
 
-        // Java uses its defaults instead of such files. Their settings may only be stricter than those.
+        // Java uses its defaults instead of such files. Their settings may only be stricter than
+        // those.
         if files.is_invalid {
-            settings.clock_skew_s = settings.clock_skew_s.map(|seconds| seconds.min(CLOCK_SKEW_S));
+            settings.clock_skew_s = settings
+                .clock_skew_s
+                .map(|seconds| seconds.min(CLOCK_SKEW_S));
         }
         Ok(settings)
     }
@@ -222,7 +241,9 @@ impl Krb5Conf {
             match (section.as_str(), key) {
                 // As in Java, the first value of a key applies.
                 ("libdefaults", _) if !is_nested => {
-                    defaults.entry(key).or_insert(value.trim_matches(['"', '\'']));
+                    defaults
+                        .entry(key)
+                        .or_insert(value.trim_matches(['"', '\'']));
                 }
                 ("realms", _) if value.starts_with('{') => realm = key,
                 ("realms", "kdc") => kdcs.extend(kdc(value).map(|kdc| (realm.to_owned(), kdc))),
@@ -232,14 +253,17 @@ impl Krb5Conf {
 
         Self {
             default_realm: defaults.remove("default_realm").map(str::to_owned),
-            clock_skew_s: defaults.remove("clockskew").and_then(|value| value.parse().ok()),
+            clock_skew_s: defaults
+                .remove("clockskew")
+                .and_then(|value| value.parse().ok()),
             permitted_ciphers: defaults.remove("permitted_enctypes").map(cipher_numbers),
             kdcs,
         }
     }
 }
 
-/// The text of `krb5.conf`, in which the included files replace the `include` and `includedir` lines.
+/// The text of `krb5.conf`, in which the included files replace the `include` and `includedir`
+/// lines.
 #[derive(Default)]
 struct Krb5Files {
     text: String,
@@ -282,7 +306,8 @@ impl Krb5Files {
     }
 
     fn add_directory(&mut self, directory: &Path) -> Result<(), SettingError> {
-        let entries: io::Result<Vec<fs::DirEntry>> = fs::read_dir(directory).and_then(Iterator::collect);
+        let entries: io::Result<Vec<fs::DirEntry>> =
+            fs::read_dir(directory).and_then(Iterator::collect);
         let entries = entries.map_err(|error| unreadable(directory, &error))?;
         let included = entries
             .iter()
@@ -298,7 +323,8 @@ impl Krb5Files {
 
 fn unreadable(path: &Path, error: &io::Error) -> SettingError {
     let why = format!(
-        "cannot read {}, which may restrict access: {error}. Make it readable, or remove the reference to it",
+        "cannot read {}, which may restrict access: {error}. Make it readable, or remove the \
+         reference to it",
         path.display()
     );
     SettingError::new(KRB5_CONF, why)
@@ -312,7 +338,8 @@ fn is_included(name: &str) -> bool {
     is_plain || (name.ends_with(".conf") && !name.starts_with('.'))
 }
 
-/// Returns the numbers of the AES types in a list. Like Java, it skips other names, including families such as `aes`.
+/// Returns the numbers of the AES types in a list. Like Java, it skips other names, including
+/// families such as `aes`.
 fn cipher_numbers(list: &str) -> Vec<i32> {
     let number = |name: &str| match name.to_lowercase().as_str() {
         "aes128-cts" | "aes128-sha1" | "aes128-cts-hmac-sha1-96" => Some(17),
@@ -321,7 +348,9 @@ fn cipher_numbers(list: &str) -> Vec<i32> {
         "aes256-sha2" | "aes256-cts-hmac-sha384-192" => Some(20),
         other => other.parse().ok(),
     };
-    list.split([' ', '\t', ',', '"']).filter_map(number).collect()
+    list.split([' ', '\t', ',', '"'])
+        .filter_map(number)
+        .collect()
 }
 
 /// Parses a host with an optional port. IPv6 addresses are in brackets.
@@ -331,7 +360,10 @@ fn kdc(text: &str) -> Option<Address> {
         Some((host, port)) => (host, port.parse().ok()?),
         None => (text, KDC_PORT),
     };
-    let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
+    let host = host
+        .trim_start_matches('[')
+        .trim_end_matches(']')
+        .to_owned();
     Some(Address { host, port })
 }
 
@@ -351,7 +383,10 @@ mod tests {
     const JAAS: &str = "listener.name.safe.gssapi.sasl.jaas.config";
     const MODULE: &str = "com.sun.security.auth.module.Krb5LoginModule required";
     const LISTENERS: [(&str, &str); 2] = [
-        ("listeners", "PLAINTEXT://:9092,SAFE://:9094,CONTROLLER://:9093"),
+        (
+            "listeners",
+            "PLAINTEXT://:9092,SAFE://:9094,CONTROLLER://:9093",
+        ),
         (
             "listener.security.protocol.map",
             "PLAINTEXT:PLAINTEXT,SAFE:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
@@ -360,13 +395,18 @@ mod tests {
 
     /// Loads a configuration without a `krb5.conf`.
     fn load(properties: &[(&str, &str)]) -> Result<BrokerConfig, String> {
-        test_config::load(&LISTENERS, properties, Some("-Djava.security.krb5.conf=/nowhere"))
+        test_config::load(
+            &LISTENERS,
+            properties,
+            Some("-Djava.security.krb5.conf=/nowhere"),
+        )
     }
 
     #[test]
     fn a_service_has_a_keytab() {
         let jaas = format!(
-            "{MODULE} useKeyTab=true storeKey=True keyTab=\"FILE:/k.keytab\" principal=\"kafka/h@R\";"
+            "{MODULE} useKeyTab=true storeKey=True keyTab=\"FILE:/k.keytab\" \
+             principal=\"kafka/h@R\";"
         );
         let config = load(&[
             (JAAS, &jaas),
@@ -374,7 +414,9 @@ mod tests {
             (RULES.name(), "RULE:[1:$1], DEFAULT"),
         ]);
         let config = config.unwrap();
-        let settings = config.sasl(config.listeners.by_name("SAFE").unwrap()).kerberos;
+        let settings = config
+            .sasl(config.listeners.by_name("SAFE").unwrap())
+            .kerberos;
         let expected = KerberosSettings {
             key: JAAS.to_owned(),
             keytab: PathBuf::from("/k.keytab"),
@@ -389,15 +431,19 @@ mod tests {
         };
         assert_eq!(settings, Some(expected));
         let own = client_settings(&config, config.listeners.by_name("SAFE").unwrap());
-        assert!(own.is_err_and(
-            |error| error.key == JAAS && error.problem.contains("require a krb5.conf with a kdc of R,")
-        ));
+        assert!(own.is_err_and(|error| {
+            error.key == JAAS
+                && error
+                    .problem
+                    .contains("require a krb5.conf with a kdc of R,")
+        }));
     }
 
     #[test]
     fn errors_name_the_missing_key() {
         let full = format!(
-            "{MODULE} useKeyTab=true storeKey=true keyTab=\"/k\" principal=\"kafka/h@R\" serviceName=a;"
+            "{MODULE} useKeyTab=true storeKey=true keyTab=\"/k\" principal=\"kafka/h@R\" \
+             serviceName=a;"
         );
         let cases: [(&[(&str, &str)], &str); 5] = [
             (
@@ -414,7 +460,8 @@ mod tests {
             ),
             (
                 &[(JAAS, &full.replace("serviceName=a", ""))],
-                "sasl.kerberos.service.name: listener SAFE enables GSSAPI: specify the service name",
+                "sasl.kerberos.service.name: listener SAFE enables GSSAPI: specify the service \
+                 name",
             ),
             (
                 &[(JAAS, &full), (SERVICE_NAME.name(), "b")],
@@ -429,9 +476,10 @@ mod tests {
 
     #[test]
     fn a_realm_has_its_kdcs() {
-        let text = "[libdefaults]\n default_realm = A\n clockskew=10\n \
-                    permitted_enctypes = aes256-cts, rc4-hmac aes256-sha2\n[realms]\n A = {\n  kdc = one\n  kdc = two:750\n  admin_server = x\n }\n \
-                    B = {\n kdc = [::1]:88\n }\n[logging]\n kdc = FILE:/log\n";
+        let text = "[libdefaults]\n default_realm = A\n clockskew=10\n permitted_enctypes = \
+                    aes256-cts, rc4-hmac aes256-sha2\n[realms]\n A = {\n  kdc = one\n  kdc = \
+                    two:750\n  admin_server = x\n }\n B = {\n kdc = [::1]:88\n }\n[logging]\n kdc \
+                    = FILE:/log\n";
         let kdc = |realm: &str, host: &str, port| {
             (
                 realm.to_owned(),
@@ -445,16 +493,20 @@ mod tests {
             default_realm: Some("A".to_owned()),
             clock_skew_s: Some(10),
             permitted_ciphers: Some(vec![18, 20]),
-            kdcs: vec![kdc("A", "one", 88), kdc("A", "two", 750), kdc("B", "::1", 88)],
+            kdcs: vec![
+                kdc("A", "one", 88),
+                kdc("A", "two", 750),
+                kdc("B", "::1", 88),
+            ],
         };
         assert_eq!(Krb5Conf::parse(text), expected);
     }
 
     #[test]
     fn the_first_value_of_a_key_applies() {
-        let text = "[libdefaults]\n B = {\n clockskew = 900\n }\n default_realm = A\n clockskew = 10\n \
-                    permitted_enctypes = aes256-cts\n[libdefaults]\n default_realm = B\n clockskew = 600\n \
-                    permitted_enctypes = aes128-cts\n";
+        let text = "[libdefaults]\n B = {\n clockskew = 900\n }\n default_realm = A\n clockskew = \
+                    10\n permitted_enctypes = aes256-cts\n[libdefaults]\n default_realm = B\n \
+                    clockskew = 600\n permitted_enctypes = aes128-cts\n";
         let expected = Krb5Conf {
             default_realm: Some("A".to_owned()),
             clock_skew_s: Some(10),
@@ -471,7 +523,11 @@ mod tests {
         let policy = directory.join("crypto-policies");
         fs::create_dir(&directory).unwrap();
         fs::write(&policy, "[libdefaults]\npermitted_enctypes = aes256-cts\n").unwrap();
-        fs::write(directory.join("backup.old"), "[libdefaults]\nclockskew = 1\n").unwrap();
+        fs::write(
+            directory.join("backup.old"),
+            "[libdefaults]\nclockskew = 1\n",
+        )
+        .unwrap();
 
         let read = |first_line: &[u8]| {
             let rest = "\n[libdefaults]\nclockskew = 600\npermitted_enctypes = aes128-cts\n";
@@ -482,7 +538,9 @@ mod tests {
                 settings.clock_skew_s.unwrap(),
             )
         };
-        let with = |directive: &str, path: &Path| read(format!("{directive} {}", path.display()).as_bytes());
+        let with = |directive: &str, path: &Path| {
+            read(format!("{directive} {}", path.display()).as_bytes())
+        };
 
         assert_eq!(with("include", &policy), (vec![18], 600));
         assert_eq!(with("includedir", &directory), (vec![18], 600));
@@ -495,7 +553,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let [main, missing] = ["krb5.conf", "missing"].map(|name| folder.path().join(name));
         let jaas = format!(
-            "{MODULE} useKeyTab=true storeKey=true keyTab=\"/k\" principal=\"kafka/h@R\" serviceName=a;"
+            "{MODULE} useKeyTab=true storeKey=true keyTab=\"/k\" principal=\"kafka/h@R\" \
+             serviceName=a;"
         );
         let refusal = |path: &Path| {
             let option = format!("-Djava.security.krb5.conf={}", path.display());

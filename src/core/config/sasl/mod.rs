@@ -1,9 +1,10 @@
 //! SASL settings of a listener: mechanisms, PLAIN users and session lifetime.
 //!
-//! Each key is first looked up with the listener prefix in lower case (`listener.name.<listener>.<key>`), and some keys
-//! before that with the mechanism (`listener.name.<listener>.<mechanism>.<key>`). As in Kafka, `sasl.jaas.config` is
-//! only read with the latter prefix. OAUTHBEARER token validation is in [`oauth`], the service principal for GSSAPI in
-//! [`kerberos`], and dynamic changes in `changed`.
+//! Each key is first looked up with the listener prefix in lower case
+//! (`listener.name.<listener>.<key>`), and some keys before that with the mechanism
+//! (`listener.name.<listener>.<mechanism>.<key>`). As in Kafka, `sasl.jaas.config` is only read
+//! with the latter prefix. OAUTHBEARER token validation is in [`oauth`], the service principal for
+//! GSSAPI in [`kerberos`], and dynamic changes in `changed`.
 
 mod changed;
 pub mod kerberos;
@@ -52,11 +53,14 @@ impl SaslMechanism {
     }
 
     pub(super) fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|mechanism| mechanism.name() == name)
+        Self::ALL
+            .into_iter()
+            .find(|mechanism| mechanism.name() == name)
     }
 }
 
-/// SASL settings of one listener. The type does not implement `Debug`, because it contains passwords.
+/// SASL settings of one listener. The type does not implement `Debug`, because it contains
+/// passwords.
 #[derive(Clone, Default)]
 pub struct SaslSettings {
     /// Enabled mechanisms, in the order of the configuration.
@@ -110,7 +114,10 @@ impl BrokerConfig {
 
 /// Returns whether a listener on this host is only reachable from the same machine.
 fn is_local(host: &str) -> bool {
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+    host == "localhost"
+        || host
+            .parse::<IpAddr>()
+            .is_ok_and(|address| address.is_loopback())
 }
 
 /// Key for a Java class that authenticates clients.
@@ -149,8 +156,10 @@ impl Reader<'_> {
         }
         let offer = |mechanism: SaslMechanism| ListenerMechanisms {
             mechanism,
-            session_ms_max: u64::try_from(self.get(Some(mechanism), keys::CONNECTIONS_MAX_REAUTH_MS))
-                .unwrap_or(0),
+            session_ms_max: u64::try_from(
+                self.get(Some(mechanism), keys::CONNECTIONS_MAX_REAUTH_MS),
+            )
+            .unwrap_or(0),
         };
         SaslSettings {
             mechanisms: mechanisms.into_iter().map(offer).collect(),
@@ -163,12 +172,19 @@ impl Reader<'_> {
         }
     }
 
-    fn plain_users(&self, options: Option<Options>, findings: &mut Findings) -> Vec<(String, String)> {
+    fn plain_users(
+        &self,
+        options: Option<Options>,
+        findings: &mut Findings,
+    ) -> Vec<(String, String)> {
         let users: Vec<_> = options.into_iter().flat_map(Options::users).collect();
 
         let key = self.key(Some(SaslMechanism::Plain), keys::SASL_JAAS_CONFIG);
-        let unresolved = |(_, password): &(String, String)| check_resolved(self.config, &key, password).err();
-        findings.problems.extend(users.iter().filter_map(unresolved));
+        let unresolved =
+            |(_, password): &(String, String)| check_resolved(self.config, &key, password).err();
+        findings
+            .problems
+            .extend(users.iter().filter_map(unresolved));
         users
     }
 
@@ -213,21 +229,23 @@ impl Reader<'_> {
         mechanisms
     }
 
-    /// Checks that the inter-broker mechanism is enabled, as Kafka does. A single-node cluster does not use it, but the
-    /// same file must remain valid for Apache Kafka.
+    /// Checks that the inter-broker mechanism is enabled, as Kafka does. A single-node cluster does
+    /// not use it, but the same file must remain valid for Apache Kafka.
     fn check_inter_broker(&self, enabled: &[String], findings: &mut Findings) {
         const KEY: Key<String> = keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL;
         let mechanism = self.config.get(KEY);
-        if self.listener.name == self.config.listeners.inter_broker && !enabled.contains(&mechanism) {
+        if self.listener.name == self.config.listeners.inter_broker && !enabled.contains(&mechanism)
+        {
             let why = format!(
-                "{KEY} must be included in sasl.enabled.mechanisms when SASL is used for inter-broker communication"
+                "{KEY} must be included in sasl.enabled.mechanisms when SASL is used for \
+                 inter-broker communication"
             );
             findings.problems.push(SettingError::new(KEY, why));
         }
     }
 
-    /// Returns the options of the mechanism's login module. The module is optional for SCRAM, because servers use none
-    /// of its options.
+    /// Returns the options of the mechanism's login module. The module is optional for SCRAM,
+    /// because servers use none of its options.
     fn login_module(&self, mechanism: SaslMechanism, findings: &mut Findings) -> Option<Options> {
         let handler = self.key(Some(mechanism), HANDLER);
         if let Some(class) = self.config.raw_value(&handler).map(java_trim)
@@ -241,7 +259,8 @@ impl Reader<'_> {
         match self.config.login_module(self.listener, mechanism) {
             Ok(None) if mechanism == SaslMechanism::Plain => {
                 let why = format!(
-                    "listener {} enables PLAIN: define its users here, or in a JAAS file named by -Djava.security.auth.login.config in KAFKA_OPTS",
+                    "listener {} enables PLAIN: define its users here, or in a JAAS file named by \
+                     -Djava.security.auth.login.config in KAFKA_OPTS",
                     self.listener.name
                 );
                 let key = self.key(Some(mechanism), keys::SASL_JAAS_CONFIG);

@@ -1,6 +1,7 @@
 //! TLS settings for connections from this node to controllers and other brokers.
 //!
-//! The keys have the prefix of the listener that the node connects to. This node does not need to have that listener.
+//! The keys have the prefix of the listener that the node connects to. This node does not need to
+//! have that listener.
 
 use std::path::PathBuf;
 
@@ -15,25 +16,29 @@ pub struct TlsClientSettings {
     pub keystore: Option<StoreLocation>,
     /// `ssl.key.password`
     pub key_password: Option<String>,
-    /// If `None`, the certificate authorities of the operating system are trusted, like Java's `cacerts`.
+    /// If `None`, the certificate authorities of the operating system are trusted, like Java's
+    /// `cacerts`.
     pub truststore: Option<StoreLocation>,
     /// `ottla.ssl.crl.location`
     pub revocation_lists: Option<PathBuf>,
     pub versions: Vec<TlsVersion>,
     /// Java's names of the enabled cipher suites. If empty, all of them are enabled.
     pub cipher_suites: Vec<String>,
-    /// `ssl.endpoint.identification.algorithm`: whether the server's certificate must match its host name.
+    /// `ssl.endpoint.identification.algorithm`: whether the server's certificate must match its
+    /// host name.
     pub checks_names: bool,
 }
 
-/// Returns the settings for connections to a listener. `lookup` returns the text of a key. The error contains the key
-/// that sets the invalid value.
+/// Returns the settings for connections to a listener. `lookup` returns the text of a key. The
+/// error contains the key that sets the invalid value.
 pub(crate) fn settings<'a>(
     lookup: &'a dyn Fn(&str) -> Option<&'a str>,
     listener: &'a Listener,
 ) -> Result<TlsClientSettings, SettingError> {
     let reader = Reader { lookup, listener };
-    reader.client().map_err(|error| reader.with_effective_key(error))
+    reader
+        .client()
+        .map_err(|error| reader.with_effective_key(error))
 }
 
 impl Reader<'_> {

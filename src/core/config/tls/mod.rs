@@ -1,8 +1,9 @@
 //! TLS settings of a listener: key store, trust store, protocol versions and client authentication.
 //!
-//! Each key is first looked up with the listener prefix in lower case (`listener.name.<listener>.<key>`). This module
-//! only validates the settings and returns the location of the stores; it does not open them. The settings for
-//! connections to other nodes are in [`client`].
+//! Each key is first looked up with the listener prefix in lower case
+//! (`listener.name.<listener>.<key>`). This module only validates the settings and returns the
+//! location of the stores; it does not open them. The settings for connections to other nodes are
+//! in [`client`].
 
 pub mod client;
 
@@ -41,14 +42,18 @@ pub enum TlsVersion {
 #[derive(Clone, PartialEq, Eq)]
 pub enum StoreLocation {
     /// JKS or PKCS12. As in Java, the format is detected from the file.
-    Java { path: PathBuf, password: Option<String> },
+    Java {
+        path: PathBuf,
+        password: Option<String>,
+    },
     /// A file, or for a key store also a directory with [`PEM_DIRECTORY_FILES`].
     Pem(PathBuf),
     /// PEM in the configuration itself. A trust store has no private key.
     Text { certificates: String, key: String },
 }
 
-/// The certificate chain and the key in the volume of a Kubernetes Secret of the type `kubernetes.io/tls`.
+/// The certificate chain and the key in the volume of a Kubernetes Secret of the type
+/// `kubernetes.io/tls`.
 pub const PEM_DIRECTORY_FILES: [&str; 2] = ["tls.crt", "tls.key"];
 
 impl StoreLocation {
@@ -59,7 +64,8 @@ impl StoreLocation {
         }
     }
 
-    /// Returns the modification time and size of the store's file, to detect changes. Blocks on disk I/O.
+    /// Returns the modification time and size of the store's file, to detect changes. Blocks on
+    /// disk I/O.
     pub fn stamp(&self) -> Option<(SystemTime, u64)> {
         let path = self.path()?;
         if !path.is_dir() {
@@ -76,7 +82,8 @@ pub fn file_stamp(path: &Path) -> Option<(SystemTime, u64)> {
     Some((metadata.modified().ok()?, metadata.len()))
 }
 
-/// TLS settings of one listener. The type does not implement `Debug`, because it contains passwords.
+/// TLS settings of one listener. The type does not implement `Debug`, because it contains
+/// passwords.
 #[derive(Clone, PartialEq, Eq)]
 pub struct TlsSettings {
     pub keystore: StoreLocation,
@@ -88,7 +95,8 @@ pub struct TlsSettings {
     pub revocation_lists: Option<PathBuf>,
     pub client_auth: ClientAuth,
     pub versions: Vec<TlsVersion>,
-    /// Java's names of the enabled cipher suites, from [`CIPHER_SUITES`]. If empty, all of them are enabled.
+    /// Java's names of the enabled cipher suites, from [`CIPHER_SUITES`]. If empty, all of them are
+    /// enabled.
     pub cipher_suites: Vec<String>,
     /// `ssl.principal.mapping.rules`
     pub principal_rules: String,
@@ -111,7 +119,8 @@ pub const CIPHER_SUITES: &[&str] = &[
 
 /// Protocol versions that Java supports and Ottla rejects.
 const OLD_VERSIONS: &[&str] = &["SSLv2Hello", "SSLv3", "TLSv1", "TLSv1.1"];
-/// Protocol names of Java's `SSLContext`. Each context supports all TLS versions, so the choice has no effect.
+/// Protocol names of Java's `SSLContext`. Each context supports all TLS versions, so the choice has
+/// no effect.
 const PROTOCOLS: &[&str] = &[
     "TLS", "TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3", "SSL", "SSLv2", "SSLv3",
 ];
@@ -132,12 +141,16 @@ pub(super) fn check(config: &BrokerConfig) -> Findings {
         };
         match reader.settings() {
             Ok(settings) => {
-                let has_truststore = settings.truststore.or_else(|| config.java.truststore()).is_some();
+                let has_truststore = settings
+                    .truststore
+                    .or_else(|| config.java.truststore())
+                    .is_some();
                 let is_open = settings.client_auth != ClientAuth::None && !has_truststore;
                 let notices = reader.notices().into_iter();
                 let notices = notices.chain(is_open.then(|| public_clients(listener)));
                 let lists = settings.revocation_lists.as_deref();
-                let notices = notices.chain(lists.and_then(|path| unused_lists(config, listener, path)));
+                let notices =
+                    notices.chain(lists.and_then(|path| unused_lists(config, listener, path)));
                 findings
                     .notices
                     .extend(notices.map(|notice| reader.with_effective_key(notice)));
@@ -154,7 +167,8 @@ pub(super) fn listener_without_revocation(config: &BrokerConfig) -> Option<Strin
     listeners.find_map(|(name, lists)| lists.is_none().then_some(name))
 }
 
-/// Returns the names and revocation lists of the listeners that verify certificates of clients or other nodes.
+/// Returns the names and revocation lists of the listeners that verify certificates of clients or
+/// other nodes.
 fn verifying_listeners(config: &BrokerConfig) -> Vec<(String, Option<PathBuf>)> {
     let to_controllers = config.controller_link().ok().map(|link| link.listener);
 
@@ -163,9 +177,11 @@ fn verifying_listeners(config: &BrokerConfig) -> Vec<(String, Option<PathBuf>)> 
         let config = config.for_listener(listener);
         let lookup = &|key: &str| config.raw_value(key);
         let reader = Reader { lookup, listener };
-        let is_between_nodes = listener.is_controller || listener.name == config.listeners.inter_broker;
+        let is_between_nodes =
+            listener.is_controller || listener.name == config.listeners.inter_broker;
         let verifies = is_between_nodes || reader.client_auth() != ClientAuth::None;
-        (listener.protocol.has_tls() && verifies).then(|| (listener.name.clone(), reader.revocation_lists()))
+        (listener.protocol.has_tls() && verifies)
+            .then(|| (listener.name.clone(), reader.revocation_lists()))
     });
     verifying.collect()
 }
@@ -173,10 +189,13 @@ fn verifying_listeners(config: &BrokerConfig) -> Vec<(String, Option<PathBuf>)> 
 /// Returns a warning if no listener applies the revocation lists of this one.
 fn unused_lists(config: &BrokerConfig, listener: &Listener, path: &Path) -> Option<SettingError> {
     let verifying = verifying_listeners(config);
-    let is_used = verifying.iter().any(|(_, lists)| lists.as_deref() == Some(path));
+    let is_used = verifying
+        .iter()
+        .any(|(_, lists)| lists.as_deref() == Some(path));
 
     let name = &listener.name;
-    let why = format!("no effect, because listener {name} requests no certificates (ssl.client.auth)");
+    let why =
+        format!("no effect, because listener {name} requests no certificates (ssl.client.auth)");
     (!is_used).then(|| SettingError::new(keys::OTTLA_SSL_CRL_LOCATION.name(), why))
 }
 
@@ -198,7 +217,8 @@ pub(super) fn requires_certificates(config: &BrokerConfig, listener: &Listener) 
 
 fn public_clients(listener: &Listener) -> SettingError {
     let why = format!(
-        "not set, so listener {} accepts client certificates of every certificate authority of the operating system",
+        "not set, so listener {} accepts client certificates of every certificate authority of \
+         the operating system",
         listener.name
     );
     SettingError::new(TRUSTSTORE.location, why)
@@ -214,7 +234,8 @@ impl BrokerConfig {
 }
 
 impl EffectiveConfig {
-    /// Returns the dynamic settings for the stores of the listeners that `prefix` selects, with the secrets from config providers. Blocks.
+    /// Returns the dynamic settings for the stores of the listeners that `prefix` selects, with the
+    /// secrets from config providers. Blocks.
     pub(super) fn dynamic_tls(
         &self,
         prefix: &str,
@@ -225,12 +246,14 @@ impl EffectiveConfig {
         pairs.map(|(key, value)| Ok((key, resolve_tls_secret(self.node(), key, value)?)))
     }
 
-    /// Returns the TLS settings with which a listener starts. Blocks if they refer to a config provider.
+    /// Returns the TLS settings with which a listener starts. Blocks if they refer to a config
+    /// provider.
     pub fn tls(&self, listener: &Listener) -> Result<TlsSettings, SettingError> {
         self.tls_of(self.at_start().for_listener(listener), listener)
     }
 
-    /// Returns the settings of a running listener with the current stores. As in Kafka, nothing else changes at runtime.
+    /// Returns the settings of a running listener with the current stores. As in Kafka, nothing
+    /// else changes at runtime.
     pub fn reloaded_tls(
         &self,
         listener: &Listener,
@@ -245,7 +268,11 @@ impl EffectiveConfig {
         })
     }
 
-    fn tls_of(&self, config: &BrokerConfig, listener: &Listener) -> Result<TlsSettings, SettingError> {
+    fn tls_of(
+        &self,
+        config: &BrokerConfig,
+        listener: &Listener,
+    ) -> Result<TlsSettings, SettingError> {
         let prefix = format!("listener.name.{}.", listener.name.to_lowercase());
         let stores: BTreeMap<_, _> = self.dynamic_tls(&prefix).collect::<Result<_, _>>()?;
         let lookup = &|key: &str| {
@@ -260,8 +287,8 @@ impl EffectiveConfig {
         Ok(settings)
     }
 
-    /// Adds the source of the value to an error in the TLS settings of a listener, and the listener prefix to its key if
-    /// the listener has its own value.
+    /// Adds the source of the value to an error in the TLS settings of a listener, and the listener
+    /// prefix to its key if the listener has its own value.
     pub fn locate_tls(&self, listener: &Listener, error: SettingError) -> SettingError {
         let lookup = &|key: &str| self.text(key);
         let error = Reader { lookup, listener }.with_effective_key(error);
@@ -281,9 +308,12 @@ impl Reader<'_> {
 
         let client_auth = self.client_auth();
         let truststore = self.truststore()?;
-        if client_auth != ClientAuth::None && truststore.is_none() && self.get(TRUSTSTORE.location).is_some()
+        if client_auth != ClientAuth::None
+            && truststore.is_none()
+            && self.get(TRUSTSTORE.location).is_some()
         {
-            let why = "the value is empty; name the file with the certificate authorities of the clients";
+            let why =
+                "the value is empty; name the file with the certificate authorities of the clients";
             return Err(SettingError::new(TRUSTSTORE.location, why));
         }
 
@@ -309,7 +339,11 @@ impl Reader<'_> {
     fn check_engine(&self) -> Result<(), SettingError> {
         const KEY: Key<Option<String>> = keys::SSL_ENGINE_FACTORY_CLASS;
         if let Some(class) = self.get(KEY).filter(|class| class != DEFAULT_ENGINE) {
-            return Err(classes::unsupported(KEY, &class, "key stores and trust stores"));
+            return Err(classes::unsupported(
+                KEY,
+                &class,
+                "key stores and trust stores",
+            ));
         }
         let protocol = self.get(keys::SSL_PROTOCOL);
         if !PROTOCOLS.contains(&protocol.as_str()) {
@@ -324,7 +358,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Rejects other implementations of TLS than that of Java, which can have their own rules for certificates.
+    /// Rejects other implementations of TLS than that of Java, which can have their own rules for
+    /// certificates.
     fn check_providers(&self) -> Result<(), SettingError> {
         let algorithm = self.get(keys::SSL_TRUSTMANAGER_ALGORITHM);
         let is_known = TRUST_ALGORITHMS
@@ -337,7 +372,8 @@ impl Reader<'_> {
             ),
             (
                 keys::SSL_PROVIDER.name(),
-                self.get(keys::SSL_PROVIDER).filter(|name| name != "SunJSSE"),
+                self.get(keys::SSL_PROVIDER)
+                    .filter(|name| name != "SunJSSE"),
             ),
             (
                 keys::SECURITY_PROVIDERS.name(),
@@ -346,12 +382,16 @@ impl Reader<'_> {
             ),
         ];
 
-        let Some((key, value)) = custom.into_iter().find_map(|(key, value)| Some((key, value?))) else {
+        let Some((key, value)) = custom
+            .into_iter()
+            .find_map(|(key, value)| Some((key, value?)))
+        else {
             return Ok(());
         };
         let why = format!(
-            "Ottla does not support \"{value}\", which may refuse certificates that the trust store verifies. Remove the setting if \
-             the trust store is sufficient, or keep this node on Apache Kafka"
+            "Ottla does not support \"{value}\", which may refuse certificates that the trust \
+             store verifies. Remove the setting if the trust store is sufficient, or keep this \
+             node on Apache Kafka"
         );
         Err(SettingError::new(key, why))
     }
@@ -392,16 +432,23 @@ impl Reader<'_> {
         }
     }
 
-    /// Checks that PEM text in the configuration is not combined with a file, a password or another store type.
+    /// Checks that PEM text in the configuration is not combined with a file, a password or another
+    /// store type.
     fn check_text(&self, store: &StoreKeys, key: Key<Option<String>>) -> Result<(), SettingError> {
         if self.get(store.kind) != PEM {
-            return Err(SettingError::new(key, format!("requires {}=PEM", store.kind)));
+            return Err(SettingError::new(
+                key,
+                format!("requires {}=PEM", store.kind),
+            ));
         }
         let both = [store.location, store.password]
             .into_iter()
             .find(|other| self.get(*other).is_some());
         both.map_or(Ok(()), |other| {
-            Err(SettingError::new(key, format!("cannot be combined with {other}")))
+            Err(SettingError::new(
+                key,
+                format!("cannot be combined with {other}"),
+            ))
         })
     }
 
@@ -436,7 +483,8 @@ impl Reader<'_> {
         Ok(Some(StoreLocation::Java { path, password }))
     }
 
-    /// Returns the client authentication mode. As in Kafka, SASL_SSL listeners only use the listener-specific key.
+    /// Returns the client authentication mode. As in Kafka, SASL_SSL listeners only use the
+    /// listener-specific key.
     fn client_auth(&self) -> ClientAuth {
         let has_own = (self.lookup)(&self.own(CLIENT_AUTH.name())).is_some();
         if self.listener.protocol == SecurityProtocol::SaslSsl && !has_own {
@@ -458,7 +506,10 @@ impl Reader<'_> {
             _ => None,
         };
         let versions: Vec<TlsVersion> = names.iter().filter_map(version).collect();
-        match names.iter().find(|name| version(name).is_none() && !is_old(name)) {
+        match names
+            .iter()
+            .find(|name| version(name).is_none() && !is_old(name))
+        {
             Some(unknown) => Err(SettingError::new(
                 VERSIONS,
                 format!("unknown TLS version {unknown}"),
@@ -477,7 +528,11 @@ impl Reader<'_> {
 
     fn cipher_suites(&self) -> Result<Vec<String>, SettingError> {
         let names = self.get(SUITES);
-        let suites: Vec<String> = names.iter().filter(|name| is_suite(name)).cloned().collect();
+        let suites: Vec<String> = names
+            .iter()
+            .filter(|name| is_suite(name))
+            .cloned()
+            .collect();
         if suites.is_empty() && !names.is_empty() {
             let why = format!(
                 "no supported cipher suite; supported are {}",
@@ -488,8 +543,8 @@ impl Reader<'_> {
         Ok(suites)
     }
 
-    /// Returns warnings for valid values that Ottla does not support: old protocol versions and cipher suites, which
-    /// Java also disables by default.
+    /// Returns warnings for valid values that Ottla does not support: old protocol versions and
+    /// cipher suites, which Java also disables by default.
     fn notices(&self) -> Vec<SettingError> {
         let listener = &self.listener.name;
         let mut notices = Vec::new();
@@ -524,7 +579,8 @@ impl Reader<'_> {
             && self.get(CLIENT_AUTH) != "none"
         {
             let why = format!(
-                "listener {listener} uses SASL and requests client certificates only if ssl.client.auth is set for this listener"
+                "listener {listener} uses SASL and requests client certificates only if \
+                 ssl.client.auth is set for this listener"
             );
             notices.push(SettingError::new(CLIENT_AUTH, why));
         }

@@ -13,7 +13,10 @@ const STORE: [(&str, &str); 2] = [
 fn load(protocol: &str, properties: &[(&str, &str)]) -> Result<EffectiveConfig, String> {
     let map = format!("PLAINTEXT:PLAINTEXT,SAFE:{protocol},CONTROLLER:PLAINTEXT");
     let own = [
-        ("listeners", "PLAINTEXT://:9092,SAFE://:9094,CONTROLLER://:9093"),
+        (
+            "listeners",
+            "PLAINTEXT://:9092,SAFE://:9094,CONTROLLER://:9093",
+        ),
         ("listener.security.protocol.map", &map),
         ("sasl.enabled.mechanisms", "SCRAM-SHA-256"),
     ];
@@ -35,7 +38,11 @@ fn load(protocol: &str, properties: &[(&str, &str)]) -> Result<EffectiveConfig, 
 
 fn settings(protocol: &str, properties: &[(&str, &str)]) -> TlsSettings {
     let effective = load(protocol, &[&STORE, properties].concat()).expect("a good file");
-    let listener = effective.node().listeners.by_name("SAFE").expect("the listener");
+    let listener = effective
+        .node()
+        .listeners
+        .by_name("SAFE")
+        .expect("the listener");
     match effective.tls(listener) {
         Ok(settings) => settings,
         Err(error) => panic!("{error}"),
@@ -78,7 +85,11 @@ fn pem_stores_can_be_inline() {
         ("ssl.keystore.certificate.chain", "c"),
     ];
     let effective = load("SSL", &properties).expect("a good file");
-    let listener = effective.node().listeners.by_name("SAFE").expect("the listener");
+    let listener = effective
+        .node()
+        .listeners
+        .by_name("SAFE")
+        .expect("the listener");
     let keystore = effective.tls(listener).map(|settings| settings.keystore);
     let text = StoreLocation::Text {
         certificates: "c".to_owned(),
@@ -90,7 +101,10 @@ fn pem_stores_can_be_inline() {
 #[test]
 fn errors_name_the_invalid_key() {
     let cases: &[(&[(&str, &str)], &str)] = &[
-        (&[], "ssl.keystore.location: listener SAFE requires a key store"),
+        (
+            &[],
+            "ssl.keystore.location: listener SAFE requires a key store",
+        ),
         (&STORE[..1], "ssl.keystore.password: "),
         (
             &STORE[1..],
@@ -125,10 +139,17 @@ fn errors_name_the_invalid_key() {
             "no supported cipher suite",
         ),
         (
-            &[STORE[0], STORE[1], ("ssl.engine.factory.class", "my.Engine")],
+            &[
+                STORE[0],
+                STORE[1],
+                ("ssl.engine.factory.class", "my.Engine"),
+            ],
             "my.Engine",
         ),
-        (&[STORE[0], STORE[1], ("ssl.protocol", "QUIC")], "ssl.protocol"),
+        (
+            &[STORE[0], STORE[1], ("ssl.protocol", "QUIC")],
+            "ssl.protocol",
+        ),
     ];
     for (properties, part) in cases {
         let refusal = load("SSL", properties).err().unwrap_or_default();
@@ -158,13 +179,19 @@ fn unsupported_tls_settings_are_reported() {
 fn without_a_trust_store_that_of_the_jvm_or_of_the_system_applies() {
     let own = [
         ("listeners", "SSL://:9092,CONTROLLER://:9093"),
-        ("listener.security.protocol.map", "SSL:SSL,CONTROLLER:PLAINTEXT"),
+        (
+            "listener.security.protocol.map",
+            "SSL:SSL,CONTROLLER:PLAINTEXT",
+        ),
         ("security.inter.broker.protocol", "SSL"),
         ("ssl.client.auth", "required"),
     ];
     let load = |java| Arc::new(crate::test_config::load(&own, &STORE, java).expect("a good file"));
     let warnings = load(None).security_warnings().concat();
-    assert!(warnings.contains("every certificate authority"), "{warnings}");
+    assert!(
+        warnings.contains("every certificate authority"),
+        "{warnings}"
+    );
 
     let config = load(Some("-Djavax.net.ssl.trustStore=/t.jks"));
     assert!(config.security_warnings().is_empty());

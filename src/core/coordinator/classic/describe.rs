@@ -11,10 +11,13 @@ use crate::command::{DescribedGroup, DescribedMember, ListedGroup};
 pub(crate) const GROUP_TYPE: &str = "classic";
 
 impl ClassicGroup {
-    /// The protocol and the member metadata are only returned for a stable group, because they can change during a
-    /// rebalance.
+    /// The protocol and the member metadata are only returned for a stable group, because they can
+    /// change during a rebalance.
     pub fn described(&self) -> DescribedGroup {
-        let protocol = self.protocol.as_deref().filter(|_| self.is_in(State::Stable));
+        let protocol = self
+            .protocol
+            .as_deref()
+            .filter(|_| self.is_in(State::Stable));
         let describe = |member: &Member| DescribedMember {
             member_id: member.id.to_string(),
             group_instance_id: member.instance_id.clone(),

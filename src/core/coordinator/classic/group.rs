@@ -39,9 +39,11 @@ pub(crate) struct ClassicGroup {
     /// The assignor of this generation.
     pub protocol: Option<String>,
     pub leader: Option<Arc<str>>,
-    /// A new member joined during the initial rebalance delay of an empty group, so the delay is extended.
+    /// A new member joined during the initial rebalance delay of an empty group, so the delay is
+    /// extended.
     pub new_member_added: bool,
-    /// The group was loaded with members but without a valid assignment, so the members must rejoin.
+    /// The group was loaded with members but without a valid assignment, so the members must
+    /// rejoin.
     pub is_unassigned: bool,
     /// Members that have not sent SyncGroup in this generation.
     pub pending_sync: BTreeSet<Arc<str>>,
@@ -55,7 +57,8 @@ pub(crate) struct ClassicGroup {
     static_members: HashMap<String, Arc<str>>,
     /// Ids that were returned to clients and have not been used to join yet.
     pending_members: BTreeSet<Arc<str>>,
-    /// Total size of the data that clients sent: the members with their metadata, and the pending ids.
+    /// Total size of the data that clients sent: the members with their metadata, and the pending
+    /// ids.
     size_bytes: usize,
     awaiting_join: usize,
     /// Number of members that support each protocol.
@@ -191,10 +194,12 @@ impl ClassicGroup {
         }
     }
 
-    /// Adds a member. The first member determines the protocol type of the group and becomes the leader.
+    /// Adds a member. The first member determines the protocol type of the group and becomes the
+    /// leader.
     pub fn add(&mut self, member: Member, protocol_type: &str) {
         if let Some(instance_id) = &member.instance_id {
-            self.static_members.insert(instance_id.clone(), member.id.clone());
+            self.static_members
+                .insert(instance_id.clone(), member.id.clone());
         }
         if self.members.is_empty() {
             self.protocol_type = Some(protocol_type.to_owned());
@@ -228,8 +233,8 @@ impl ClassicGroup {
         removed
     }
 
-    /// Replaces the id of a static member. The caller must answer the pending requests of the old id; the new id has
-    /// none yet.
+    /// Replaces the id of a static member. The caller must answer the pending requests of the old
+    /// id; the new id has none yet.
     pub fn replace_static_member(&mut self, old_id: &str, new_id: Arc<str>) -> Option<Member> {
         let old = self.members.remove(old_id)?;
         self.awaiting_join -= usize::from(old.is_awaiting_join());
@@ -244,18 +249,21 @@ impl ClassicGroup {
         if self.is_leader(old_id) {
             self.leader = Some(new_id.clone());
         }
-        // If the old id has not sent SyncGroup in this generation, the request is now expected from the new id.
+        // If the old id has not sent SyncGroup in this generation, the request is now expected from
+        // the new id.
         if self.pending_sync.remove(old_id) {
             self.pending_sync.insert(new_id.clone());
         }
         if let Some(instance_id) = &new.instance_id {
-            self.static_members.insert(instance_id.clone(), new_id.clone());
+            self.static_members
+                .insert(instance_id.clone(), new_id.clone());
         }
         self.members.insert(new_id, new);
         Some(old)
     }
 
-    /// Updates a member from a JoinGroup request. Returns the pending request that this one replaces, if any.
+    /// Updates a member from a JoinGroup request. Returns the pending request that this one
+    /// replaces, if any.
     pub fn update_member(
         &mut self,
         id: &str,
@@ -286,13 +294,24 @@ impl ClassicGroup {
         taken
     }
 
-    /// Ensures that the leader is one of the members that joined. Returns false if no member joined.
+    /// Ensures that the leader is one of the members that joined. Returns false if no member
+    /// joined.
     pub fn elect_joined_leader(&mut self) -> bool {
-        let Some(leader) = &self.leader else { return false };
-        if self.members.get(leader).is_some_and(Member::is_awaiting_join) {
+        let Some(leader) = &self.leader else {
+            return false;
+        };
+        if self
+            .members
+            .get(leader)
+            .is_some_and(Member::is_awaiting_join)
+        {
             return true;
         }
-        match self.members.values().find(|member| member.is_awaiting_join()) {
+        match self
+            .members
+            .values()
+            .find(|member| member.is_awaiting_join())
+        {
             Some(member) => {
                 self.leader = Some(member.id.clone());
                 true
@@ -322,18 +341,24 @@ impl ClassicGroup {
                 *votes.entry(&protocol.name).or_default() += 1;
             }
         }
-        // `max_by_key` returns the last maximum. The order is reversed, so that the alphabetically first name wins a
-        // tie.
+        // `max_by_key` returns the last maximum. The order is reversed, so that the alphabetically
+        // first name wins a tie.
         let winner = votes.into_iter().rev().max_by_key(|(_, count)| *count);
         winner.map(|(name, _)| name.to_owned())
     }
 
     /// Checks that the member id exists and matches the instance id.
-    pub fn validate_member(&self, member_id: &str, instance_id: Option<&str>) -> Result<(), ErrorCode> {
+    pub fn validate_member(
+        &self,
+        member_id: &str,
+        instance_id: Option<&str>,
+    ) -> Result<(), ErrorCode> {
         if let Some(instance_id) = instance_id {
             match self.static_members.get(instance_id) {
                 None => return Err(ErrorCode::UnknownMemberId),
-                Some(current) if current.as_ref() != member_id => return Err(ErrorCode::FencedInstanceId),
+                Some(current) if current.as_ref() != member_id => {
+                    return Err(ErrorCode::FencedInstanceId);
+                }
                 Some(_) => {}
             }
         }
@@ -391,9 +416,16 @@ impl ClassicGroup {
         }
         assert_eq!(self.supported_protocols, supported);
         for (instance_id, member_id) in &self.static_members {
-            assert_eq!(self.members[member_id].instance_id.as_ref(), Some(instance_id));
+            assert_eq!(
+                self.members[member_id].instance_id.as_ref(),
+                Some(instance_id)
+            );
         }
-        let static_members = self.members.values().filter(|member| member.is_static()).count();
+        let static_members = self
+            .members
+            .values()
+            .filter(|member| member.is_static())
+            .count();
         assert_eq!(self.static_members.len(), static_members);
         assert!(
             self.leader
@@ -409,7 +441,11 @@ impl ClassicGroup {
         match self.state {
             State::Empty => assert!(self.members.is_empty()),
             State::PreparingRebalance => {
-                assert!(self.members.values().all(|member| member.awaiting_sync.is_none()))
+                assert!(
+                    self.members
+                        .values()
+                        .all(|member| member.awaiting_sync.is_none())
+                )
             }
             State::CompletingRebalance => assert_eq!(awaiting, 0),
             State::Stable => assert!(!self.members.is_empty()),

@@ -23,14 +23,19 @@ impl GroupTransition<'_> {
         }
     }
 
-    /// Checks whether the offsets may be committed. A commit by a member also counts as a heartbeat.
+    /// Checks whether the offsets may be committed. A commit by a member also counts as a
+    /// heartbeat.
     pub fn accept_commit(&mut self, request: &CommitOffsets) -> Result<(), ErrorCode> {
         self.group.validate_commit(request)?;
         if request.is_transactional {
-            // A transactional commit comes from the producer, so it does not count as a heartbeat of the member.
+            // A transactional commit comes from the producer, so it does not count as a heartbeat
+            // of the member.
             return Ok(());
         }
-        if matches!(self.group.state(), State::Stable | State::PreparingRebalance) {
+        if matches!(
+            self.group.state(),
+            State::Stable | State::PreparingRebalance
+        ) {
             self.reset_session(&request.member_id);
         }
         Ok(())
@@ -41,7 +46,8 @@ impl ClassicGroup {
     fn validate_commit(&self, request: &CommitOffsets) -> Result<(), ErrorCode> {
         let is_empty = self.is_in(State::Empty);
         if request.generation_id < 0 && is_empty {
-            // The commit comes from an administrator, or from a consumer that assigns its partitions itself.
+            // The commit comes from an administrator, or from a consumer that assigns its
+            // partitions itself.
             return Ok(());
         }
         let names_member = request.generation_id >= 0
@@ -60,8 +66,8 @@ impl ClassicGroup {
             return Err(ErrorCode::IllegalGeneration);
         }
         if self.is_in(State::CompletingRebalance) && !request.is_transactional {
-            // The member has joined this generation but has no assignment yet. The offsets belong to its previous
-            // assignment, which it is about to lose.
+            // The member has joined this generation but has no assignment yet. The offsets belong
+            // to its previous assignment, which it is about to lose.
             Err(ErrorCode::RebalanceInProgress)
         } else {
             Ok(())

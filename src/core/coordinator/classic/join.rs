@@ -18,7 +18,10 @@ impl GroupTransition<'_> {
             self.remove_member(&request.member_id);
             return self.respond_joined(token, Joined::error("", ErrorCode::GroupMaxSizeReached));
         }
-        if !self.group.supports(&request.protocol_type, &request.protocols) {
+        if !self
+            .group
+            .supports(&request.protocol_type, &request.protocols)
+        {
             let error = Joined::error(&request.member_id, ErrorCode::InconsistentGroupProtocol);
             return self.respond_joined(token, error);
         }
@@ -29,14 +32,17 @@ impl GroupTransition<'_> {
         }
     }
 
-    /// Checks `group.max.size`. During the join phase, only members with a pending JoinGroup request count, so an
-    /// oversized group shrinks. Afterwards, existing members are always accepted.
+    /// Checks `group.max.size`. During the join phase, only members with a pending JoinGroup
+    /// request count, so an oversized group shrinks. Afterwards, existing members are always
+    /// accepted.
     fn has_capacity_for(&self, member_id: &str) -> bool {
         let max_size = self.config.max_size;
         match self.group.state() {
             State::Empty => true,
             State::PreparingRebalance => {
-                self.group.member(member_id).is_some_and(Member::is_awaiting_join)
+                self.group
+                    .member(member_id)
+                    .is_some_and(Member::is_awaiting_join)
                     || self.group.awaiting_join_count() < max_size
             }
             State::CompletingRebalance | State::Stable => {
@@ -45,8 +51,8 @@ impl GroupTransition<'_> {
         }
     }
 
-    /// Members and pending ids stay in memory for minutes after their connection is closed, so their total size is
-    /// limited.
+    /// Members and pending ids stay in memory for minutes after their connection is closed, so
+    /// their total size is limited.
     fn has_memory_for(&self, request: &JoinGroup) -> bool {
         let existing = self.group.member(&request.member_id);
         let others_bytes = self.group.size_bytes() - existing.map_or(0, Member::size_bytes);
@@ -55,7 +61,10 @@ impl GroupTransition<'_> {
     }
 
     fn join_new_member(&mut self, request: JoinGroup, token: Token) {
-        let prefix = request.group_instance_id.as_ref().unwrap_or(&request.client_id);
+        let prefix = request
+            .group_instance_id
+            .as_ref()
+            .unwrap_or(&request.client_id);
         let new_id: Arc<str> = format!("{prefix}-{}", request.fresh_id.hyphenated()).into();
         let Some(instance_id) = &request.group_instance_id else {
             return self.join_new_dynamic_member(request, new_id, token);
@@ -66,8 +75,9 @@ impl GroupTransition<'_> {
         }
     }
 
-    /// A client that disconnects before it receives its id would leave a member without a client behind. The client
-    /// therefore receives the id first, and becomes a member when it joins again with this id (KIP-394).
+    /// A client that disconnects before it receives its id would leave a member without a client
+    /// behind. The client therefore receives the id first, and becomes a member when it joins again
+    /// with this id (KIP-394).
     fn join_new_dynamic_member(&mut self, request: JoinGroup, new_id: Arc<str>, token: Token) {
         if !request.requires_known_member_id {
             return self.add_member(request, new_id, token);
@@ -87,7 +97,9 @@ impl GroupTransition<'_> {
             // Only dynamic members receive an id before they join.
             return match request.group_instance_id {
                 None => self.add_member(request, id, token),
-                Some(_) => self.respond_joined(token, Joined::error("", ErrorCode::UnknownServerError)),
+                Some(_) => {
+                    self.respond_joined(token, Joined::error("", ErrorCode::UnknownServerError))
+                }
             };
         }
         if let Err(error) = self
@@ -102,20 +114,22 @@ impl GroupTransition<'_> {
             .is_some_and(|member| member.protocols == request.protocols);
         match self.group.state() {
             State::PreparingRebalance => self.update_member(&id, request, token),
-            // The member may not have received the response to its earlier JoinGroup request, so the response is sent
-            // again.
+            // The member may not have received the response to its earlier JoinGroup request, so
+            // the response is sent again.
             State::CompletingRebalance if is_unchanged => {
                 let joined = self.joined(&id, self.members_for(&id));
                 self.respond_joined(token, joined);
             }
-            // If the leader joins again, it has detected a change that only it can see, such as new partitions of a
-            // topic. This requires a rebalance.
+            // If the leader joins again, it has detected a change that only it can see, such as new
+            // partitions of a topic. This requires a rebalance.
             State::Stable if is_unchanged && !self.group.is_leader(&id) => {
                 let joined = self.joined(&id, Vec::new());
                 self.respond_joined(token, joined);
             }
             State::CompletingRebalance | State::Stable => self.update_member(&id, request, token),
-            State::Empty => self.respond_joined(token, Joined::error(&id, ErrorCode::UnknownMemberId)),
+            State::Empty => {
+                self.respond_joined(token, Joined::error(&id, ErrorCode::UnknownMemberId))
+            }
         }
     }
 
@@ -127,7 +141,8 @@ impl GroupTransition<'_> {
 
     pub(super) fn set_terms(&mut self, id: &str, terms: MemberProperties, token: Token) {
         if let Some(replaced) = self.group.update_member(id, terms, Some(token)) {
-            // The client has sent a new request and ignores this response, but its connection may still wait for it.
+            // The client has sent a new request and ignores this response, but its connection may
+            // still wait for it.
             self.respond_joined(replaced, Joined::error(id, ErrorCode::RebalanceInProgress));
         }
     }
@@ -151,15 +166,18 @@ impl GroupTransition<'_> {
             is_new: true,
         };
         self.group.add(member, &request.protocol_type);
-        // A new member sends no heartbeats before the join completes, and a disconnect may not be detected. It
-        // therefore has a separate timeout.
+        // A new member sends no heartbeats before the join completes, and a disconnect may not be
+        // detected. It therefore has a separate timeout.
         self.schedule_session(&id, self.config.new_member_join_timeout_ms);
         self.rebalance_or_complete_join(&reason);
     }
 
     /// Returns the reason of a rebalance for the log, including the reason that the client sent.
     fn reason(&self, what: &'static str, request: &JoinGroup) -> Cow<'static, str> {
-        let client_reason = request.reason.as_deref().filter(|reason| !reason.is_empty());
+        let client_reason = request
+            .reason
+            .as_deref()
+            .filter(|reason| !reason.is_empty());
         match client_reason.filter(|_| self.group.can_rebalance()) {
             Some(client_reason) => format!("{what}: {client_reason}").into(),
             None => what.into(),

@@ -9,10 +9,15 @@ use crate::command::{LeavingMember, LeftMember};
 
 impl GroupTransition<'_> {
     pub fn leave(&mut self, members: Vec<LeavingMember>) -> Vec<LeftMember> {
-        let left: Vec<LeftMember> = members.into_iter().map(|member| self.leave_one(member)).collect();
+        let left: Vec<LeftMember> = members
+            .into_iter()
+            .map(|member| self.leave_one(member))
+            .collect();
         if left.iter().any(|member| member.error == ErrorCode::None) {
             match self.group.state() {
-                State::Stable | State::CompletingRebalance => self.rebalance_or_complete_join("members left"),
+                State::Stable | State::CompletingRebalance => {
+                    self.rebalance_or_complete_join("members left")
+                }
                 State::PreparingRebalance => self.maybe_complete_join(),
                 State::Empty => {}
             }
@@ -24,7 +29,12 @@ impl GroupTransition<'_> {
         let error = match self.leaving_id(&member) {
             Ok(id) => {
                 let reason = member.reason.as_deref();
-                info!(group = &*self.group.id, member = id, reason, "member left group");
+                info!(
+                    group = &*self.group.id,
+                    member = id,
+                    reason,
+                    "member left group"
+                );
                 self.remove_member(&id);
                 ErrorCode::None
             }
@@ -41,7 +51,9 @@ impl GroupTransition<'_> {
         let instance_id = member.group_instance_id.as_deref();
         if member.member_id.is_empty() {
             let id = instance_id.and_then(|instance_id| self.group.static_member_id(instance_id));
-            return id.map(|id| id.to_string()).ok_or(ErrorCode::UnknownMemberId);
+            return id
+                .map(|id| id.to_string())
+                .ok_or(ErrorCode::UnknownMemberId);
         }
         if !self.group.is_pending_member(&member.member_id) {
             self.group.validate_member(&member.member_id, instance_id)?;

@@ -18,8 +18,8 @@ pub(crate) struct Member {
     pub session_timeout_ms: i32,
     pub protocols: Vec<Protocol>,
     pub assignment: Bytes,
-    /// Pending JoinGroup request, answered at the end of the join phase. Only the group sets it, because the group
-    /// counts these requests.
+    /// Pending JoinGroup request, answered at the end of the join phase. Only the group sets it,
+    /// because the group counts these requests.
     pub(crate) awaiting_join: Option<Token>,
     /// Pending SyncGroup request, answered when the leader has sent the assignment.
     pub awaiting_sync: Option<Token>,
@@ -42,15 +42,20 @@ impl Member {
         self.awaiting_join.is_some()
     }
 
-    /// Returns whether a pending request replaces heartbeats. This does not apply to new members: their client may have
-    /// disconnected unnoticed, and their JoinGroup request has a separate timeout.
+    /// Returns whether a pending request replaces heartbeats. This does not apply to new members:
+    /// their client may have disconnected unnoticed, and their JoinGroup request has a separate
+    /// timeout.
     pub fn has_satisfied_heartbeat(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }
 
-    /// Returns the member's metadata for an assignor, or empty bytes if the member does not support the assignor.
+    /// Returns the member's metadata for an assignor, or empty bytes if the member does not support
+    /// the assignor.
     pub fn metadata(&self, protocol: &str) -> Bytes {
-        let found = self.protocols.iter().find(|candidate| candidate.name == protocol);
+        let found = self
+            .protocols
+            .iter()
+            .find(|candidate| candidate.name == protocol);
         found.map_or_else(Bytes::new, |protocol| protocol.metadata.clone())
     }
 }

@@ -1,4 +1,5 @@
-//! Groups of the classic protocol: members join, the leader computes the assignment, all members sync.
+//! Groups of the classic protocol: members join, the leader computes the assignment, all members
+//! sync.
 //!
 //! ```text
 //!                 join                      all joined, or timeout             leader syncs, committed
@@ -7,8 +8,8 @@
 //!     └── no members left ─────┘        └── join, leave, failure ─────┴──────────────────────────────┘
 //! ```
 //!
-//! [`group`] contains the state and its invariants. [`transitions`] contains the transitions between the phases. Each
-//! request type has its own file.
+//! [`group`] contains the state and its invariants. [`transitions`] contains the transitions
+//! between the phases. Each request type has its own file.
 
 mod describe;
 pub(crate) mod group;

@@ -41,8 +41,8 @@ impl ClassicGroup {
         )
     }
 
-    /// Returns the first record of a group. It contains no members, even if some have joined: members are only
-    /// persisted with an assignment.
+    /// Returns the first record of a group. It contains no members, even if some have joined:
+    /// members are only persisted with an assignment.
     pub fn creation_record(&self) -> Record {
         let value = GroupMetadataValue {
             current_state_timestamp: self.state_since_ms.unwrap_or(-1),
@@ -73,16 +73,18 @@ impl ClassicGroup {
         group.protocol = value.protocol;
         match value.leader {
             Some(leader) => group.leader = Some(leader.into()),
-            // A record with members but without a leader was written when a consumer group was converted to a classic
-            // group. Its members must rejoin to receive an assignment.
+            // A record with members but without a leader was written when a consumer group was
+            // converted to a classic group. Its members must rejoin to receive an assignment.
             None => group.is_unassigned = group.is_in(State::Stable),
         }
-        group.state_since_ms = Some(value.current_state_timestamp).filter(|timestamp| *timestamp != -1);
+        group.state_since_ms =
+            Some(value.current_state_timestamp).filter(|timestamp| *timestamp != -1);
         group.subscribed_topics = group.parse_subscribed_topics();
         group
     }
 
-    /// Creates a classic group from a consumer group. It is stable, and the group epoch becomes its generation.
+    /// Creates a classic group from a consumer group. It is stable, and the group epoch becomes its
+    /// generation.
     pub fn of_consumers(id: Arc<str>, generation: i32, members: Vec<Member>, now_ms: i64) -> Self {
         let mut group = Self::new(id, now_ms);
         for member in members {
@@ -99,7 +101,11 @@ impl ClassicGroup {
     pub fn init_next_generation(&mut self, now_ms: i64) {
         self.generation += 1;
         let is_empty = self.members().len() == 0;
-        self.protocol = if is_empty { None } else { self.select_protocol() };
+        self.protocol = if is_empty {
+            None
+        } else {
+            self.select_protocol()
+        };
         self.subscribed_topics = self.parse_subscribed_topics();
         let state = if is_empty {
             State::Empty

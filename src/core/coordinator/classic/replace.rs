@@ -10,8 +10,8 @@ use crate::command::{JoinGroup, Joined};
 use crate::machine::Token;
 use crate::shard::Resume;
 
-/// Pending replacement of a static member in a stable group. The record with the new member id is being written; the
-/// other members are not affected.
+/// Pending replacement of a static member in a stable group. The record with the new member id is
+/// being written; the other members are not affected.
 #[derive(Clone, Debug)]
 pub struct Replacement {
     pub(super) old_id: Arc<str>,
@@ -44,8 +44,11 @@ impl GroupTransition<'_> {
         self.set_terms(&new_id, request.into(), token);
         match self.group.state() {
             State::Stable if self.group.select_protocol() == self.group.protocol => {
-                // The other members are not affected, so no rebalance is necessary. The new id must be persisted.
-                let record = self.group.metadata_record(|member| member.assignment.clone());
+                // The other members are not affected, so no rebalance is necessary. The new id must
+                // be persisted.
+                let record = self
+                    .group
+                    .metadata_record(|member| member.assignment.clone());
                 let replacement = Replacement {
                     old_id: old_id.clone(),
                     new_id,
@@ -55,7 +58,9 @@ impl GroupTransition<'_> {
                 };
                 self.resume_with(record, Resume::Replaced(self.group.id.clone(), replacement));
             }
-            State::Stable => self.rebalance_or_complete_join("static member rejoined with another protocol"),
+            State::Stable => {
+                self.rebalance_or_complete_join("static member rejoined with another protocol")
+            }
             // The leader may already have computed an assignment for the old id.
             State::CompletingRebalance => self.prepare_rebalance("static member rejoined"),
             State::PreparingRebalance => self.maybe_complete_join(),
@@ -70,10 +75,14 @@ impl GroupTransition<'_> {
         let id = replacement.new_id.clone();
         let joined = match appended {
             Err(error) => self.undo_replacement(replacement, error),
-            // Clients that do not support `skip_assignment` must not see themselves as the leader, because they would
-            // compute a new assignment.
+            // Clients that do not support `skip_assignment` must not see themselves as the leader,
+            // because they would compute a new assignment.
             Ok(()) if !replacement.supports_skipping_assignment => {
-                let leader = replacement.old_leader.as_deref().unwrap_or_default().to_owned();
+                let leader = replacement
+                    .old_leader
+                    .as_deref()
+                    .unwrap_or_default()
+                    .to_owned();
                 Joined {
                     leader,
                     ..self.joined(&id, Vec::new())

@@ -25,7 +25,10 @@ impl GroupTransition<'_> {
             return self.respond(token, Response::Synced(Synced::error(error)));
         }
         match self.group.state() {
-            State::Empty => self.respond(token, Response::Synced(Synced::error(ErrorCode::UnknownMemberId))),
+            State::Empty => self.respond(
+                token,
+                Response::Synced(Synced::error(ErrorCode::UnknownMemberId)),
+            ),
             State::PreparingRebalance => {
                 self.respond(
                     token,
@@ -96,8 +99,8 @@ impl GroupTransition<'_> {
         self.resume_with(record, Resume::Assigned(self.group.id.clone(), assignment));
     }
 
-    /// Completes an assignment after its record was written or failed. The assignment is ignored if a new rebalance has
-    /// started in the meantime.
+    /// Completes an assignment after its record was written or failed. The assignment is ignored if
+    /// a new rebalance has started in the meantime.
     pub fn assigned(&mut self, assignment: Assignment, appended: Result<(), ErrorCode>) {
         let is_current = assignment.generation == self.group.generation;
         if !self.group.is_in(State::CompletingRebalance) || !is_current {

@@ -1,7 +1,7 @@
 //! One step of a classic group: the group, and the state that the step may change.
 //!
-//! Contains the transitions that several requests share: start of a rebalance, end of the join phase, failure of a
-//! member.
+//! Contains the transitions that several requests share: start of a rebalance, end of the join
+//! phase, failure of a member.
 
 use std::sync::Arc;
 
@@ -36,8 +36,8 @@ pub(crate) enum TimerAction {
         delay_ms: i32,
         remaining_ms: i32,
     },
-    /// Removes the members that have not sent SyncGroup in time. Applies only to the generation for which the timer was
-    /// set.
+    /// Removes the members that have not sent SyncGroup in time. Applies only to the generation for
+    /// which the timer was set.
     ExpireSync {
         generation: i32,
     },
@@ -119,8 +119,8 @@ impl GroupTransition<'_> {
         }
     }
 
-    /// Ends the join phase if all members have joined. The first rebalance of a group waits for its initial delay
-    /// instead.
+    /// Ends the join phase if all members have joined. The first rebalance of a group waits for its
+    /// initial delay instead.
     pub fn maybe_complete_join(&mut self) {
         let preparing = self.group.is_in(State::PreparingRebalance);
         if preparing && !self.group.is_initial_rebalance() && self.group.all_members_joined() {
@@ -166,16 +166,23 @@ impl GroupTransition<'_> {
 
     /// Removes a failed member, answers its pending requests, and starts a rebalance.
     pub fn fail_member(&mut self, id: &str) {
-        info!(group = &*self.group.id, member = id, "member session expired");
+        info!(
+            group = &*self.group.id,
+            member = id,
+            "member session expired"
+        );
         self.remove_member(id);
         match self.group.state() {
-            State::Stable | State::CompletingRebalance => self.rebalance_or_complete_join("a member failed"),
+            State::Stable | State::CompletingRebalance => {
+                self.rebalance_or_complete_join("a member failed")
+            }
             State::PreparingRebalance if self.group.all_members_joined() => self.complete_join(),
             State::PreparingRebalance | State::Empty => {}
         }
     }
 
-    /// Removes a member. Its pending requests fail with UNKNOWN_MEMBER_ID, so a client that is still alive joins again.
+    /// Removes a member. Its pending requests fail with UNKNOWN_MEMBER_ID, so a client that is
+    /// still alive joins again.
     pub fn remove_member(&mut self, id: &str) {
         self.timers
             .cancel(&TimerKey::Session(self.group.id.clone(), id.into()));
@@ -197,7 +204,11 @@ impl GroupTransition<'_> {
     /// Fails all pending requests of the group.
     pub fn fail_all_requests(&mut self, error: ErrorCode) {
         self.propagate_assignment(error);
-        let ids: Vec<Arc<str>> = self.group.members().map(|member| member.id.clone()).collect();
+        let ids: Vec<Arc<str>> = self
+            .group
+            .members()
+            .map(|member| member.id.clone())
+            .collect();
         for id in ids {
             if let Some(token) = self.group.take_awaiting_join(&id) {
                 self.respond_joined(token, Joined::error(&id, error));
@@ -233,8 +244,8 @@ impl GroupTransition<'_> {
         }
     }
 
-    /// Returns the metadata of all members for the selected protocol if the member is the leader, which needs it to
-    /// compute the assignment.
+    /// Returns the metadata of all members for the selected protocol if the member is the leader,
+    /// which needs it to compute the assignment.
     pub fn members_for(&self, member_id: &str) -> Vec<JoinedMember> {
         if !self.group.is_leader(member_id) {
             return Vec::new();
@@ -259,7 +270,10 @@ impl GroupTransition<'_> {
     /// Responds to all pending SyncGroup requests.
     pub fn propagate_assignment(&mut self, error: ErrorCode) {
         let (protocol_type, protocol_name) = match error {
-            ErrorCode::None => (self.group.protocol_type.clone(), self.group.protocol.clone()),
+            ErrorCode::None => (
+                self.group.protocol_type.clone(),
+                self.group.protocol.clone(),
+            ),
             _ => (None, None),
         };
         let mut responded = Vec::new();
@@ -276,7 +290,8 @@ impl GroupTransition<'_> {
             };
             self.out.responses.push((token, Response::Synced(synced)));
         }
-        // No heartbeats were expected while the requests were pending. The session timeouts start now.
+        // No heartbeats were expected while the requests were pending. The session timeouts start
+        // now.
         for id in responded {
             self.reset_session(&id);
         }
@@ -299,7 +314,8 @@ impl GroupTransition<'_> {
         }
     }
 
-    /// Ends the join phase: removes the dynamic members that did not rejoin and starts the next generation.
+    /// Ends the join phase: removes the dynamic members that did not rejoin and starts the next
+    /// generation.
     pub fn complete_join(&mut self) {
         self.timers.cancel(&TimerKey::Join(self.group.id.clone()));
         let missing = |member: &&Member| !member.is_awaiting_join() && !member.is_static();
@@ -314,7 +330,8 @@ impl GroupTransition<'_> {
         }
         let has_members = self.group.members().len() > 0;
         if !self.group.elect_joined_leader() && has_members {
-            // Only static members are left and none of them has joined. The group waits until their sessions expire.
+            // Only static members are left and none of them has joined. The group waits until their
+            // sessions expire.
             self.schedule_join(self.group.rebalance_timeout_ms(), TimerAction::CompleteJoin);
             return;
         }
@@ -339,7 +356,11 @@ impl GroupTransition<'_> {
             group = &*self.group.id,
             generation, members, leader, protocol, "rebalance completed"
         );
-        let ids: Vec<Arc<str>> = self.group.members().map(|member| member.id.clone()).collect();
+        let ids: Vec<Arc<str>> = self
+            .group
+            .members()
+            .map(|member| member.id.clone())
+            .collect();
         for id in ids {
             if let Some(token) = self.group.take_awaiting_join(&id) {
                 let joined = self.joined(&id, self.members_for(&id));
@@ -377,8 +398,12 @@ impl GroupTransition<'_> {
 
     /// Removes the members that joined but did not send SyncGroup in time.
     fn expire_pending_sync(&mut self, generation: i32) {
-        let is_waiting = matches!(self.group.state(), State::CompletingRebalance | State::Stable);
-        if generation != self.group.generation || !is_waiting || self.group.pending_sync.is_empty() {
+        let is_waiting = matches!(
+            self.group.state(),
+            State::CompletingRebalance | State::Stable
+        );
+        if generation != self.group.generation || !is_waiting || self.group.pending_sync.is_empty()
+        {
             return;
         }
         for id in std::mem::take(&mut self.group.pending_sync) {
@@ -388,8 +413,11 @@ impl GroupTransition<'_> {
     }
 
     fn schedule_join(&mut self, delay_ms: i32, action: TimerAction) {
-        self.timers
-            .schedule(TimerKey::Join(self.group.id.clone()), self.at(delay_ms), action);
+        self.timers.schedule(
+            TimerKey::Join(self.group.id.clone()),
+            self.at(delay_ms),
+            action,
+        );
     }
 
     fn at(&self, delay_ms: i32) -> i64 {

@@ -30,8 +30,8 @@ pub struct ConsumerHeartbeat {
 }
 
 impl ConsumerHeartbeat {
-    /// Returns whether the request contains all fields. Members send such a request when they do not know which state
-    /// the coordinator has received.
+    /// Returns whether the request contains all fields. Members send such a request when they do
+    /// not know which state the coordinator has received.
     pub fn is_full(&self) -> bool {
         self.rebalance_timeout_ms != -1
             && (self.topic_names.is_some() || self.topic_regex.is_some())
@@ -59,7 +59,8 @@ impl ConsumerHeartbeat {
         }
         if is_joining && self.topic_names.is_none() && self.topic_regex.is_none() {
             return invalid(
-                "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.",
+                "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when \
+                 (re-)joining.",
             );
         }
         if self.member_epoch == -2 && self.instance_id.is_none() {
@@ -69,8 +70,9 @@ impl ConsumerHeartbeat {
         match self.server_assignor.as_deref() {
             Some(name) if !supported().any(|known| known == name) => {
                 let names = supported().collect::<Vec<_>>().join(", ");
-                let message =
-                    format!("ServerAssignor {name} is not supported. Supported assignors: {names}.");
+                let message = format!(
+                    "ServerAssignor {name} is not supported. Supported assignors: {names}."
+                );
                 Err(HeartbeatError::new(ErrorCode::UnsupportedAssignor, message))
             }
             _ => Ok(()),

@@ -1,4 +1,5 @@
-//! Commands and responses of the group coordinator, as plain types. The API layer converts requests and responses.
+//! Commands and responses of the group coordinator, as plain types. The API layer converts requests
+//! and responses.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,8 +32,8 @@ pub enum Command {
     Heartbeat(Heartbeat),
     Leave(LeaveGroup),
     Describe(Vec<String>),
-    /// In an `Arc`, because the command is sent to all coordinator partitions, and the filters can be as large as a
-    /// request.
+    /// In an `Arc`, because the command is sent to all coordinator partitions, and the filters can
+    /// be as large as a request.
     List(Arc<ListGroups>),
     /// Counts the committed offsets of all groups, for metrics.
     CountOffsets,
@@ -66,7 +67,8 @@ pub enum Command {
 }
 
 impl Command {
-    /// Returns the group of a command whose response depends on all earlier commands of the group's members.
+    /// Returns the group of a command whose response depends on all earlier commands of the group's
+    /// members.
     pub(crate) fn member_group(&self) -> Option<&str> {
         match self {
             Self::Join(request) => Some(&request.group_id),
@@ -104,7 +106,8 @@ pub enum Response {
     ShareHeartbeat(Result<ShareHeartbeatResponse, HeartbeatError>),
     DescribedShareGroups(Descriptions<DescribedShareGroup>),
     ShareStates(ShareStatesResponse),
-    /// Resolutions to run on a blocking thread. The result of each is returned with [`Command::RegexesResolved`].
+    /// Resolutions to run on a blocking thread. The result of each is returned with
+    /// [`Command::RegexesResolved`].
     ResolveRegexes(Vec<RegexResolution>),
     /// Response to internal commands, which have no pending request.
     Done,
@@ -156,15 +159,22 @@ impl HeartbeatError {
     /// Returns the error with which a consumer or share group rejects a member.
     pub(crate) fn of_member(error: ErrorCode, group_id: &str, member_id: &str) -> Self {
         let message = match error {
-            ErrorCode::UnknownMemberId => format!("Member {member_id} is not a member of group {group_id}."),
+            ErrorCode::UnknownMemberId => {
+                format!("Member {member_id} is not a member of group {group_id}.")
+            }
             ErrorCode::FencedMemberEpoch => format!(
-                "The epoch of member {member_id} is fenced. The member must abandon all its partitions and rejoin."
+                "The epoch of member {member_id} is fenced. The member must abandon all its \
+                 partitions and rejoin."
             ),
             ErrorCode::FencedInstanceId => {
                 format!("The instance id is used by another member than {member_id}.")
             }
-            ErrorCode::UnreleasedInstanceId => "The instance id is still used by another member.".to_owned(),
-            ErrorCode::GroupMaxSizeReached => format!("Group {group_id} has reached its maximum size."),
+            ErrorCode::UnreleasedInstanceId => {
+                "The instance id is still used by another member.".to_owned()
+            }
+            ErrorCode::GroupMaxSizeReached => {
+                format!("Group {group_id} has reached its maximum size.")
+            }
             ErrorCode::InvalidRegularExpression => format!(
                 "The regular expression is invalid, or takes more than {} KiB when compiled.",
                 RE2_PROGRAM_BYTES_MAX >> 10
@@ -191,9 +201,11 @@ pub struct JoinGroup {
     pub reason: Option<String>,
     /// Set since version 4: the member must obtain an id before it joins (KIP-394).
     pub requires_known_member_id: bool,
-    /// Set since version 9: the response can instruct a static leader to keep the current assignment (KIP-814).
+    /// Set since version 9: the response can instruct a static leader to keep the current
+    /// assignment (KIP-814).
     pub supports_skipping_assignment: bool,
-    /// Makes a new member id unique. The coordinator is deterministic and generates no random values itself.
+    /// Makes a new member id unique. The coordinator is deterministic and generates no random
+    /// values itself.
     pub fresh_id: Uuid,
 }
 
@@ -356,8 +368,8 @@ pub struct CommitOffsets {
     pub group_instance_id: Option<String>,
     /// Negative if the client does not use group management.
     pub generation_id: i32,
-    /// Since OffsetCommit 9 and TxnOffsetCommit 6, clients get GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH instead of
-    /// ILLEGAL_GENERATION.
+    /// Since OffsetCommit 9 and TxnOffsetCommit 6, clients get GROUP_ID_NOT_FOUND and
+    /// STALE_MEMBER_EPOCH instead of ILLEGAL_GENERATION.
     pub supports_epoch_errors: bool,
     /// Versions 2 to 4 may set the retention time of the offsets; -1 uses the broker's setting.
     pub retention_ms: i64,

@@ -24,11 +24,19 @@ impl ShareHeartbeat {
     /// Checks the parts of a heartbeat that do not depend on the group.
     pub fn validate(&self) -> Result<(), HeartbeatError> {
         let invalid = |message: &str| Err(HeartbeatError::new(ErrorCode::InvalidRequest, message));
-        HeartbeatError::check_ids(&self.member_id, &self.group_id, None, self.rack_id.as_deref())?;
+        HeartbeatError::check_ids(
+            &self.member_id,
+            &self.group_id,
+            None,
+            self.rack_id.as_deref(),
+        )?;
         if self.member_epoch < -1 {
             return invalid("MemberEpoch is invalid.");
         }
-        let subscribes = self.topic_names.as_ref().is_some_and(|names| !names.is_empty());
+        let subscribes = self
+            .topic_names
+            .as_ref()
+            .is_some_and(|names| !names.is_empty());
         if self.member_epoch == 0 && !subscribes {
             invalid("SubscribedTopicNames must be set in first request.")
         } else {
@@ -43,7 +51,8 @@ pub struct ShareHeartbeatResponse {
     pub heartbeat_interval_ms: i32,
     /// The member's new assignment; `None` if the response does not include one.
     pub assignment: Option<Partitions>,
-    /// Partitions whose state must be initialized for the group: see [`ShareStatesStep::Initialized`].
+    /// Partitions whose state must be initialized for the group: see
+    /// [`ShareStatesStep::Initialized`].
     pub new_states: Option<NewStates>,
 }
 
@@ -51,7 +60,8 @@ pub struct ShareHeartbeatResponse {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewStates {
     pub state_epoch: i32,
-    /// Start offsets by topic and partition; with -1, the partition leader determines the start offset.
+    /// Start offsets by topic and partition; with -1, the partition leader determines the start
+    /// offset.
     pub start_offsets: BTreeMap<Uuid, BTreeMap<i32, i64>>,
 }
 
@@ -63,8 +73,8 @@ impl NewStates {
     }
 }
 
-/// A change to the set of partitions for which a share group has a state. The share coordinator stores the states
-/// themselves.
+/// A change to the set of partitions for which a share group has a state. The share coordinator
+/// stores the states themselves.
 #[derive(Clone, Debug)]
 pub struct ShareStates {
     pub group_id: String,
@@ -100,7 +110,8 @@ pub struct AlterTopic {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ShareStatesResponse {
     Done,
-    /// The share group does not exist. For a deletion, this means that the id may belong to a group of another type.
+    /// The share group does not exist. For a deletion, this means that the id may belong to a group
+    /// of another type.
     NotShare,
     Partitions(Partitions),
     /// One error per partition of [`ShareStatesStep::Alter`], and the states to initialize.

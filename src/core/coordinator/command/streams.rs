@@ -6,7 +6,9 @@ use ottla_base::ErrorCode;
 
 use super::HeartbeatError;
 use crate::modern_group::LEAVE_STATIC_EPOCH;
-use crate::records::{InternalTopic, KeyValue, StreamsGroupTopologyValue, Subtopology, UserEndpoint};
+use crate::records::{
+    InternalTopic, KeyValue, StreamsGroupTopologyValue, Subtopology, UserEndpoint,
+};
 use crate::streams::task_offsets::ReportedOffsets;
 use crate::streams::tasks::{TaskId, TaskSets};
 

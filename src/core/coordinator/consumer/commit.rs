@@ -10,7 +10,8 @@ use crate::modern_group::assignment;
 /// Check that must still be made for each partition of a commit.
 pub(crate) enum CommitCheck<'a> {
     Passed,
-    /// The commit has an older member epoch. It is valid for partitions that the member has owned since that epoch.
+    /// The commit has an older member epoch. It is valid for partitions that the member has owned
+    /// since that epoch.
     Since(&'a Member, i32),
 }
 
@@ -40,7 +41,8 @@ impl ConsumerGroup {
         let member = self
             .member(&request.member_id)
             .ok_or(ErrorCode::UnknownMemberId)?;
-        // Member epochs require version 9 of OffsetCommit, which also introduced GROUP_ID_NOT_FOUND.
+        // Member epochs require version 9 of OffsetCommit, which also introduced
+        // GROUP_ID_NOT_FOUND.
         let is_too_old = !request.is_transactional && !request.supports_epoch_errors;
         if member.details.classic.is_none() && is_too_old {
             return Err(ErrorCode::UnsupportedVersion);
@@ -75,7 +77,8 @@ fn stale(member: &Member) -> ErrorCode {
     }
 }
 
-/// Returns whether the commit does not identify a member, as in TxnOffsetCommit requests of old producers.
+/// Returns whether the commit does not identify a member, as in TxnOffsetCommit requests of old
+/// producers.
 pub(crate) fn has_no_member(request: &CommitOffsets) -> bool {
     const NO_GENERATION: i32 = -1;
     request.generation_id == NO_GENERATION

@@ -1,4 +1,5 @@
-//! Consumer group: what it has in addition to other modern groups. The state is derived from records.
+//! Consumer group: what it has in addition to other modern groups. The state is derived from
+//! records.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -23,18 +24,21 @@ pub type ConsumerGroup = ModernGroup<Consumer>;
 
 #[derive(Debug, Default)]
 pub struct ConsumerGroupDetails {
-    /// The log contains a `ConsumerGroupPartitionMetadata` record of the group. This record type is obsolete, so the
-    /// record must be deleted with a tombstone.
+    /// The log contains a `ConsumerGroupPartitionMetadata` record of the group. This record type is
+    /// obsolete, so the record must be deleted with a tombstone.
     pub has_partition_metadata: bool,
-    /// Version of the topic metadata for which the metadata hash was last confirmed. Kept in memory only.
+    /// Version of the topic metadata for which the metadata hash was last confirmed. Kept in memory
+    /// only.
     pub hash_checked_at: Option<i64>,
     pub regexes: BTreeMap<String, ResolvedRegex>,
-    /// Last result of matching each regular expression against the topic names; kept in memory only.
+    /// Last result of matching each regular expression against the topic names; kept in memory
+    /// only.
     pub matches: BTreeMap<String, Matches>,
-    /// Time when the last resolution of regular expressions ended, even if its records could not be written; kept in
-    /// memory only.
+    /// Time when the last resolution of regular expressions ended, even if its records could not be
+    /// written; kept in memory only.
     pub regexes_tried_at_ms: Option<i64>,
-    /// Epoch of the owner of each partition. While a partition has an entry, it cannot be assigned to another member.
+    /// Epoch of the owner of each partition. While a partition has an entry, it cannot be assigned
+    /// to another member.
     partition_epochs: HashMap<(Uuid, i32), i32>,
     /// Number of members that use the classic protocol.
     classic_members: usize,
@@ -60,7 +64,10 @@ impl GroupType for Consumer {
         )
     }
 
-    fn target_metadata_record(key: GroupKey, value: Option<TargetAssignmentMetadataValue>) -> Record {
+    fn target_metadata_record(
+        key: GroupKey,
+        value: Option<TargetAssignmentMetadataValue>,
+    ) -> Record {
         Record::ConsumerGroupTargetAssignmentMetadata(key, value)
     }
 
@@ -98,7 +105,9 @@ impl GroupType for Consumer {
 
 impl ConsumerGroup {
     pub fn is_owned(&self, topic: Uuid, partition: i32) -> bool {
-        self.details.partition_epochs.contains_key(&(topic, partition))
+        self.details
+            .partition_epochs
+            .contains_key(&(topic, partition))
     }
 
     pub fn classic_members(&self) -> usize {
@@ -108,9 +117,9 @@ impl ConsumerGroup {
     /// Returns whether all members of the classic protocol support one of these protocols.
     pub fn supports_classic(&self, protocols: &[Protocol]) -> bool {
         let count = |protocol: &Protocol| self.details.classic_protocols.get(&protocol.name);
-        protocols
-            .iter()
-            .any(|protocol| count(protocol).copied().unwrap_or_default() == self.details.classic_members)
+        protocols.iter().any(|protocol| {
+            count(protocol).copied().unwrap_or_default() == self.details.classic_members
+        })
     }
 
     /// Returns whether other members still own partitions of the member's target assignment.
@@ -118,7 +127,9 @@ impl ConsumerGroup {
         let target = self.targets.get(&member.id).into_iter().flatten();
         let mut missing = target
             .flat_map(|(topic, partitions)| partitions.iter().map(|partition| (*topic, *partition)))
-            .filter(|(topic, partition)| !assignment::contains(&member.assigned, *topic, *partition));
+            .filter(|(topic, partition)| {
+                !assignment::contains(&member.assigned, *topic, *partition)
+            });
         missing.any(|(topic, partition)| self.is_owned(topic, partition))
     }
 
@@ -128,14 +139,19 @@ impl ConsumerGroup {
 
     /// Returns the topics that a member subscribes to, by name and by resolved regular expression.
     pub fn subscribed_names<'a>(&'a self, member: &'a Member) -> impl Iterator<Item = &'a str> {
-        let resolved = member.regex().and_then(|regex| self.details.regexes.get(regex));
+        let resolved = member
+            .regex()
+            .and_then(|regex| self.details.regexes.get(regex));
         let by_regex = resolved.into_iter().flat_map(|resolved| &resolved.topics);
         member.topics.iter().chain(by_regex).map(String::as_str)
     }
 
-    /// Returns all topic names that these members subscribe to. Members share expressions, so each expression is
-    /// evaluated once.
-    pub fn names_subscribed_by<'a>(&'a self, members: impl Iterator<Item = &'a Member>) -> BTreeSet<&'a str> {
+    /// Returns all topic names that these members subscribe to. Members share expressions, so each
+    /// expression is evaluated once.
+    pub fn names_subscribed_by<'a>(
+        &'a self,
+        members: impl Iterator<Item = &'a Member>,
+    ) -> BTreeSet<&'a str> {
         let (mut names, mut regexes) = (BTreeSet::new(), BTreeSet::new());
         for member in members {
             names.extend(member.topics.iter().map(String::as_str));
@@ -144,7 +160,11 @@ impl ConsumerGroup {
         let resolved = regexes
             .into_iter()
             .filter_map(|regex| self.details.regexes.get(regex));
-        names.extend(resolved.flat_map(|resolved| &resolved.topics).map(String::as_str));
+        names.extend(
+            resolved
+                .flat_map(|resolved| &resolved.topics)
+                .map(String::as_str),
+        );
         names
     }
 
@@ -154,7 +174,8 @@ impl ConsumerGroup {
             .count()
     }
 
-    /// Returns the assignor that most members prefer. `changed` replaces the stored version of that member.
+    /// Returns the assignor that most members prefer. `changed` replaces the stored version of that
+    /// member.
     pub fn preferred_assignor<'a>(&'a self, changed: Option<&'a Member>) -> Option<&'a str> {
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         let members: Vec<&Member> = match changed {
@@ -172,7 +193,10 @@ impl ConsumerGroup {
     }
 
     pub fn epoch_record(&self, epoch: i32, metadata_hash: i64) -> Record {
-        let value = ConsumerGroupMetadataValue { epoch, metadata_hash };
+        let value = ConsumerGroupMetadataValue {
+            epoch,
+            metadata_hash,
+        };
         Record::ConsumerGroupMetadata(self.key(), Some(value))
     }
 }
@@ -201,13 +225,17 @@ impl ConsumerGroupDetails {
 
     fn claim(&mut self, owned: &Owned, epoch: i32) {
         for (topic, partition, _) in assignment::iter(owned) {
-            let owner = self.partition_epochs.entry((topic, partition)).or_insert(epoch);
+            let owner = self
+                .partition_epochs
+                .entry((topic, partition))
+                .or_insert(epoch);
             *owner = epoch.max(*owner);
         }
     }
 
-    /// Removes partition owners. After compaction, the record of the new owner can precede the record in which the
-    /// previous owner releases the partition. The partition then stays with the new owner.
+    /// Removes partition owners. After compaction, the record of the new owner can precede the
+    /// record in which the previous owner releases the partition. The partition then stays with the
+    /// new owner.
     fn release(&mut self, owned: &Owned, epoch: i32) {
         for (topic, partition, _) in assignment::iter(owned) {
             if self.partition_epochs.get(&(topic, partition)) == Some(&epoch) {

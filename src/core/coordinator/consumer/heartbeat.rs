@@ -1,5 +1,5 @@
-//! ConsumerGroupHeartbeat: updates the member's subscription and owned partitions, and returns its epoch and
-//! assignment.
+//! ConsumerGroupHeartbeat: updates the member's subscription and owned partitions, and returns its
+//! epoch and assignment.
 
 use ottla_base::ErrorCode;
 
@@ -47,8 +47,8 @@ impl MemberUpdate<'_> {
         })
     }
 
-    /// Returns the response to a heartbeat that changes nothing, which is the most frequent case. The cost does not
-    /// depend on the size of the group.
+    /// Returns the response to a heartbeat that changes nothing, which is the most frequent case.
+    /// The cost does not depend on the size of the group.
     pub fn unchanged_response(
         &self,
         request: &ConsumerHeartbeat,
@@ -65,7 +65,11 @@ impl MemberUpdate<'_> {
         is_quiet.then(|| (member, self.response(member, None)))
     }
 
-    fn response(&self, member: &Member, assignment: Option<Partitions>) -> ConsumerHeartbeatResponse {
+    fn response(
+        &self,
+        member: &Member,
+        assignment: Option<Partitions>,
+    ) -> ConsumerHeartbeatResponse {
         ConsumerHeartbeatResponse {
             member_id: member.id.to_string(),
             member_epoch: member.epoch,
@@ -74,8 +78,8 @@ impl MemberUpdate<'_> {
         }
     }
 
-    /// Returns the member as it was before this heartbeat. A joining static member replaces its previous instance and
-    /// keeps its assignment.
+    /// Returns the member as it was before this heartbeat. A joining static member replaces its
+    /// previous instance and keeps its assignment.
     fn member(&mut self, request: &ConsumerHeartbeat) -> Result<Member, ErrorCode> {
         let instance_id = request.instance_id.as_deref();
         if request.member_epoch != 0 {
@@ -88,12 +92,15 @@ impl MemberUpdate<'_> {
             let member = self.group.member(&request.member_id).cloned();
             return Ok(member.unwrap_or_else(|| Member::new(request.member_id.as_str().into())));
         };
-        // The coordinator cannot determine whether a member of the classic protocol is still running, so the new
-        // instance replaces it.
+        // The coordinator cannot determine whether a member of the classic protocol is still
+        // running, so the new instance replaces it.
         if existing.epoch != LEAVE_STATIC_EPOCH && existing.details.classic.is_none() {
             return Err(ErrorCode::UnreleasedInstanceId);
         }
-        if self.group.is_id_of_other_member(&request.member_id, existing) {
+        if self
+            .group
+            .is_id_of_other_member(&request.member_id, existing)
+        {
             return Err(ErrorCode::FencedInstanceId);
         }
         Ok(self.replace(existing, request.member_id.as_str().into()))
@@ -101,8 +108,9 @@ impl MemberUpdate<'_> {
 }
 
 fn is_unchanged(member: &Member, request: &ConsumerHeartbeat) -> bool {
-    let is_known =
-        |requested: &Option<String>, current: &Option<String>| requested.is_none() || requested == current;
+    let is_known = |requested: &Option<String>, current: &Option<String>| {
+        requested.is_none() || requested == current
+    };
     request.rebalance_timeout_ms == -1
         && request.topic_names.is_none()
         && request.topic_regex.is_none()

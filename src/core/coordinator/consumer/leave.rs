@@ -29,8 +29,8 @@ pub(super) fn leaving<'a>(
     }
 }
 
-/// Returns the member as it is stored during a temporary absence. Its partitions have epoch 0, as if they had always
-/// been assigned to it.
+/// Returns the member as it is stored during a temporary absence. Its partitions have epoch 0, as
+/// if they had always been assigned to it.
 pub(super) fn after_static_leave(member: &Member) -> Member {
     Member {
         epoch: LEAVE_STATIC_EPOCH,
@@ -49,7 +49,8 @@ pub(super) fn response(request: &ConsumerHeartbeat) -> ConsumerHeartbeatResponse
     }
 }
 
-/// Removes members. The group epoch is incremented, so the partitions are assigned to other members.
+/// Removes members. The group epoch is incremented, so the partitions are assigned to other
+/// members.
 pub(super) fn remove(group: &ConsumerGroup, leaving: &[&Member], topics: &Topics) -> Vec<Record> {
     let mut records: Vec<Record> = leaving
         .iter()
@@ -66,7 +67,9 @@ pub(super) fn remove(group: &ConsumerGroup, leaving: &[&Member], topics: &Topics
         }
     }
     let leaving: BTreeSet<&str> = leaving.iter().map(|member| &*member.id).collect();
-    let staying = group.members().filter(|member| !leaving.contains(&*member.id));
+    let staying = group
+        .members()
+        .filter(|member| !leaving.contains(&*member.id));
     let names = group.names_subscribed_by(staying);
     let hash = metadata_hash::of_topics(names, topics);
     let epoch = group.epoch.saturating_add(1);

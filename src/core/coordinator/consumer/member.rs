@@ -1,10 +1,11 @@
-//! Member of a consumer group: its properties in addition to those of other modern groups, and its records.
+//! Member of a consumer group: its properties in addition to those of other modern groups, and its
+//! records.
 
 use super::group::Consumer;
 use crate::modern_group::{self, MemberState, assignment, member_key};
 use crate::records::{
-    ClassicMemberMetadata, ConsumerGroupCurrentMemberAssignmentValue, ConsumerGroupMemberMetadataValue,
-    Record,
+    ClassicMemberMetadata, ConsumerGroupCurrentMemberAssignmentValue,
+    ConsumerGroupMemberMetadataValue, Record,
 };
 
 /// Code of [`MemberState::Stable`] in records.
@@ -31,9 +32,13 @@ impl Default for ConsumerMemberDetails {
 }
 
 impl Member {
-    /// Returns the regular expression that the member subscribes to. Clients without one may send an empty string.
+    /// Returns the regular expression that the member subscribes to. Clients without one may send
+    /// an empty string.
     pub fn regex(&self) -> Option<&str> {
-        self.details.regex.as_deref().filter(|regex| !regex.is_empty())
+        self.details
+            .regex
+            .as_deref()
+            .filter(|regex| !regex.is_empty())
     }
 
     pub fn classic_session_timeout_ms(&self) -> Option<i32> {
@@ -85,7 +90,8 @@ impl Member {
         self.epoch = value.member_epoch;
         self.previous_epoch = value.previous_member_epoch;
         self.state = MemberState::from_code(value.state, STABLE);
-        self.assigned = assignment::owned_from_record(value.assigned_partitions, value.member_epoch);
+        self.assigned =
+            assignment::owned_from_record(value.assigned_partitions, value.member_epoch);
         self.pending_revocation =
             assignment::owned_from_record(value.partitions_pending_revocation, value.member_epoch);
     }

@@ -1,7 +1,8 @@
 //! One step of a consumer group on behalf of one member.
 //!
-//! The member's new subscription determines the group epoch, the group epoch determines the target assignment, and the
-//! member then moves towards its target. The state only changes when the resulting records are replayed.
+//! The member's new subscription determines the group epoch, the group epoch determines the target
+//! assignment, and the member then moves towards its target. The state only changes when the
+//! resulting records are replayed.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -26,7 +27,8 @@ pub(super) struct MemberUpdate<'a> {
     pub config: &'a ConsumerGroupConfig,
     pub executor: AssignorExecutor,
     pub now_ms: i64,
-    /// The last target assignment was too large to be written, so the previous one stays in use for now.
+    /// The last target assignment was too large to be written, so the previous one stays in use for
+    /// now.
     pub is_oversized: bool,
     pub records: Vec<Record>,
 }
@@ -47,7 +49,8 @@ impl MemberUpdate<'_> {
         }
         let has_new_topics = before.topics != member.topics;
         let has_new_regex = before.regex() != member.regex();
-        // A new regular expression does not change the assignment until its matching topics are known.
+        // A new regular expression does not change the assignment until its matching topics are
+        // known.
         let is_resolved = has_new_regex && self.change_regex(before, &member)?;
         let has_new_assignor = before.details.assignor != member.details.assignor
             && self.assignor_name(None) != self.assignor_name(Some(&member));
@@ -65,8 +68,8 @@ impl MemberUpdate<'_> {
         preferred.unwrap_or(self.config.default_assignor.name())
     }
 
-    /// Moves the member towards its target assignment, which is recomputed if necessary. `owned` contains the
-    /// partitions that the member reports, if any.
+    /// Moves the member towards its target assignment, which is recomputed if necessary. `owned`
+    /// contains the partitions that the member reports, if any.
     pub fn assign(
         &mut self,
         subscribed: &mut Subscribed,
@@ -121,8 +124,9 @@ impl MemberUpdate<'_> {
         Ok(())
     }
 
-    /// Handles a changed regular expression: deletes the old one if no other member uses it, and validates the new one
-    /// if the group does not have it yet. Returns whether the matching topics of the new one are already known.
+    /// Handles a changed regular expression: deletes the old one if no other member uses it, and
+    /// validates the new one if the group does not have it yet. Returns whether the matching topics
+    /// of the new one are already known.
     fn change_regex(&mut self, old: &Member, new: &Member) -> Result<bool, ErrorCode> {
         if let Some(left) = old.regex()
             && self.group.count_regex(left) == 1
@@ -131,7 +135,9 @@ impl MemberUpdate<'_> {
             self.records
                 .push(Record::ConsumerGroupRegularExpression(key, None));
         }
-        let Some(regex) = new.regex() else { return Ok(true) };
+        let Some(regex) = new.regex() else {
+            return Ok(true);
+        };
         let is_resolved = self.group.details.regexes.contains_key(regex);
         if !is_resolved && self.group.count_regex(regex) == 0 {
             Re2Pattern::for_topics(regex).map_err(|_| ErrorCode::InvalidRegularExpression)?;
@@ -161,8 +167,8 @@ impl MemberUpdate<'_> {
         epoch
     }
 
-    /// Returns the target assignment of the member and its epoch. Recomputes it if the group epoch has advanced and the
-    /// assignment interval has passed.
+    /// Returns the target assignment of the member and its epoch. Recomputes it if the group epoch
+    /// has advanced and the assignment interval has passed.
     fn update_target(&mut self, subscribed: &Subscribed) -> Result<(i32, Partitions), ErrorCode> {
         let Subscribed {
             member: updated,
@@ -170,7 +176,8 @@ impl MemberUpdate<'_> {
             ..
         } = subscribed;
         let (group, epoch) = (self.group, *epoch);
-        let is_too_early = group.is_assignment_recent(self.now_ms, self.config.assignment_interval_ms);
+        let is_too_early =
+            group.is_assignment_recent(self.now_ms, self.config.assignment_interval_ms);
         if group.assignment_epoch >= epoch || is_too_early || self.is_oversized {
             return Ok((group.assignment_epoch, group.inherited_target(updated)));
         }
@@ -190,24 +197,31 @@ impl MemberUpdate<'_> {
             let assignment = assignor.assign(&members, self.topics);
             self.records
                 .extend(group.assignment_records(&assignment, epoch, self.now_ms));
-            (epoch, assignment.get(&updated.id).cloned().unwrap_or_default())
+            (
+                epoch,
+                assignment.get(&updated.id).cloned().unwrap_or_default(),
+            )
         }))
     }
 
-    /// Estimates the number of members plus partitions, without reading the subscriptions of all members.
+    /// Estimates the number of members plus partitions, without reading the subscriptions of all
+    /// members.
     fn assignment_size(&self, updated: &Member) -> usize {
         let topics = self
             .group
             .subscribed_names(updated)
             .filter_map(|name| self.topics.by_name(name));
         let subscribed: usize = topics.map(|topic| topic.partition_racks.len()).sum();
-        let assigned = self.group.members().flat_map(|member| member.assigned.values());
+        let assigned = self
+            .group
+            .members()
+            .flat_map(|member| member.assigned.values());
         self.group.members().count() + subscribed.max(assigned.map(BTreeMap::len).sum())
     }
 }
 
-/// Topic ids that members subscribe to. Members with the same subscription share one set, because a group can have
-/// thousands of members and topics.
+/// Topic ids that members subscribe to. Members with the same subscription share one set, because a
+/// group can have thousands of members and topics.
 struct Subscriptions<'a> {
     group: &'a ConsumerGroup,
     topics: &'a Topics,

@@ -1,5 +1,5 @@
-//! Next step of a member from its current to its target assignment: it first revokes partitions, then takes partitions
-//! that no other member owns.
+//! Next step of a member from its current to its target assignment: it first revokes partitions,
+//! then takes partitions that no other member owns.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +31,9 @@ impl Reconciliation<'_> {
             return Ok(());
         }
         match member.state {
-            MemberState::Stable if member.epoch != self.target_epoch => self.advance(member, member.epoch),
+            MemberState::Stable if member.epoch != self.target_epoch => {
+                self.advance(member, member.epoch)
+            }
             MemberState::Stable => self.drop_unsubscribed(member),
             MemberState::UnrevokedPartitions if self.may_own(&member.pending_revocation) => {
                 self.drop_unsubscribed(member);
@@ -47,8 +49,8 @@ impl Reconciliation<'_> {
         Ok(())
     }
 
-    /// Returns whether the member may still own revoked partitions. This is assumed if the request does not contain the
-    /// owned partitions.
+    /// Returns whether the member may still own revoked partitions. This is assumed if the request
+    /// does not contain the owned partitions.
     fn may_own(&self, revoked: &Owned) -> bool {
         let Some(owned) = self.owned else { return true };
         owned.iter().any(|(topic, partitions)| {
@@ -58,7 +60,8 @@ impl Reconciliation<'_> {
         })
     }
 
-    /// Immediately revokes topics that the member no longer subscribes to, before a new target assignment exists.
+    /// Immediately revokes topics that the member no longer subscribes to, before a new target
+    /// assignment exists.
     fn drop_unsubscribed(&self, member: &mut Member) {
         if !self.subscription_changed {
             return;
@@ -81,8 +84,8 @@ impl Reconciliation<'_> {
         }
     }
 
-    /// Moves the member towards its target. It stays in `epoch` while it has partitions to revoke, and otherwise
-    /// advances to the target epoch.
+    /// Moves the member towards its target. It stays in `epoch` while it has partitions to revoke,
+    /// and otherwise advances to the target epoch.
     fn advance(&self, member: &mut Member, epoch: i32) {
         let is_target = |topic: Uuid, partition: i32| {
             let partitions = self.target.get(&topic);
@@ -105,7 +108,8 @@ impl Reconciliation<'_> {
         member.assign(self.target_epoch, retained, is_complete);
     }
 
-    /// Adds the target partitions that no other member owns. Returns whether the target is complete.
+    /// Adds the target partitions that no other member owns. Returns whether the target is
+    /// complete.
     fn add_free_partitions(&self, member: &Member, retained: &mut Owned) -> bool {
         let mut is_complete = true;
         let subscribed = self

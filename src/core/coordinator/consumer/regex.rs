@@ -1,9 +1,10 @@
 //! Subscriptions by regular expression.
 //!
-//! A heartbeat only checks that a new expression is valid. Matching it against the names of all topics may take
-//! seconds, so this happens outside the state machine, as in Kafka: the state machine returns a [`RegexResolution`],
-//! the runtime runs it on a blocking thread, and the result is returned with
-//! [`Command::RegexesResolved`](crate::Command::RegexesResolved). Until then, the expression matches no topics.
+//! A heartbeat only checks that a new expression is valid. Matching it against the names of all
+//! topics may take seconds, so this happens outside the state machine, as in Kafka: the state
+//! machine returns a [`RegexResolution`], the runtime runs it on a blocking thread, and the result
+//! is returned with [`Command::RegexesResolved`](crate::Command::RegexesResolved). Until then, the
+//! expression matches no topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,8 +15,8 @@ use ottla_pattern::Re2Pattern;
 use crate::modern_group::topics::Topics;
 use crate::records::{ConsumerGroupRegularExpressionValue, Record, RegularExpressionKey};
 
-/// Topics that a member is authorized to see; a regular expression matches only these. Without an authorizer, all
-/// topics are visible.
+/// Topics that a member is authorized to see; a regular expression matches only these. Without an
+/// authorizer, all topics are visible.
 #[derive(Clone, Default)]
 pub struct VisibleTopics(Option<Arc<IsVisible>>);
 
@@ -136,15 +137,17 @@ pub struct Resolved {
 }
 
 impl RegexResolution {
-    /// Matches all expressions. `has_time` is called before each name; once it returns false, expressions that are not finished
-    /// fail.
+    /// Matches all expressions. `has_time` is called before each name; once it returns false,
+    /// expressions that are not finished fail.
     pub fn run(self, mut has_time: impl FnMut() -> bool) -> ResolvedRegexes {
         let version = self.topics.version();
         let resolve = |(regex, known): (String, Option<Matches>)| {
             let had_failed = matches!(known, Some(Matches::Failed(_)));
             let matches = match known {
                 Some(Matches::Failed(error)) => Matches::Failed(error),
-                Some(Matches::Names(names, since)) => self.matches(&regex, &names, since, &mut has_time),
+                Some(Matches::Names(names, since)) => {
+                    self.matches(&regex, &names, since, &mut has_time)
+                }
                 None => self.matches(&regex, &BTreeSet::new(), i64::MIN, &mut has_time),
             };
             let topics = match &matches {
@@ -169,7 +172,8 @@ impl RegexResolution {
         }
     }
 
-    /// Matches the topic names that were added after version `since`. `known` contains the earlier matches.
+    /// Matches the topic names that were added after version `since`. `known` contains the earlier
+    /// matches.
     fn matches(
         &self,
         regex: &str,
@@ -198,7 +202,8 @@ impl RegexResolution {
 }
 
 impl ResolvedRegexes {
-    /// Returns an empty result for a resolution that was aborted. The next heartbeat starts another one.
+    /// Returns an empty result for a resolution that was aborted. The next heartbeat starts another
+    /// one.
     pub fn none(group_id: Arc<str>) -> Self {
         Self {
             group_id,
@@ -277,7 +282,10 @@ mod tests {
         let failed = resolved.regexes["a.*"].matches.clone();
         let again = resolution(&topics, Some(failed)).run(|| panic!("it is not tried again"));
         assert_eq!(
-            (again.regexes["a.*"].topics.as_ref(), again.new_failures().count()),
+            (
+                again.regexes["a.*"].topics.as_ref(),
+                again.new_failures().count()
+            ),
             (None, 0)
         );
     }

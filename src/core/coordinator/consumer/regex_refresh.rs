@@ -31,13 +31,16 @@ impl Resolutions {
         self.worker = Some(worker);
     }
 
-    /// Sends the queued regular expressions to the runtime for resolution, if it is waiting for them.
+    /// Sends the queued regular expressions to the runtime for resolution, if it is waiting for
+    /// them.
     pub fn deliver(&mut self, outcome: &mut Outcome<GroupShard>) {
         if !self.ready.is_empty()
             && let Some(worker) = self.worker.take()
         {
             let ready = std::mem::take(&mut self.ready);
-            outcome.responses.push((worker, Response::ResolveRegexes(ready)));
+            outcome
+                .responses
+                .push((worker, Response::ResolveRegexes(ready)));
         }
     }
 
@@ -60,7 +63,11 @@ impl GroupShard {
             group,
             member_regex: regex.filter(|regex| !regex.is_empty()),
             topics: &self.topics,
-            refresh_interval_ms: self.managed_config(id).consumer.regex_refresh_interval_ms.into(),
+            refresh_interval_ms: self
+                .managed_config(id)
+                .consumer
+                .regex_refresh_interval_ms
+                .into(),
             now_ms: now.wall_ms,
         };
         let Some(regexes) = schedule.expressions_to_resolve() else {
@@ -77,7 +84,8 @@ impl GroupShard {
         self.resolutions.ready.push(resolution);
     }
 
-    /// Writes the result of a resolution. If the topics of an expression have changed, the group epoch is incremented.
+    /// Writes the result of a resolution. If the topics of an expression have changed, the group
+    /// epoch is incremented.
     pub(crate) fn regexes_resolved(
         &mut self,
         resolved: ResolvedRegexes,
@@ -114,18 +122,23 @@ struct Schedule<'a> {
 }
 
 impl Schedule<'_> {
-    /// Returns all expressions of the group with their known matches if a resolution is due: the member's expression is unresolved, a
-    /// topic was created, or the last resolution has expired.
+    /// Returns all expressions of the group with their known matches if a resolution is due: the
+    /// member's expression is unresolved, a topic was created, or the last resolution has expired.
     fn expressions_to_resolve(&self) -> Option<BTreeMap<String, Option<Matches>>> {
-        let last = self.group.and_then(|group| group.details.regexes.values().next());
+        let last = self
+            .group
+            .and_then(|group| group.details.regexes.values().next());
         let resolved_ms_ago = last.map(|last| self.now_ms.saturating_sub(last.timestamp_ms));
         let is_expired = resolved_ms_ago.is_some_and(|age_ms| age_ms > self.refresh_interval_ms);
         if !self.has_new_regex() {
-            let tried_at_ms = self.group.and_then(|group| group.details.regexes_tried_at_ms);
+            let tried_at_ms = self
+                .group
+                .and_then(|group| group.details.regexes_tried_at_ms);
             let tried_ms_ago = tried_at_ms.map(|at_ms| self.now_ms.saturating_sub(at_ms));
             // Ignores timestamps in the future, which result from a wrong clock.
             let is_recent = |age_ms: i64| (0..INTERVAL_MIN_MS).contains(&age_ms);
-            let is_outdated = last.is_some_and(|last| last.version < self.topics.last_topic_added_version());
+            let is_outdated =
+                last.is_some_and(|last| last.version < self.topics.last_topic_added_version());
             let is_due = is_outdated || is_expired || self.is_unresolved();
             if !is_due
                 || [resolved_ms_ago, tried_ms_ago]
@@ -140,9 +153,18 @@ impl Schedule<'_> {
         let regexes: BTreeSet<&str> = regexes.into_iter().chain(self.member_regex).collect();
         // Failed expressions are retried only after the last resolution has expired.
         let is_kept = |known: &&Matches| !is_expired || !matches!(known, Matches::Failed(_));
-        let known = |regex: &str| self.group?.details.matches.get(regex).filter(is_kept).cloned();
+        let known = |regex: &str| {
+            self.group?
+                .details
+                .matches
+                .get(regex)
+                .filter(is_kept)
+                .cloned()
+        };
         let regexes = regexes.into_iter();
-        let regexes: BTreeMap<_, _> = regexes.map(|regex| (regex.to_owned(), known(regex))).collect();
+        let regexes: BTreeMap<_, _> = regexes
+            .map(|regex| (regex.to_owned(), known(regex)))
+            .collect();
         (!regexes.is_empty()).then_some(regexes)
     }
 
@@ -154,8 +176,8 @@ impl Schedule<'_> {
         self.member_regex.is_some_and(|regex| !is_resolved(regex))
     }
 
-    /// Returns whether the member's expression has never been matched by this coordinator. An expression that was
-    /// matched but has no record is not new: its record could not be written.
+    /// Returns whether the member's expression has never been matched by this coordinator. An
+    /// expression that was matched but has no record is not new: its record could not be written.
     fn has_new_regex(&self) -> bool {
         let is_known = |regex: &str| {
             self.group
@@ -166,12 +188,19 @@ impl Schedule<'_> {
 }
 
 fn subscribed_regexes(group: &ConsumerGroup) -> BTreeSet<&str> {
-    group.members().filter_map(|member| member.regex()).collect()
+    group
+        .members()
+        .filter_map(|member| member.regex())
+        .collect()
 }
 
-/// Stores the matches and returns the records of the expressions that still have subscribers. Failed expressions keep their topics,
-/// because another broker may have been able to resolve them.
-fn store_matches(group: &mut ConsumerGroup, resolved: ResolvedRegexes, topics: &Topics) -> Vec<Record> {
+/// Stores the matches and returns the records of the expressions that still have subscribers.
+/// Failed expressions keep their topics, because another broker may have been able to resolve them.
+fn store_matches(
+    group: &mut ConsumerGroup,
+    resolved: ResolvedRegexes,
+    topics: &Topics,
+) -> Vec<Record> {
     let ResolvedRegexes {
         regexes,
         version,
@@ -203,8 +232,8 @@ fn store_matches(group: &mut ConsumerGroup, resolved: ResolvedRegexes, topics: &
     );
     if !records.is_empty() {
         let resolved = subscribed.into_iter();
-        let resolved =
-            resolved.filter_map(|regex| new.get(regex).or_else(|| group.details.regexes.get(regex)));
+        let resolved = resolved
+            .filter_map(|regex| new.get(regex).or_else(|| group.details.regexes.get(regex)));
         let by_regex = resolved.flat_map(|resolved| &resolved.topics);
         let by_name = group.members().flat_map(|member| &member.topics);
         let hash = metadata_hash::of_topics(by_name.chain(by_regex).map(String::as_str), topics);

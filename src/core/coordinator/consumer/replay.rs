@@ -30,12 +30,14 @@ impl ModernGroups<Consumer> {
                 self.replay_target(&key, target);
             }
             Record::ConsumerGroupCurrentMemberAssignment(key, value) => {
-                let update = value.map(|value| |member: &mut Member| member.replay_current_assignment(value));
+                let update = value
+                    .map(|value| |member: &mut Member| member.replay_current_assignment(value));
                 self.replay_current_assignment(&key, update);
             }
             Record::ConsumerGroupRegularExpression(key, value) => {
                 self.change(&key.group, value.is_some(), |group| {
-                    let (regexes, regex) = (&mut group.details.regexes, key.regular_expression.clone());
+                    let (regexes, regex) =
+                        (&mut group.details.regexes, key.regular_expression.clone());
                     match value.map(ResolvedRegex::from_record) {
                         Some(resolved) => regexes.insert(regex, resolved),
                         None => {

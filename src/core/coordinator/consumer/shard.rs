@@ -58,7 +58,11 @@ impl GroupShard {
         request: &ConsumerHeartbeat,
         now: Now,
     ) -> Result<(GroupOutcome, ConsumerHeartbeatResponse), ErrorCode> {
-        let group = self.consumer.groups.get(id).ok_or(ErrorCode::GroupIdNotFound)?;
+        let group = self
+            .consumer
+            .groups
+            .get(id)
+            .ok_or(ErrorCode::GroupIdNotFound)?;
         let step = match leave::leaving(group, request)? {
             leave::Leaving::ForGood(member) => self.without(group, &[member], now),
             leave::Leaving::ForAWhile(member) => GroupOutcome::records(vec![
@@ -68,9 +72,15 @@ impl GroupShard {
         Ok((step, leave::response(request)))
     }
 
-    /// Removes members from a group. The group epoch is incremented, so their partitions are assigned to other members.
-    /// If only members of the classic protocol are left, the group becomes a classic one.
-    pub(crate) fn without(&self, group: &ConsumerGroup, leaving: &[&Member], now: Now) -> GroupOutcome {
+    /// Removes members from a group. The group epoch is incremented, so their partitions are
+    /// assigned to other members. If only members of the classic protocol are left, the group
+    /// becomes a classic one.
+    pub(crate) fn without(
+        &self,
+        group: &ConsumerGroup,
+        leaving: &[&Member],
+        now: Now,
+    ) -> GroupOutcome {
         let downgrade = self.config.consumer_migration.allows_downgrade()
             && migration::only_classic_without(group, leaving, self.config.max_size);
         if downgrade && let Some(step) = migration::downgrade(group, leaving, &self.topics, now) {
@@ -90,7 +100,8 @@ impl GroupShard {
         let (new_group, records) = self.group_for_join(id, request, config)?;
         let is_upgrade = new_group.as_ref().is_some_and(|group| !group.is_empty());
         let group = new_group.as_ref().or_else(|| self.consumer.groups.get(id));
-        let group = group.ok_or_else(|| self.consumer_error(ErrorCode::GroupIdNotFound, request))?;
+        let group =
+            group.ok_or_else(|| self.consumer_error(ErrorCode::GroupIdNotFound, request))?;
         let update = MemberUpdate {
             group,
             topics: &self.topics,
@@ -127,8 +138,8 @@ impl GroupShard {
         Ok((step, response))
     }
 
-    /// Marks the metadata hash as valid for the current topics. This is the case if the step did not increment the
-    /// group epoch.
+    /// Marks the metadata hash as valid for the current topics. This is the case if the step did
+    /// not increment the group epoch.
     pub(super) fn hash_checked(&mut self, id: &str, records: &[Record]) {
         let checked_at = self.topics.version();
         let has_new_epoch = records
@@ -139,8 +150,9 @@ impl GroupShard {
         }
     }
 
-    /// Returns the group that a join creates if no consumer group exists, and the records that create it. An existing
-    /// classic group is deleted if it is empty, and converted if it has members.
+    /// Returns the group that a join creates if no consumer group exists, and the records that
+    /// create it. An existing classic group is deleted if it is empty, and converted if it has
+    /// members.
     fn group_for_join(
         &self,
         id: &Arc<str>,

@@ -1,5 +1,5 @@
-//! Sets of partitions: owned partitions with the epoch in which they were assigned, and target partitions without an
-//! epoch.
+//! Sets of partitions: owned partitions with the epoch in which they were assigned, and target
+//! partitions without an epoch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +39,8 @@ pub fn iter(owned: &Owned) -> impl Iterator<Item = (Uuid, i32, i32)> + '_ {
     })
 }
 
-/// Returns the union of several sets. A member still owns the partitions that it still has to revoke.
+/// Returns the union of several sets. A member still owns the partitions that it still has to
+/// revoke.
 pub fn partitions(all: &[&Owned]) -> Partitions {
     let mut out = Partitions::new();
     for (topic, partition, _) in all.iter().flat_map(|owned| iter(owned)) {
@@ -56,7 +57,8 @@ pub fn with_epoch(owned: &Owned, epoch: i32) -> Owned {
 }
 
 pub fn in_epoch(partitions: &Partitions, epoch: i32) -> Owned {
-    let with_epoch = |partitions: &BTreeSet<i32>| partitions.iter().map(|number| (*number, epoch)).collect();
+    let with_epoch =
+        |partitions: &BTreeSet<i32>| partitions.iter().map(|number| (*number, epoch)).collect();
     partitions
         .iter()
         .map(|(topic, partitions)| (*topic, with_epoch(partitions)))
@@ -72,8 +74,8 @@ pub fn owned_to_record(owned: &Owned) -> Vec<AssignedPartitions> {
     owned.iter().map(topic).collect()
 }
 
-/// Restores owned partitions from a record. Records of older releases have no epoch per partition; the member epoch is
-/// used instead, or 0 for a static member that has left temporarily.
+/// Restores owned partitions from a record. Records of older releases have no epoch per partition;
+/// the member epoch is used instead, or 0 for a static member that has left temporarily.
 pub fn owned_from_record(topics: Vec<AssignedPartitions>, member_epoch: i32) -> Owned {
     let mut owned = Owned::new();
     for topic in topics {

@@ -1,9 +1,11 @@
-//! Execution of assignors. The target assignment of a large group can take 0.1 s, which is too long for a reactor thread.
+//! Execution of assignors. The target assignment of a large group can take 0.1 s, which is too long
+//! for a reactor thread.
 
 /// Maximum size of an assignment that is computed inline.
 const QUICK_SIZE_MAX: usize = 200;
 
-/// A function that calls its argument once, in a context that may block. The other commands of the shard wait for it.
+/// A function that calls its argument once, in a context that may block. The other commands of the
+/// shard wait for it.
 #[derive(Clone, Copy, Debug)]
 pub struct AssignorExecutor(pub fn(&mut dyn FnMut()));
 
@@ -14,7 +16,8 @@ impl Default for AssignorExecutor {
 }
 
 impl AssignorExecutor {
-    /// Returns the result of `assign`. `size` is the number of members plus the number of partitions or tasks.
+    /// Returns the result of `assign`. `size` is the number of members plus the number of
+    /// partitions or tasks.
     pub(crate) fn run<T: Default>(self, size: usize, mut assign: impl FnMut() -> T) -> T {
         if size <= QUICK_SIZE_MAX {
             return assign();

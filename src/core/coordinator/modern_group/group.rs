@@ -1,4 +1,5 @@
-//! Group of any modern type: members, epochs and target assignment. The state is derived from records.
+//! Group of any modern type: members, epochs and target assignment. The state is derived from
+//! records.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Debug;
@@ -25,10 +26,15 @@ pub trait GroupType: Clone + Debug + PartialEq {
     type Target: Clone + Debug + Default + PartialEq;
 
     fn target_record(key: MemberKey, target: &Self::Target) -> Record;
-    fn target_metadata_record(key: GroupKey, value: Option<TargetAssignmentMetadataValue>) -> Record;
-    /// Returns the tombstones of the current assignment, the target assignment and the metadata of a member.
+    fn target_metadata_record(
+        key: GroupKey,
+        value: Option<TargetAssignmentMetadataValue>,
+    ) -> Record;
+    /// Returns the tombstones of the current assignment, the target assignment and the metadata of
+    /// a member.
     fn member_tombstones(key: MemberKey) -> [Record; 3];
-    /// Returns the tombstones of the records that belong to no member and not to the target assignment.
+    /// Returns the tombstones of the records that belong to no member and not to the target
+    /// assignment.
     fn group_tombstones(group: &ModernGroup<Self>) -> Vec<Record>;
 
     fn state(group: &ModernGroup<Self>) -> GroupState {
@@ -73,10 +79,11 @@ pub struct ModernGroup<T: GroupType> {
     pub epoch: i32,
     pub metadata_hash: i64,
     pub assignment_epoch: i32,
-    /// Time of the last target assignment; 0 if there was none, or if it was computed by a release that did not persist
-    /// the time.
+    /// Time of the last target assignment; 0 if there was none, or if it was computed by a release
+    /// that did not persist the time.
     pub assigned_at_ms: i64,
-    /// Time when the last member left; 0 if this happened on another coordinator. Kept in memory only.
+    /// Time when the last member left; 0 if this happened on another coordinator. Kept in memory
+    /// only.
     pub empty_since_ms: i64,
     pub targets: HashMap<Arc<str>, T::Target>,
     pub details: T::GroupDetails,
@@ -86,8 +93,8 @@ pub struct ModernGroup<T: GroupType> {
 }
 
 impl<T: GroupType> ModernGroup<T> {
-    /// Creates a group with Kafka's initial epochs, which are not recorded in the log. Epoch 0 denotes members that
-    /// have not joined.
+    /// Creates a group with Kafka's initial epochs, which are not recorded in the log. Epoch 0
+    /// denotes members that have not joined.
     pub fn new(id: Arc<str>) -> Self {
         Self {
             id,
@@ -167,7 +174,8 @@ impl<T: GroupType> ModernGroup<T> {
     /// Adds a new member.
     pub fn insert(&mut self, member: Member<T>) {
         if let Some(instance_id) = &member.instance_id {
-            self.static_members.insert(instance_id.clone(), member.id.clone());
+            self.static_members
+                .insert(instance_id.clone(), member.id.clone());
         }
         T::member_added(&mut self.details, &member);
         self.members.insert(member.id.clone(), member);
@@ -195,7 +203,11 @@ impl<T: GroupType> ModernGroup<T> {
         T::target_record(member_key(&self.id, member), target)
     }
 
-    pub fn target_metadata_record(&self, assignment_epoch: i32, assignment_timestamp: i64) -> Record {
+    pub fn target_metadata_record(
+        &self,
+        assignment_epoch: i32,
+        assignment_timestamp: i64,
+    ) -> Record {
         let value = TargetAssignmentMetadataValue {
             assignment_epoch,
             assignment_timestamp,
@@ -203,20 +215,23 @@ impl<T: GroupType> ModernGroup<T> {
         T::target_metadata_record(self.key(), Some(value))
     }
 
-    /// Returns the record that advances the assignment epoch to the new group epoch if the `leaving` members are the
-    /// last ones. It has no timestamp, so the assignment interval does not delay the next member.
+    /// Returns the record that advances the assignment epoch to the new group epoch if the
+    /// `leaving` members are the last ones. It has no timestamp, so the assignment interval does
+    /// not delay the next member.
     pub fn empty_assignment_record(&self, leaving: usize, epoch: i32) -> Option<Record> {
         (self.members.len() == leaving).then(|| self.target_metadata_record(epoch, 0))
     }
 
-    /// Returns the records of a new target assignment: the changed targets, followed by the assignment epoch.
+    /// Returns the records of a new target assignment: the changed targets, followed by the
+    /// assignment epoch.
     pub fn assignment_records<'a>(
         &'a self,
         assignment: &'a BTreeMap<Arc<str>, T::Target>,
         epoch: i32,
         now_ms: i64,
     ) -> impl Iterator<Item = Record> + 'a {
-        let is_changed = |(id, target): &(&Arc<str>, &T::Target)| self.targets.get(*id) != Some(*target);
+        let is_changed =
+            |(id, target): &(&Arc<str>, &T::Target)| self.targets.get(*id) != Some(*target);
         let changed = assignment.iter().filter(is_changed);
         changed
             .map(|(id, target)| self.target_record(id, target))
@@ -228,8 +243,8 @@ impl<T: GroupType> ModernGroup<T> {
         T::member_tombstones(member_key(&self.id, member))
     }
 
-    /// Returns the tombstones of the group. Members and target assignment must be deleted before the group. `replaced`
-    /// contains the ids of a member and of its replacement in the same batch.
+    /// Returns the tombstones of the group. Members and target assignment must be deleted before
+    /// the group. `replaced` contains the ids of a member and of its replacement in the same batch.
     pub fn tombstones(&self, replaced: Option<(&str, &str)>) -> Vec<Record> {
         let (mut records, mut targets, mut members) = (Vec::new(), Vec::new(), Vec::new());
         for id in self.members.keys() {

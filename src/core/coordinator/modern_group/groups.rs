@@ -1,5 +1,6 @@
-//! Groups of one type, and the replay of the records that all types have, both while running and when a partition is
-//! loaded. The state of a group is derived only from records. A tombstone never creates a group or a member.
+//! Groups of one type, and the replay of the records that all types have, both while running and
+//! when a partition is loaded. The state of a group is derived only from records. A tombstone never
+//! creates a group or a member.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -27,14 +28,20 @@ impl<T: GroupType> ModernGroups<T> {
         self.groups.contains_key(group)
     }
 
-    /// Returns the records that delete a group, or `None` if it does not exist. Groups with members cannot be deleted.
+    /// Returns the records that delete a group, or `None` if it does not exist. Groups with members
+    /// cannot be deleted.
     pub fn deletion_records(&self, group: &str) -> Option<Result<Vec<Record>, ErrorCode>> {
         let group = self.groups.get(group)?;
         let records = group.is_empty().then(|| group.tombstones(None));
         Some(records.ok_or(ErrorCode::NonEmptyGroup))
     }
 
-    pub fn change(&mut self, group: &str, may_create: bool, change: impl FnOnce(&mut ModernGroup<T>)) {
+    pub fn change(
+        &mut self,
+        group: &str,
+        may_create: bool,
+        change: impl FnOnce(&mut ModernGroup<T>),
+    ) {
         if may_create && !self.contains(group) {
             let id: Arc<str> = group.into();
             self.groups.insert(id.clone(), ModernGroup::new(id));
@@ -90,9 +97,14 @@ impl<T: GroupType> ModernGroups<T> {
         });
     }
 
-    pub fn replay_target_metadata(&mut self, key: &GroupKey, value: Option<TargetAssignmentMetadataValue>) {
+    pub fn replay_target_metadata(
+        &mut self,
+        key: &GroupKey,
+        value: Option<TargetAssignmentMetadataValue>,
+    ) {
         self.change(&key.group, value.is_some(), |group| {
-            let (epoch, at_ms) = value.map_or((-1, 0), |v| (v.assignment_epoch, v.assignment_timestamp));
+            let (epoch, at_ms) =
+                value.map_or((-1, 0), |v| (v.assignment_epoch, v.assignment_timestamp));
             group.assignment_epoch = epoch;
             group.assigned_at_ms = at_ms;
         });

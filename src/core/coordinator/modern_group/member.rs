@@ -1,4 +1,5 @@
-//! Member of a consumer, share or streams group: its properties, and its progress towards its target assignment.
+//! Member of a consumer, share or streams group: its properties, and its progress towards its
+//! target assignment.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +13,8 @@ pub const LEAVE_EPOCH: i32 = -1;
 /// Members of share groups are always stable, because they take and release partitions immediately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberState {
-    /// The member has reached the target assignment of its member epoch. A newer target may already exist.
+    /// The member has reached the target assignment of its member epoch. A newer target may already
+    /// exist.
     Stable,
     /// The member must revoke partitions or tasks and has not confirmed it yet.
     UnrevokedPartitions,
@@ -23,7 +25,8 @@ pub enum MemberState {
 }
 
 impl MemberState {
-    /// Parses the state in a record. `stable` is the code of [`MemberState::Stable`], which depends on the group type.
+    /// Parses the state in a record. `stable` is the code of [`MemberState::Stable`], which depends
+    /// on the group type.
     pub fn from_code(code: i8, stable: i8) -> Self {
         match code.wrapping_sub(stable) {
             0 => Self::Stable,
@@ -50,7 +53,8 @@ pub struct Member<T: GroupType> {
     pub rack_id: Option<String>,
     pub client_id: String,
     pub client_host: String,
-    /// Subscribed topics. Empty in streams groups, where the topology of the group determines the topics.
+    /// Subscribed topics. Empty in streams groups, where the topology of the group determines the
+    /// topics.
     pub topics: BTreeSet<String>,
     /// Unused in share groups.
     pub rebalance_timeout_ms: i32,
@@ -85,9 +89,10 @@ impl<T: GroupType> Member<T> {
         self.state == MemberState::Stable && self.epoch == assignment_epoch
     }
 
-    /// Returns whether a heartbeat with this epoch is valid; otherwise, the member is fenced. The member may have
-    /// missed the last response. The request then has the previous epoch, and `owns_only_assigned` must hold: the
-    /// request contains no partitions or tasks that are not assigned to the member.
+    /// Returns whether a heartbeat with this epoch is valid; otherwise, the member is fenced. The
+    /// member may have missed the last response. The request then has the previous epoch, and
+    /// `owns_only_assigned` must hold: the request contains no partitions or tasks that are not
+    /// assigned to the member.
     pub fn accepts_epoch(&self, received: i32, owns_only_assigned: impl FnOnce() -> bool) -> bool {
         let missed_response = received < self.epoch && received == self.previous_epoch;
         received == 0 || received == self.epoch || (missed_response && owns_only_assigned())
@@ -98,7 +103,8 @@ impl<T: GroupType> Member<T> {
         self.epoch = epoch;
     }
 
-    /// The member keeps part of its assignment, and must revoke the rest before it receives anything new.
+    /// The member keeps part of its assignment, and must revoke the rest before it receives
+    /// anything new.
     pub fn start_revocation(&mut self, epoch: i32, retained: T::Owned, revoked: T::Owned) {
         self.advance_to(epoch);
         self.state = MemberState::UnrevokedPartitions;
@@ -106,8 +112,8 @@ impl<T: GroupType> Member<T> {
         self.pending_revocation = revoked;
     }
 
-    /// The member advances to the epoch of its target assignment. The assignment is incomplete while other members own
-    /// parts of the target.
+    /// The member advances to the epoch of its target assignment. The assignment is incomplete
+    /// while other members own parts of the target.
     pub fn assign(&mut self, target_epoch: i32, assigned: T::Owned, is_complete: bool) {
         self.advance_to(target_epoch);
         self.state = if is_complete {
@@ -119,7 +125,8 @@ impl<T: GroupType> Member<T> {
         self.pending_revocation = T::Owned::default();
     }
 
-    /// Applies the tombstone of the current assignment: the member is about to be removed and owns nothing.
+    /// Applies the tombstone of the current assignment: the member is about to be removed and owns
+    /// nothing.
     pub fn clear_assignment(&mut self) {
         self.epoch = LEAVE_EPOCH;
         self.previous_epoch = LEAVE_EPOCH;

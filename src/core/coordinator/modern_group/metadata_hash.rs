@@ -1,8 +1,8 @@
-//! Hash of the topic metadata on which the assignment of a group depends. If it changes, the group epoch is
-//! incremented.
+//! Hash of the topic metadata on which the assignment of a group depends. If it changes, the group
+//! epoch is incremented.
 //!
-//! The hash is stored with the group and must match the one that Kafka computes. Otherwise every group would rebalance
-//! once when the partition moves between Kafka and Ottla.
+//! The hash is stored with the group and must match the one that Kafka computes. Otherwise every
+//! group would rebalance once when the partition moves between Kafka and Ottla.
 
 use std::collections::BTreeSet;
 
@@ -64,7 +64,8 @@ mod tests {
 
     use super::*;
 
-    /// Expected value: the hash that Kafka 4.3.1 wrote for the group `consumer-live` of the golden log.
+    /// Expected value: the hash that Kafka 4.3.1 wrote for the group `consumer-live` of the golden
+    /// log.
     #[test]
     fn the_hash_is_that_of_kafka() {
         let topic = Topic {

@@ -1,8 +1,8 @@
 //! Writes the records of a group step, and queues further requests for the group in the meantime.
 //!
-//! Each step is based on the committed state, so a group executes one step at a time. While its records are being
-//! written, further requests for the group are queued. Other groups are not affected. If the write fails, the state
-//! remains unchanged.
+//! Each step is based on the committed state, so a group executes one step at a time. While its
+//! records are being written, further requests for the group are queued. Other groups are not
+//! affected. If the write fails, the state remains unchanged.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,7 +16,8 @@ use crate::machine::{AfterCommit, DeferredRequest, Now, Outcome, Token};
 use crate::records::{MemberKey, Record};
 use crate::shard::{GroupShard, Resume};
 
-/// Retry interval for a target assignment that is too large to be written. Computing one may take a second.
+/// Retry interval for a target assignment that is too large to be written. Computing one may take a
+/// second.
 const OVERSIZED_RETRY_MS: i64 = 60_000;
 
 /// Result of a group request.
@@ -73,7 +74,12 @@ impl GroupShard {
     }
 
     /// Queues a request if records of its group are being written. Otherwise returns it.
-    pub(crate) fn defer(&mut self, command: Command, token: Token, now: Now) -> Option<(Command, Token)> {
+    pub(crate) fn defer(
+        &mut self,
+        command: Command,
+        token: Token,
+        now: Now,
+    ) -> Option<(Command, Token)> {
         let waiting = command
             .member_group()
             .and_then(|group| self.writing.get_mut(group));
@@ -90,7 +96,8 @@ impl GroupShard {
         }
     }
 
-    /// Called when the records of a group were written or the write failed. Continues with the queued requests.
+    /// Called when the records of a group were written or the write failed. Continues with the
+    /// queued requests.
     pub(crate) fn write_completed(
         &mut self,
         id: &Arc<str>,
@@ -109,7 +116,8 @@ impl GroupShard {
                         reason: reason.to_owned(),
                     });
                 }
-                let removed: Vec<MemberKey> = written.records.iter().filter_map(removed_member).collect();
+                let removed: Vec<MemberKey> =
+                    written.records.iter().filter_map(removed_member).collect();
                 for record in written.records {
                     self.replay_group_record(record, now);
                 }
@@ -124,7 +132,9 @@ impl GroupShard {
                 if error == ErrorCode::UnknownServerError {
                     self.handle_write_failure(id, &written.records, now);
                 }
-                let refused = written.next.map(|(_, token)| (token, Response::Failed(error)));
+                let refused = written
+                    .next
+                    .map(|(_, token)| (token, Response::Failed(error)));
                 outcome.responses.extend(refused);
             }
         }
@@ -140,19 +150,29 @@ impl GroupShard {
         self.writing.contains_key(group)
     }
 
-    /// Stores the time when the last member left. Offsets are kept for the retention time after that, regardless of
-    /// their age, because the application may only be restarting.
+    /// Stores the time when the last member left. Offsets are kept for the retention time after
+    /// that, regardless of their age, because the application may only be restarting.
     fn record_empty_since(&mut self, id: &str, now: Now) {
-        if let Some(group) = self.consumer.groups.get_mut(id).filter(|group| group.is_empty()) {
+        if let Some(group) = self
+            .consumer
+            .groups
+            .get_mut(id)
+            .filter(|group| group.is_empty())
+        {
             group.empty_since_ms = now.wall_ms;
         }
-        if let Some(group) = self.streams.groups.get_mut(id).filter(|group| group.is_empty()) {
+        if let Some(group) = self
+            .streams
+            .groups
+            .get_mut(id)
+            .filter(|group| group.is_empty())
+        {
             group.empty_since_ms = now.wall_ms;
         }
     }
 
-    /// Cancels the timers of removed members. A static member may have rejoined with the same id in the same step; its
-    /// new session is kept.
+    /// Cancels the timers of removed members. A static member may have rejoined with the same id in
+    /// the same step; its new session is kept.
     fn cancel_timers_of(&mut self, removed: &[MemberKey]) {
         for key in removed {
             let consumer = self.consumer.groups.get(key.group.as_str());
@@ -165,14 +185,15 @@ impl GroupShard {
         }
     }
 
-    /// Returns whether the last target assignment was too large to be written, and the next one must wait.
+    /// Returns whether the last target assignment was too large to be written, and the next one
+    /// must wait.
     pub(crate) fn is_oversized(&self, group: &str, now: Now) -> bool {
         let until_ms = self.oversized.get(group);
         until_ms.is_some_and(|until_ms| now.uptime_ms < *until_ms)
     }
 
-    /// Handles a failed write. If the records contain a target assignment that is too large, the next attempt is
-    /// delayed.
+    /// Handles a failed write. If the records contain a target assignment that is too large, the
+    /// next attempt is delayed.
     fn handle_write_failure(&mut self, group: &Arc<str>, records: &[Record], now: Now) {
         let is_assignment = |record: &Record| {
             matches!(
@@ -181,14 +202,16 @@ impl GroupShard {
                     | Record::StreamsGroupTargetAssignmentMetadata(_, Some(_))
             )
         };
-        // Records that cannot be encoded cause the same error, for example because a name is too long for its field.
-        // This affects only a single request, so the next assignment is not delayed.
+        // Records that cannot be encoded cause the same error, for example because a name is too
+        // long for its field. This affects only a single request, so the next assignment is not
+        // delayed.
         let is_valid = |record: &Record| record.encode().is_ok();
         if !records.iter().any(is_assignment) || !records.iter().all(is_valid) {
             return;
         }
         tracing::warn!(%group, "the assignment does not fit into a batch of __consumer_offsets (max.message.bytes)");
-        self.oversized.retain(|_, until_ms| now.uptime_ms < *until_ms);
+        self.oversized
+            .retain(|_, until_ms| now.uptime_ms < *until_ms);
         self.oversized
             .insert(group.clone(), now.uptime_ms + OVERSIZED_RETRY_MS);
     }
@@ -225,7 +248,10 @@ fn rebalance_reason(records: &[Record]) -> Option<&'static str> {
         None
     } else if records.iter().any(is_member) {
         Some("a member joined or changed its subscription")
-    } else if records.iter().any(|record| removed_member(record).is_some()) {
+    } else if records
+        .iter()
+        .any(|record| removed_member(record).is_some())
+    {
         Some("a member left or timed out")
     } else {
         Some("the subscribed topics or the settings of the group changed")

@@ -31,7 +31,8 @@ impl GroupShard {
         self.topics.version() == NO_TOPICS_VERSION
     }
 
-    /// Updates the topic metadata. Members can only be served after the first update, so their sessions start then.
+    /// Updates the topic metadata. Members can only be served after the first update, so their
+    /// sessions start then.
     pub(crate) fn set_topics(&mut self, topics: Arc<Topics>, now: Now) {
         let is_first = self.has_no_topics();
         self.topics = topics;
@@ -48,11 +49,11 @@ impl GroupShard {
         }
     }
 
-    /// Applies a committed record of a modern group. A group that only stored offsets changes its type with the first
-    /// such record.
+    /// Applies a committed record of a modern group. A group that only stored offsets changes its
+    /// type with the first such record.
     pub(crate) fn replay_modern(&mut self, record: Record, now: Now) {
-        // The first record of a consumer group may be that of a member, because the group epoch is only written once a
-        // member has a subscription.
+        // The first record of a consumer group may be that of a member, because the group epoch is
+        // only written once a member has a subscription.
         let group = match &record {
             Record::ConsumerGroupMetadata(key, Some(_)) => Some(key.group.as_str()),
             Record::ConsumerGroupMemberMetadata(key, Some(_)) => Some(key.group.as_str()),

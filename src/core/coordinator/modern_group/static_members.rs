@@ -1,7 +1,7 @@
 //! Static members of consumer and streams groups (`group.instance.id`).
 //!
-//! A static member can leave temporarily and keeps its assignment until its session expires. The next member that joins
-//! with the same instance id replaces it without a rebalance.
+//! A static member can leave temporarily and keeps its assignment until its session expires. The
+//! next member that joins with the same instance id replaces it without a rebalance.
 
 use std::sync::Arc;
 
@@ -27,7 +27,11 @@ impl<T: GroupType> Member<T> {
 
 impl<T: GroupType> ModernGroup<T> {
     /// Returns the member that sent a request other than a join.
-    pub fn sender(&self, member_id: &str, instance_id: Option<&str>) -> Result<&Member<T>, ErrorCode> {
+    pub fn sender(
+        &self,
+        member_id: &str,
+        instance_id: Option<&str>,
+    ) -> Result<&Member<T>, ErrorCode> {
         let member = match instance_id {
             Some(instance_id) => self.static_member(instance_id),
             None => self.member(member_id),
@@ -44,17 +48,23 @@ impl<T: GroupType> ModernGroup<T> {
         *old.id != *member_id && self.member(member_id).is_some()
     }
 
-    /// Returns whether a join would exceed `max_size`. A known member id or instance id does not add a member.
+    /// Returns whether a join would exceed `max_size`. A known member id or instance id does not
+    /// add a member.
     pub fn is_full_for(&self, member_id: &str, instance_id: Option<&str>, max_size: usize) -> bool {
         self.members().len() >= max_size
             && self.member(member_id).is_none()
             && instance_id.and_then(|id| self.static_member(id)).is_none()
     }
 
-    /// Returns all members except the stored version of `updated` and the static member that it replaces.
-    pub fn other_members<'a>(&'a self, updated: &'a Member<T>) -> impl Iterator<Item = &'a Member<T>> {
+    /// Returns all members except the stored version of `updated` and the static member that it
+    /// replaces.
+    pub fn other_members<'a>(
+        &'a self,
+        updated: &'a Member<T>,
+    ) -> impl Iterator<Item = &'a Member<T>> {
         self.members().filter(|member| {
-            let is_same_instance = member.instance_id.is_some() && member.instance_id == updated.instance_id;
+            let is_same_instance =
+                member.instance_id.is_some() && member.instance_id == updated.instance_id;
             member.id != updated.id && !is_same_instance
         })
     }
@@ -66,8 +76,8 @@ impl<T: GroupType> ModernGroup<T> {
         self.target_assignment(&replaced.unwrap_or(member).id)
     }
 
-    /// Returns the records that replace the static member `old` by `new`, given the metadata record and the current
-    /// assignment record of `new`.
+    /// Returns the records that replace the static member `old` by `new`, given the metadata record
+    /// and the current assignment record of `new`.
     pub fn replacement_records(
         &self,
         old: &str,

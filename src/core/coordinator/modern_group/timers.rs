@@ -47,7 +47,14 @@ impl MemberTimers {
     }
 
     /// Starts a timer that does not depend on the member epoch, or extends it.
-    pub fn start(&mut self, wait: Wait, group: &Arc<str>, member: &Arc<str>, timeout_ms: i32, now: Now) {
+    pub fn start(
+        &mut self,
+        wait: Wait,
+        group: &Arc<str>,
+        member: &Arc<str>,
+        timeout_ms: i32,
+        now: Now,
+    ) {
         let at_ms = now.uptime_ms + i64::from(timeout_ms);
         self.timers.schedule(key(wait, group, member), at_ms, None);
     }
@@ -63,11 +70,17 @@ impl MemberTimers {
         }
     }
 
-    /// Starts the join timeout. It begins with the first heartbeat response that requests a rejoin, and later ones do
-    /// not extend it.
+    /// Starts the join timeout. It begins with the first heartbeat response that requests a rejoin,
+    /// and later ones do not extend it.
     pub fn join<T: GroupType>(&mut self, group: &Arc<str>, member: &Member<T>, now: Now) {
         if !self.is_running(Wait::Join, group, &member.id) {
-            self.start(Wait::Join, group, &member.id, member.rebalance_timeout_ms, now);
+            self.start(
+                Wait::Join,
+                group,
+                &member.id,
+                member.rebalance_timeout_ms,
+                now,
+            );
         }
     }
 
@@ -118,8 +131,14 @@ impl GroupShard {
         Some(self.write_outcome(id, step))
     }
 
-    /// Removes a member whose timer has expired. Returns `None` if the member has left or has revoked its partitions.
-    fn without_late_member(&self, key: &TimerKey, epoch: InEpoch, now: Now) -> Option<GroupOutcome> {
+    /// Removes a member whose timer has expired. Returns `None` if the member has left or has
+    /// revoked its partitions.
+    fn without_late_member(
+        &self,
+        key: &TimerKey,
+        epoch: InEpoch,
+        now: Now,
+    ) -> Option<GroupOutcome> {
         if let Some(group) = self.consumer.groups.get(&key.group) {
             return Some(self.without(group, &[late_member(group, key, epoch)?], now));
         }
@@ -132,8 +151,8 @@ impl GroupShard {
         Some(GroupOutcome::records(records))
     }
 
-    /// Restarts the sessions and revocation timeouts after loading. Without topic metadata, heartbeats cannot be
-    /// processed, so no member may expire.
+    /// Restarts the sessions and revocation timeouts after loading. Without topic metadata,
+    /// heartbeats cannot be processed, so no member may expire.
     pub(crate) fn restart_member_timers(&mut self, now: Now) {
         if self.has_no_topics() {
             return;
@@ -142,10 +161,12 @@ impl GroupShard {
         for (id, group) in &self.consumer.groups {
             let timeout_ms = self.managed_config(id).consumer.session_timeout_ms;
             for member in group.members() {
-                // Members of the classic protocol revoke partitions between a heartbeat and the next join, which has
-                // its own timeout.
+                // Members of the classic protocol revoke partitions between a heartbeat and the
+                // next join, which has its own timeout.
                 match member.classic_session_timeout_ms() {
-                    Some(timeout_ms) => timers.start(Wait::Session, id, &member.id, timeout_ms, now),
+                    Some(timeout_ms) => {
+                        timers.start(Wait::Session, id, &member.id, timeout_ms, now)
+                    }
                     None => restart(&mut timers, id, member, timeout_ms, now),
                 }
             }

@@ -1,4 +1,5 @@
-//! Topic metadata for groups: names, ids, partitions and their racks. Derived from the metadata image.
+//! Topic metadata for groups: names, ids, partitions and their racks. Derived from the metadata
+//! image.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,8 +15,8 @@ pub struct Topic {
     pub partition_racks: Vec<Vec<String>>,
 }
 
-/// All topics of one version of the metadata image. The maps share their unchanged parts with the previous version, so
-/// the cost of a new version depends only on the changes.
+/// All topics of one version of the metadata image. The maps share their unchanged parts with the
+/// previous version, so the cost of a new version depends only on the changes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Topics {
     version: i64,
@@ -54,10 +55,14 @@ impl Topics {
             next.by_name.remove(&topic.name);
         }
         for topic in changed.into_iter().map(Arc::new) {
-            let since = self.by_name.get(&topic.name).map_or(version, |named| named.since);
+            let since = self
+                .by_name
+                .get(&topic.name)
+                .map_or(version, |named| named.since);
             next.last_topic_added_version = next.last_topic_added_version.max(since);
             next.by_id.insert(topic.id, topic.clone());
-            next.by_name.insert(topic.name.clone(), Named { topic, since });
+            next.by_name
+                .insert(topic.name.clone(), Named { topic, since });
         }
         next
     }
@@ -89,7 +94,9 @@ impl Topics {
     }
 
     pub fn partition_count(&self, id: Uuid) -> i32 {
-        let count = self.by_id(id).map_or(0, |topic| topic.partition_racks.len());
+        let count = self
+            .by_id(id)
+            .map_or(0, |topic| topic.partition_racks.len());
         i32::try_from(count).unwrap_or(i32::MAX)
     }
 
@@ -124,13 +131,19 @@ mod tests {
             (next.version(), next.names().collect::<Vec<_>>()),
             (4, vec!["a", "b"])
         );
-        assert_eq!(next.by_name("a").map(|topic| topic.id), Some(Uuid::from_u128(9)));
+        assert_eq!(
+            next.by_name("a").map(|topic| topic.id),
+            Some(Uuid::from_u128(9))
+        );
         assert_eq!(next.by_id(Uuid::from_u128(1)), None);
         assert_eq!(next.partition_count(Uuid::from_u128(2)), 5);
         assert_eq!(
             (first.version(), first.partition_count(Uuid::from_u128(2))),
             (3, 2)
         );
-        assert_eq!(first.by_name("a").map(|topic| topic.id), Some(Uuid::from_u128(1)));
+        assert_eq!(
+            first.by_name("a").map(|topic| topic.id),
+            Some(Uuid::from_u128(1))
+        );
     }
 }

@@ -16,7 +16,8 @@ impl GroupShard {
         for group in self.groups.values() {
             let is_read = |topic: &str| group.is_subscribed_to(topic);
             let unused_since_ms = |committed: &Committed| unused_since_ms(group, committed);
-            let nothing_left = self.expire_group(&group.id, is_read, unused_since_ms, now, &mut records);
+            let nothing_left =
+                self.expire_group(&group.id, is_read, unused_since_ms, now, &mut records);
             if nothing_left && group.is_in(State::Empty) {
                 records.push(Record::GroupMetadata(
                     GroupKey {
@@ -36,7 +37,8 @@ impl GroupShard {
         splittable(records, token)
     }
 
-    /// Expires the offsets of a consumer or streams group, and the group itself if it is empty and has no offsets left.
+    /// Expires the offsets of a consumer or streams group, and the group itself if it is empty and
+    /// has no offsets left.
     fn expire_modern_group<T: GroupType>(
         &self,
         group: &ModernGroup<T>,
@@ -100,12 +102,14 @@ fn unused_since_ms(group: &ClassicGroup, committed: &Committed) -> Option<i64> {
         return Some(committed.commit_timestamp_ms);
     }
     match group.state() {
-        // An empty group can still receive commits, from an administrator or from a consumer that assigns its
-        // partitions itself. The retention time therefore starts with the last commit if it is newer than the state
-        // change.
-        State::Empty => group.state_since_ms().max(Some(committed.commit_timestamp_ms)),
-        // The members' subscriptions are known, and the caller keeps the offsets of subscribed topics. This topic is
-        // therefore unused.
+        // An empty group can still receive commits, from an administrator or from a consumer that
+        // assigns its partitions itself. The retention time therefore starts with the last commit
+        // if it is newer than the state change.
+        State::Empty => group
+            .state_since_ms()
+            .max(Some(committed.commit_timestamp_ms)),
+        // The members' subscriptions are known, and the caller keeps the offsets of subscribed
+        // topics. This topic is therefore unused.
         State::Stable if group.uses_consumer_protocol() && group.subscribed_topics.is_some() => {
             Some(committed.commit_timestamp_ms)
         }

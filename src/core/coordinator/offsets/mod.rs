@@ -1,5 +1,5 @@
-//! Committed offsets: commit, fetch, delete and expire. A group that only commits offsets needs no members ("simple"
-//! group).
+//! Committed offsets: commit, fetch, delete and expire. A group that only commits offsets needs no
+//! members ("simple" group).
 
 mod expiry;
 mod store;
@@ -10,8 +10,8 @@ use ottla_base::{ErrorCode, Uuid};
 
 use crate::classic::{ClassicGroup, State};
 use crate::command::{
-    CommitOffsets, CommitPartition, CommitTopic, DeleteOffsets, FetchOffsets, FetchTopic, FetchedOffset,
-    FetchedTopic, Response, TopicErrors,
+    CommitOffsets, CommitPartition, CommitTopic, DeleteOffsets, FetchOffsets, FetchTopic,
+    FetchedOffset, FetchedTopic, Response, TopicErrors,
 };
 use crate::consumer::ConsumerGroup;
 use crate::machine::{AfterCommit, Now, Outcome, Token};
@@ -22,8 +22,8 @@ use store::{Committed, tombstone};
 
 pub(crate) use store::OffsetStore;
 
-/// Maximum size of an offset commit. Its records must also fit into one batch of `__consumer_offsets`, which is limited
-/// to 1 MB by default.
+/// Maximum size of an offset commit. Its records must also fit into one batch of
+/// `__consumer_offsets`, which is limited to 1 MB by default.
 const COMMIT_BYTES_MAX: usize = 32 << 20;
 
 impl GroupShard {
@@ -39,7 +39,9 @@ impl GroupShard {
         if let Err(error) = self.accept_commit(&request, now) {
             let error = match error {
                 // TxnOffsetCommit version 6 adds both STALE_MEMBER_EPOCH and GROUP_ID_NOT_FOUND.
-                ErrorCode::StaleMemberEpoch if request.is_transactional && !request.supports_epoch_errors => {
+                ErrorCode::StaleMemberEpoch
+                    if request.is_transactional && !request.supports_epoch_errors =>
+                {
                     ErrorCode::IllegalGeneration
                 }
                 other => other,
@@ -95,8 +97,8 @@ impl GroupShard {
         }
     }
 
-    /// Checks a commit to a consumer group. The whole request fails if the member may no longer commit one of the
-    /// partitions.
+    /// Checks a commit to a consumer group. The whole request fails if the member may no longer
+    /// commit one of the partitions.
     fn accept_commit_of_consumer(
         &self,
         group: &ConsumerGroup,
@@ -105,7 +107,9 @@ impl GroupShard {
         let check = group.check_commit(request)?;
         for topic in &request.topics {
             let by_name = || self.topics.by_name(&topic.name).map(|topic| topic.id);
-            let topic_id = Some(topic.topic_id).filter(|id| !id.is_nil()).or_else(by_name);
+            let topic_id = Some(topic.topic_id)
+                .filter(|id| !id.is_nil())
+                .or_else(by_name);
             for partition in &topic.partitions {
                 check.check(topic_id.unwrap_or_default(), partition.partition)?;
             }
@@ -147,12 +151,14 @@ impl GroupShard {
     /// Returns committed offsets. An unknown group has none, which is not an error.
     pub(crate) fn fetch_offsets(&self, request: FetchOffsets) -> Response {
         if let Some(group) = self.consumer.groups.get(request.group_id.as_str())
-            && let Err(error) = group.check_fetch(request.member_id.as_deref(), request.member_epoch)
+            && let Err(error) =
+                group.check_fetch(request.member_id.as_deref(), request.member_epoch)
         {
             return Response::Failed(error);
         }
         if let Some(group) = self.streams.groups.get(request.group_id.as_str())
-            && let Err(error) = group.check_fetch(request.member_id.as_deref(), request.member_epoch)
+            && let Err(error) =
+                group.check_fetch(request.member_id.as_deref(), request.member_epoch)
         {
             return Response::Failed(error);
         }
@@ -161,7 +167,10 @@ impl GroupShard {
 
     fn fetched_offsets(&self, request: FetchOffsets) -> Vec<FetchedTopic> {
         let group = request.group_id.as_str();
-        let offsets = self.offsets.of_group(group).filter(|_| self.has_group(group));
+        let offsets = self
+            .offsets
+            .of_group(group)
+            .filter(|_| self.has_group(group));
         let unstable = request.require_stable.then(|| self.offsets.unstable(group));
 
         let is_unstable = |topic: &str, partition: i32| {
@@ -172,8 +181,12 @@ impl GroupShard {
         let fetch = |topic: &str, topic_id: Uuid, partition: i32| {
             let committed = offsets.and_then(|topics| topics.get(topic)?.get(&partition));
             match committed {
-                _ if is_unstable(topic, partition) => no_offset(partition, ErrorCode::UnstableOffsetCommit),
-                Some(committed) if is_of_topic(committed, topic_id) => fetched(partition, committed),
+                _ if is_unstable(topic, partition) => {
+                    no_offset(partition, ErrorCode::UnstableOffsetCommit)
+                }
+                Some(committed) if is_of_topic(committed, topic_id) => {
+                    fetched(partition, committed)
+                }
                 _ => no_offset(partition, ErrorCode::None),
             }
         };
@@ -192,7 +205,11 @@ impl GroupShard {
         topics.into_iter().map(fetch_topic).collect()
     }
 
-    fn fetch_all_offsets(&self, group: &str, is_unstable: impl Fn(&str, i32) -> bool) -> Vec<FetchedTopic> {
+    fn fetch_all_offsets(
+        &self,
+        group: &str,
+        is_unstable: impl Fn(&str, i32) -> bool,
+    ) -> Vec<FetchedTopic> {
         if !self.has_group(group) {
             return Vec::new();
         }
@@ -214,15 +231,17 @@ impl GroupShard {
         topics.map(fetch_topic).collect()
     }
 
-    /// Deletes committed offsets, except for topics that members subscribe to. Classic groups whose protocol type
-    /// is not `consumer` must be empty.
+    /// Deletes committed offsets, except for topics that members subscribe to. Classic groups whose
+    /// protocol type is not `consumer` must be empty.
     pub(crate) fn delete_offsets(&self, request: DeleteOffsets, token: Token) -> Outcome<Self> {
         let fail = |error| Outcome::respond(token, Response::Failed(error));
         if !self.has_group(&request.group_id) {
             return fail(ErrorCode::GroupIdNotFound);
         }
         let classic = self.groups.get(request.group_id.as_str());
-        if classic.is_some_and(|group| !group.is_in(State::Empty) && !group.uses_consumer_protocol()) {
+        if classic
+            .is_some_and(|group| !group.is_in(State::Empty) && !group.uses_consumer_protocol())
+        {
             return fail(ErrorCode::NonEmptyGroup);
         }
         let consumer = self.consumer.groups.get(request.group_id.as_str());
@@ -262,7 +281,11 @@ impl GroupShard {
         Outcome::write(records, token, Response::Offsets(results))
     }
 
-    pub(crate) fn delete_offsets_of_topics(&self, topics: &[(Uuid, String)], token: Token) -> Outcome<Self> {
+    pub(crate) fn delete_offsets_of_topics(
+        &self,
+        topics: &[(Uuid, String)],
+        token: Token,
+    ) -> Outcome<Self> {
         let tombstones = |(id, name): &(Uuid, String)| self.offsets.tombstones_of_topic(*id, name);
         let mut records: Vec<Record> = topics.iter().flat_map(tombstones).collect();
         records.extend(self.without_share_states(&topics.iter().map(|(id, _)| *id).collect()));
@@ -273,7 +296,8 @@ impl GroupShard {
     fn create_simple_group(&mut self, id: &str, now: Now) {
         if !self.has_group(id) {
             let id: Arc<str> = id.into();
-            self.groups.insert(id.clone(), ClassicGroup::new(id, now.wall_ms));
+            self.groups
+                .insert(id.clone(), ClassicGroup::new(id, now.wall_ms));
         }
     }
 
@@ -292,13 +316,15 @@ impl GroupShard {
         let committed = Committed::from_record(offset, value);
         match producer_id {
             -1 => self.offsets.commit(key, committed),
-            _ => self.offsets.commit_in_transaction(producer_id, key, committed),
+            _ => self
+                .offsets
+                .commit_in_transaction(producer_id, key, committed),
         }
     }
 }
 
-/// Returns the size of the records of a commit. Each record repeats the group and topic names, which the request
-/// contains only once.
+/// Returns the size of the records of a commit. Each record repeats the group and topic names,
+/// which the request contains only once.
 fn size_bytes(request: &CommitOffsets) -> usize {
     let of_topic = |topic: &CommitTopic| {
         let key_bytes = request.group_id.len() + topic.name.len();
@@ -311,7 +337,8 @@ fn size_bytes(request: &CommitOffsets) -> usize {
     request.topics.iter().map(of_topic).sum()
 }
 
-/// Returns the outcome of an internal command that writes tombstones. The tombstones may be split into several batches.
+/// Returns the outcome of an internal command that writes tombstones. The tombstones may be split
+/// into several batches.
 fn splittable(records: Vec<Record>, token: Token) -> Outcome<GroupShard> {
     Outcome {
         splittable: true,

@@ -11,7 +11,8 @@ use crate::records::{OffsetCommitKey, OffsetCommitValue, Record};
 /// Last committed offset of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Committed {
-    /// Offset of the record in `__consumer_offsets`. Determines whether a transactional or a regular commit is newer.
+    /// Offset of the record in `__consumer_offsets`. Determines whether a transactional or a
+    /// regular commit is newer.
     pub record_offset: i64,
     pub offset: i64,
     pub leader_epoch: i32,
@@ -54,7 +55,8 @@ pub(crate) struct Unstable<'a>(Option<&'a OpenOffsets>);
 
 impl Unstable<'_> {
     pub fn contains(&self, topic: &str, partition: i32) -> bool {
-        // Only existing topics have offsets. A longer name must not be copied for each partition of a request.
+        // Only existing topics have offsets. A longer name must not be copied for each partition of
+        // a request.
         let open = self.0.filter(|_| topic.len() <= TOPIC_NAME_LENGTH_MAX);
         open.is_some_and(|partitions| partitions.contains_key(&(topic.to_owned(), partition)))
     }
@@ -92,10 +94,21 @@ impl OffsetStore {
     }
 
     pub fn commit(&mut self, key: OffsetCommitKey, committed: Committed) {
-        put(&mut self.by_group, key.group, key.topic, key.partition, committed);
+        put(
+            &mut self.by_group,
+            key.group,
+            key.topic,
+            key.partition,
+            committed,
+        );
     }
 
-    pub fn commit_in_transaction(&mut self, producer_id: i64, key: OffsetCommitKey, committed: Committed) {
+    pub fn commit_in_transaction(
+        &mut self,
+        producer_id: i64,
+        key: OffsetCommitKey,
+        committed: Committed,
+    ) {
         let partitions = self.open.entry(key.group.clone()).or_default();
         partitions
             .entry((key.topic.clone(), key.partition))
@@ -115,7 +128,8 @@ impl OffsetStore {
         }
     }
 
-    /// Ends a transaction. If it was committed, the pending offsets replace the committed ones unless those are newer.
+    /// Ends a transaction. If it was committed, the pending offsets replace the committed ones
+    /// unless those are newer.
     pub fn end_transaction(&mut self, producer_id: i64, committed: bool) {
         for (group, topics) in self.pending.remove(&producer_id).unwrap_or_default() {
             for (topic, partitions) in topics {
@@ -154,7 +168,8 @@ impl OffsetStore {
             .collect()
     }
 
-    /// Returns the tombstones for the offsets of a topic. Offsets without a topic id are matched by name.
+    /// Returns the tombstones for the offsets of a topic. Offsets without a topic id are matched by
+    /// name.
     pub fn tombstones_of_topic(&self, topic_id: Uuid, name: &str) -> Vec<Record> {
         let stores = std::iter::once(&self.by_group).chain(self.pending.values());
         let mut keys = BTreeSet::new();
@@ -170,8 +185,15 @@ impl OffsetStore {
             .collect()
     }
 
-    /// Removes the pending offset of one producer, or of all producers for `None`. Returns the producers that had one.
-    fn close(&mut self, group: &str, topic: &str, partition: i32, producer_id: Option<i64>) -> BTreeSet<i64> {
+    /// Removes the pending offset of one producer, or of all producers for `None`. Returns the
+    /// producers that had one.
+    fn close(
+        &mut self,
+        group: &str,
+        topic: &str,
+        partition: i32,
+        producer_id: Option<i64>,
+    ) -> BTreeSet<i64> {
         let Some(partitions) = self.open.get_mut(group) else {
             return BTreeSet::new();
         };

@@ -30,7 +30,8 @@ record_schema! {
         commit_timestamp: i64;
         /// -1 if the retention time of the group applies.
         expire_timestamp: i64 = -1, versions 1..=1;
-        /// Zero for commits by topic name, for transactional commits, and for commits written by older releases.
+        /// Zero for commits by topic name, for transactional commits, and for commits written by
+        /// older releases.
         topic_id: Uuid, versions 4.., tag 0;
     }
 
@@ -58,8 +59,8 @@ record_schema! {
 }
 
 impl OffsetCommitValue {
-    /// Returns the version to write. Only version 1 has a field for an explicit expiration time, and only version 4
-    /// for the topic id.
+    /// Returns the version to write. Only version 1 has a field for an explicit expiration time,
+    /// and only version 4 for the topic id.
     pub(super) fn written_version(&self) -> i16 {
         match self.expire_timestamp {
             -1 if self.topic_id.is_nil() => 3,

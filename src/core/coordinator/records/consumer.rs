@@ -1,5 +1,5 @@
-//! Records of groups of the consumer protocol (KIP-848): types 3 to 8 and 16. Share and streams groups use some of the
-//! values as well.
+//! Records of groups of the consumer protocol (KIP-848): types 3 to 8 and 16. Share and streams
+//! groups use some of the values as well.
 
 use bytes::Bytes;
 use ottla_base::{Uuid, record_schema};
@@ -46,8 +46,8 @@ record_schema! {
         subscribed_topic_regex: Option<String>;
         rebalance_timeout_ms: i32 = -1;
         server_assignor: Option<String>;
-        /// Set for members that use the classic protocol. The schema declares null as the default, but Kafka writes
-        /// null explicitly.
+        /// Set for members that use the classic protocol. The schema declares null as the default,
+        /// but Kafka writes null explicitly.
         classic_member_metadata: Option<ClassicMemberMetadata> = Some(ClassicMemberMetadata::default()), tag 0;
     }
 

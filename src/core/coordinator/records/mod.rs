@@ -1,10 +1,11 @@
-//! Record formats of `__consumer_offsets`, `__transaction_state` and `__share_group_state`: all types of Apache Kafka
-//! 4.3.1 in one table.
+//! Record formats of `__consumer_offsets`, `__transaction_state` and `__share_group_state`: all
+//! types of Apache Kafka 4.3.1 in one table.
 //!
-//! A key consists of its type (`i16`) and non-flexible fields, a value of its version (`i16`) and fields. A tombstone
-//! has no value. All types can be read, so tools can display them and a coordinator can skip types that it does not
-//! support yet. Records are written in exactly the versions that Kafka 4.3.1 writes: Kafka would skip an unknown key
-//! type, but an unknown value version would prevent it from loading the partition.
+//! A key consists of its type (`i16`) and non-flexible fields, a value of its version (`i16`) and
+//! fields. A tombstone has no value. All types can be read, so tools can display them and a
+//! coordinator can skip types that it does not support yet. Records are written in exactly the
+//! versions that Kafka 4.3.1 writes: Kafka would skip an unknown key type, but an unknown value
+//! version would prevent it from loading the partition.
 
 mod classic;
 mod consumer;
@@ -18,7 +19,8 @@ use ottla_base::schema::json::{self, Json};
 use ottla_base::schema::{Reader, Schema, SchemaError, Writer};
 
 pub use classic::{
-    GroupKey, GroupMetadataValue, LegacyOffsetCommitValue, MemberMetadata, OffsetCommitKey, OffsetCommitValue,
+    GroupKey, GroupMetadataValue, LegacyOffsetCommitValue, MemberMetadata, OffsetCommitKey,
+    OffsetCommitValue,
 };
 pub use consumer::*;
 pub use share::*;
@@ -80,8 +82,8 @@ macro_rules! record_types {
                 }
             }
 
-            /// Returns key and value as JSON. `value_version` is the version of the encoded value: see
-            /// [`value_version`].
+            /// Returns key and value as JSON. `value_version` is the version of the encoded value:
+            /// see [`value_version`].
             pub fn to_json(&self, value_version: i16) -> (String, Option<String>) {
                 match self {
                     $(Self::$name(key, value) => (
@@ -139,10 +141,12 @@ const INITIAL_CAPACITY: usize = 128;
 /// The last record type of committed offsets and classic groups.
 const CLASSIC_KEY_TYPE_MAX: i16 = 2;
 
-/// Returns whether the key belongs to an offset or a classic group. Values of these types are complete and replace all
-/// earlier values of the key.
+/// Returns whether the key belongs to an offset or a classic group. Values of these types are
+/// complete and replace all earlier values of the key.
 pub fn is_offset_or_classic_group(key: &[u8]) -> bool {
-    let key_type = key.first_chunk::<2>().map(|number| i16::from_be_bytes(*number));
+    let key_type = key
+        .first_chunk::<2>()
+        .map(|number| i16::from_be_bytes(*number));
     matches!(key_type, Some(OFFSET_COMMIT | GROUP_METADATA))
 }
 
@@ -154,8 +158,9 @@ pub fn value_version(value: &[u8]) -> Result<i16, RecordError> {
     Ok(Reader::new(value).i16()?)
 }
 
-/// Returns a key in the JSON format of Kafka's tools. The types since KIP-848 use other names for group and member,
-/// which is the only difference. Quotes within strings are escaped, so the replacement only affects field names.
+/// Returns a key in the JSON format of Kafka's tools. The types since KIP-848 use other names for
+/// group and member, which is the only difference. Quotes within strings are escaped, so the
+/// replacement only affects field names.
 fn key_to_json<K: Json>(key_type: i16, key: &K) -> String {
     let mut data = json::to_json(key, KEY_VERSION);
     if key_type > CLASSIC_KEY_TYPE_MAX {

@@ -1,4 +1,5 @@
-//! Records of `__share_group_state`: snapshots of the state of a share partition, and updates since the last snapshot.
+//! Records of `__share_group_state`: snapshots of the state of a share partition, and updates since
+//! the last snapshot.
 
 use std::sync::Arc;
 
@@ -61,7 +62,9 @@ impl ShareStateRecord {
 
     pub fn encode(&self) -> Result<Encoded, RecordError> {
         match self {
-            Self::Snapshot(key, value) => encode(SNAPSHOT, key, value.as_ref().map(|value| (value, 0))),
+            Self::Snapshot(key, value) => {
+                encode(SNAPSHOT, key, value.as_ref().map(|value| (value, 0)))
+            }
             Self::Update(key, value) => encode(UPDATE, key, value.as_ref().map(|value| (value, 0))),
         }
     }
@@ -71,11 +74,15 @@ impl ShareStateRecord {
         match self {
             Self::Snapshot(key, value) => (
                 key_to_json(SNAPSHOT, key),
-                value.as_ref().map(|value| value_to_json(value, value_version)),
+                value
+                    .as_ref()
+                    .map(|value| value_to_json(value, value_version)),
             ),
             Self::Update(key, value) => (
                 key_to_json(UPDATE, key),
-                value.as_ref().map(|value| value_to_json(value, value_version)),
+                value
+                    .as_ref()
+                    .map(|value| value_to_json(value, value_version)),
             ),
         }
     }

@@ -25,7 +25,8 @@ fn golden(key: &str, value: &str) -> Record {
 fn an_offset_commit_with_a_topic_id() {
     let record = golden(
         "0001 0009 672d636c6173736963 0003 736567 00000000",
-        "0004 0000000000000064 00000000 0d 6d6574612d636c6173736963 000001a1fd943d08 01 00 10 b55520864c3441c59d89fc6311aab44c",
+        "0004 0000000000000064 00000000 0d 6d6574612d636c6173736963 000001a1fd943d08 01 00 10 \
+         b55520864c3441c59d89fc6311aab44c",
     );
     let Record::OffsetCommit(key, Some(value)) = record else {
         panic!("{record:?}")
@@ -52,7 +53,8 @@ fn an_offset_commit_with_an_expiry_is_written_as_version_1() {
     let record = Record::OffsetCommit(OffsetCommitKey::default(), Some(value));
     let encoded = record.encode().unwrap();
     assert_eq!(encoded.value.as_ref().unwrap()[..2], [0, 1]);
-    let Record::OffsetCommit(_, Some(read)) = Record::decode(&encoded.key, encoded.value.as_deref()).unwrap()
+    let Record::OffsetCommit(_, Some(read)) =
+        Record::decode(&encoded.key, encoded.value.as_deref()).unwrap()
     else {
         panic!("another type");
     };
@@ -68,7 +70,10 @@ fn an_empty_classic_group() {
     let Record::GroupMetadata(_, Some(value)) = record else {
         panic!("{record:?}")
     };
-    assert_eq!((value.generation, value.protocol, value.leader), (0, None, None));
+    assert_eq!(
+        (value.generation, value.protocol, value.leader),
+        (0, None, None)
+    );
     assert!(value.members.is_empty());
 }
 
@@ -85,8 +90,9 @@ fn the_records_of_a_consumer_group() {
     );
     golden(
         "0008 0001 67 0001 6d",
-        "0000 00000002 00000000 00 03 c0ee4c2954f2400fb53cd22951b2f8dd 04 00000000 00000001 00000002 01 00 0d 04 00000002 \
-         00000002 00000002 b55520864c3441c59d89fc6311aab44c 02 00000000 01 00 05 02 00000002 01 00",
+        "0000 00000002 00000000 00 03 c0ee4c2954f2400fb53cd22951b2f8dd 04 00000000 00000001 \
+         00000002 01 00 0d 04 00000002 00000002 00000002 b55520864c3441c59d89fc6311aab44c 02 \
+         00000000 01 00 05 02 00000002 01 00",
     );
 }
 
@@ -120,9 +126,10 @@ fn a_tombstone_has_a_key_and_no_value() {
 fn the_records_of_a_transaction() {
     let key = bytes("0000 0006 74782d74776f");
     for value in [
-        "0001 0000000000000008 0000 0000ea60 00 00 000001a1fd941edf ffffffffffffffff 01 00 08 0000000000000008",
-        "0001 0000000000000008 0000 0000ea60 01 02 04 74786e 02 00000000 00 000001a1fd941f43 000001a1fd941f43 \
-         02 00 08 0000000000000008 02 02 0002",
+        "0001 0000000000000008 0000 0000ea60 00 00 000001a1fd941edf ffffffffffffffff 01 00 08 \
+         0000000000000008",
+        "0001 0000000000000008 0000 0000ea60 01 02 04 74786e 02 00000000 00 000001a1fd941f43 \
+         000001a1fd941f43 02 00 08 0000000000000008 02 02 0002",
     ] {
         let value = bytes(value);
         let record = TransactionRecord::decode(&key, Some(&value)).unwrap();
@@ -145,7 +152,8 @@ fn records_of_newer_releases_are_decoded() {
 #[test]
 fn truncated_records_are_rejected() {
     let key = bytes("0001 0009 672d636c6173736963 0003 736567 00000000");
-    let value = bytes("0004 0000000000000064 00000000 0d 6d6574612d636c6173736963 000001a1fd943d08 00");
+    let value =
+        bytes("0004 0000000000000064 00000000 0d 6d6574612d636c6173736963 000001a1fd943d08 00");
     assert!(Record::decode(&key, Some(&value)).is_ok());
     for len in 0..key.len() {
         assert!(Record::decode(&key[..len], Some(&value)).is_err());
@@ -158,8 +166,8 @@ fn truncated_records_are_rejected() {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Arbitrary bytes with a known type and a written version: each record that can be decoded can also be encoded and
-    /// decoded again.
+    /// Arbitrary bytes with a known type and a written version: each record that can be decoded can
+    /// also be encoded and decoded again.
     #[test]
     fn any_bytes_are_a_record_or_refused(
         key_type in 0i16..24,

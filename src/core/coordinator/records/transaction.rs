@@ -30,8 +30,8 @@ impl State {
         }
     }
 
-    /// Kafka never writes the numbers 6 (Dead) and 7 (PrepareEpochFence). It only uses these states temporarily in
-    /// memory.
+    /// Kafka never writes the numbers 6 (Dead) and 7 (PrepareEpochFence). It only uses these states
+    /// temporarily in memory.
     pub(crate) fn from_number(number: i8) -> Option<Self> {
         Some(match number {
             0 => Self::Empty,
@@ -90,8 +90,8 @@ impl TransactionValue {
     /// Kafka's tools print the name of the state instead of its number.
     fn to_json_with_state_name(&self, version: i16) -> String {
         let number = self.transaction_status;
-        let name =
-            State::from_number(number).map_or_else(|| number.to_string(), |state| state.name().to_owned());
+        let name = State::from_number(number)
+            .map_or_else(|| number.to_string(), |state| state.name().to_owned());
         value_to_json(self, version).replacen(
             &format!(r#""transactionStatus":{number}"#),
             &format!(r#""transactionStatus":"{name}""#),

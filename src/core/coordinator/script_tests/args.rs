@@ -15,7 +15,11 @@ impl<'a> Args<'a> {
             .into_iter()
             .map(|word| word.split_once('=').expect("has a ="))
             .collect();
-        Self { verb, names, values }
+        Self {
+            verb,
+            names,
+            values,
+        }
     }
 
     pub fn name(&self) -> &'a str {
@@ -35,7 +39,10 @@ impl<'a> Args<'a> {
 
     pub fn number<N: std::str::FromStr>(&self, key: &str, default: N) -> N {
         self.get(key).map_or(default, |value| {
-            value.parse().ok().unwrap_or_else(|| panic!("{key}={value}"))
+            value
+                .parse()
+                .ok()
+                .unwrap_or_else(|| panic!("{key}={value}"))
         })
     }
 

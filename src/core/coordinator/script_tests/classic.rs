@@ -1,9 +1,9 @@
 //! Script commands for classic members:
 //!
-//! - `join a ...` joins with metadata of the consumer protocol: `topics=t,u`, `owns=t.0.1+u.0`, `rack=r`, in version
-//!   `sub=`. `metadata=text` sends other metadata.
-//! - `sync a assign=a:t.0.1+u.0,b:text` assigns partitions to `a`, and an assignment that cannot be parsed to `b`. `!`
-//!   after the partitions adds data of a custom assignor.
+//! - `join a ...` joins with metadata of the consumer protocol: `topics=t,u`, `owns=t.0.1+u.0`,
+//!   `rack=r`, in version `sub=`. `metadata=text` sends other metadata.
+//! - `sync a assign=a:t.0.1+u.0,b:text` assigns partitions to `a`, and an assignment that cannot be
+//!   parsed to `b`. `!` after the partitions adds data of a custom assignor.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_base::Uuid;

@@ -1,12 +1,14 @@
 //! Script commands for consumer groups:
 //!
-//! - `topics t:3 u:2/a+b` sets the topics with their partition counts and racks. The id of a topic is its position in the line,
-//!   unless `#n` after the name sets another one.
-//! - `beat a ...` sends a heartbeat of member `a`. `epoch=` defaults to the epoch in the previous response. `owns=` lists the
-//!   owned partitions: `-` for none, `1:0/1:1` for two partitions of topic 1. Without it, the field is null.
+//! - `topics t:3 u:2/a+b` sets the topics with their partition counts and racks. The id of a topic
+//!   is its position in the line, unless `#n` after the name sets another one.
+//! - `beat a ...` sends a heartbeat of member `a`. `epoch=` defaults to the epoch in the previous
+//!   response. `owns=` lists the owned partitions: `-` for none, `1:0/1:1` for two partitions of
+//!   topic 1. Without it, the field is null.
 //! - `resolve` resolves the regular expressions that are due, as the runtime does.
 //! - `known-regex x` writes the record of an expression to the log, even if it is invalid.
-//! - `enter a` joins with epoch 0 and all required fields. `full a` sends a heartbeat with all fields.
+//! - `enter a` joins with epoch 0 and all required fields. `full a` sends a heartbeat with all
+//!   fields.
 
 use std::sync::Arc;
 
@@ -48,7 +50,10 @@ impl ScriptedCoordinator {
                     .iter()
                     .enumerate()
                     .map(|(index, text)| topic(index, text));
-                let before = self.topics.names().filter_map(|name| self.topics.by_name(name));
+                let before = self
+                    .topics
+                    .names()
+                    .filter_map(|name| self.topics.by_name(name));
                 let before: Vec<Uuid> = before.map(|topic| topic.id).collect();
                 self.topics = Arc::new(self.topics.changed(version, before, topics));
                 Command::SetTopics(self.topics.clone())
@@ -70,9 +75,9 @@ impl ScriptedCoordinator {
                 ..self.beat(args)
             }),
             "beat" => Command::ConsumerHeartbeat(self.beat(args)),
-            "describe-consumer" => {
-                Command::DescribeConsumerGroups(args.names.iter().map(|name| (*name).to_owned()).collect())
-            }
+            "describe-consumer" => Command::DescribeConsumerGroups(
+                args.names.iter().map(|name| (*name).to_owned()).collect(),
+            ),
             "group-config" => Command::SetGroupConfig(
                 args.name().to_owned(),
                 Some(config(&ManagedConfig::default(), args)),
@@ -103,7 +108,9 @@ impl ScriptedCoordinator {
                 None => VisibleTopics::default(),
                 Some(topics) => {
                     let topics = topics.to_owned();
-                    VisibleTopics::filtered(move |topic| topics.split(',').any(|visible| visible == topic))
+                    VisibleTopics::filtered(move |topic| {
+                        topics.split(',').any(|visible| visible == topic)
+                    })
                 }
             },
         }
@@ -118,7 +125,10 @@ impl ScriptedCoordinator {
 
 fn names(args: &Args<'_>, default: &str) -> Vec<String> {
     let names = args.get("topics").unwrap_or(default).split(',');
-    names.filter(|name| !name.is_empty()).map(str::to_owned).collect()
+    names
+        .filter(|name| !name.is_empty())
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Returns the record of a regular expression as another broker would write it.

@@ -1,9 +1,11 @@
-//! Script tests of the group coordinator: `testdata/*.txt` contain requests and their expected results, line by line.
+//! Script tests of the group coordinator: `testdata/*.txt` contain requests and their expected
+//! results, line by line.
 //!
-//! A test case starts with `== name`. Each line is a command with arguments. The following lines that start with `> `
-//! are the results: responses (with the name of the client), records (`+ key = value`, `- key` for a tombstone) and
-//! expired timers. `UPDATE_TESTDATA=1 cargo test -p ottla-coordinator` writes the actual results to the files. Review
-//! them before you commit them.
+//! A test case starts with `== name`. Each line is a command with arguments. The following lines
+//! that start with `> ` are the results: responses (with the name of the client), records
+//! (`+ key = value`, `- key` for a tombstone) and expired timers.
+//! `UPDATE_TESTDATA=1 cargo test -p ottla-coordinator` writes the actual results to the files.
+//! Review them before you commit them.
 
 pub(crate) mod args;
 mod classic;
@@ -29,7 +31,8 @@ pub(crate) trait Stage {
     fn run(&mut self, line: &str) -> Vec<String>;
 }
 
-/// Advances the time to the machine's next timer if it expires by `until`. Returns whether there was one.
+/// Advances the time to the machine's next timer if it expires by `until`. Returns whether there
+/// was one.
 pub(crate) fn goes_off(machine: &impl Machine, now: &mut Now, until: Now) -> bool {
     let Some(deadline_ms) = machine
         .next_deadline_ms()
@@ -76,7 +79,8 @@ fn only_large_assignments_use_the_executor() {
         ] {
             let mut coordinator = ScriptedCoordinator::new();
             coordinator.config.executor = recording;
-            let script = format!("config share_interval=0\ntopics t:{partitions} c:{partitions}\n{steps}");
+            let script =
+                format!("config share_interval=0\ntopics t:{partitions} c:{partitions}\n{steps}");
             for line in script.lines() {
                 coordinator.run(line);
             }
@@ -161,7 +165,9 @@ fn downgrades() {
 }
 
 pub(crate) fn run<S: Stage>(file: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata").join(file);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("testdata")
+        .join(file);
     let expected = fs::read_to_string(&path).expect("the script is there");
     let actual = replay_script::<S>(&expected);
     if std::env::var_os("UPDATE_TESTDATA").is_some() {

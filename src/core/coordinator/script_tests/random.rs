@@ -1,5 +1,6 @@
-//! Randomly generated scripts. For any sequence of member requests and failed appends, the group invariants hold, each
-//! request is answered exactly once, and a restart restores the committed state.
+//! Randomly generated scripts. For any sequence of member requests and failed appends, the group
+//! invariants hold, each request is answered exactly once, and a restart restores the committed
+//! state.
 
 use std::collections::BTreeSet;
 
@@ -63,15 +64,16 @@ proptest! {
         let state = print::state(world.shard(), "g");
         world.run("restart");
         prop_assert_eq!(world.run("fetch"), fetched);
-        // After a restart, members from the log have a new session. When it has expired, the state must be the same as
-        // before.
+        // After a restart, members from the log have a new session. When it has expired, the state
+        // must be the same as before.
         world.run(&format!("wait {FOR_EVER_MS}"));
         let restarted = print::state(world.shard(), "g");
         prop_assert_eq!(restarted.contains("[]"), state.contains("[]"), "{} and {}", restarted, state);
     }
 }
 
-/// Commands for members of streams groups. `honest` members report exactly the tasks that were assigned to them.
+/// Commands for members of streams groups. `honest` members report exactly the tasks that were
+/// assigned to them.
 fn streams_line() -> impl Strategy<Value = String> {
     let member = prop::sample::select(vec!["a p", "b p", "c q", "d r"]);
     let joins = member.clone().prop_map(|member| {
@@ -132,10 +134,11 @@ fn run_streams_line(world: &mut ScriptedCoordinator, line: &str) {
     world.run(&line);
 }
 
-/// Checks that no task is active on two members or assigned twice within a process, and that no two members have the
-/// same instance id.
+/// Checks that no task is active on two members or assigned twice within a process, and that no two
+/// members have the same instance id.
 fn check_tasks(group: &StreamsGroup) {
-    let (mut active, mut in_process, mut instances) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    let (mut active, mut in_process, mut instances) =
+        (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for member in group.members() {
         assert!(
             member.instance_id.iter().all(|id| instances.insert(id)),
@@ -146,7 +149,8 @@ fn check_tasks(group: &StreamsGroup) {
             assert!(active.insert(task.clone()), "{task:?} is active twice");
         }
         // An active task that becomes a standby of the same member is both revoked and assigned.
-        let is_demoted = |task: &&TaskId| revoked.active.contains(*task) && assigned.standby.contains(*task);
+        let is_demoted =
+            |task: &&TaskId| revoked.active.contains(*task) && assigned.standby.contains(*task);
         for task in assigned
             .all()
             .chain(revoked.all().filter(|task| !is_demoted(task)))

@@ -1,5 +1,5 @@
-//! Test environment for scripts: a machine, its log, and clients that remember their member ids and generations. It
-//! replaces the coordinator loop and executes one command at a time.
+//! Test environment for scripts: a machine, its log, and clients that remember their member ids and
+//! generations. It replaces the coordinator loop and executes one command at a time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -128,8 +128,8 @@ impl Stage for ScriptedCoordinator {
 }
 
 impl ScriptedCoordinator {
-    /// Executes the queued requests whose preceding records are now written. Like the coordinator loop, it does this
-    /// before any other command.
+    /// Executes the queued requests whose preceding records are now written. Like the coordinator
+    /// loop, it does this before any other command.
     fn run_ready(&mut self) {
         while !self.shard.ready.is_empty() {
             if let Some(outcome) = self.shard.expire(self.now) {
@@ -150,10 +150,12 @@ impl ScriptedCoordinator {
     fn configure(&mut self, args: &Args<'_>) {
         self.config.max_size = args.number("max_size", self.config.max_size);
         self.config.size_bytes_max = args.number("bytes", self.config.size_bytes_max);
-        self.config.initial_rebalance_delay_ms = args.number("delay", self.config.initial_rebalance_delay_ms);
+        self.config.initial_rebalance_delay_ms =
+            args.number("delay", self.config.initial_rebalance_delay_ms);
         self.config.offset_metadata_max_chars =
             args.number("metadata", self.config.offset_metadata_max_chars);
-        self.config.offsets_retention_ms = args.number("retention", self.config.offsets_retention_ms);
+        self.config.offsets_retention_ms =
+            args.number("retention", self.config.offsets_retention_ms);
         if let Some(policy) = args.get("policy") {
             self.config.consumer_migration = MigrationPolicy::by_name(policy).expect("a policy");
         }
@@ -177,9 +179,16 @@ impl ScriptedCoordinator {
                 group_id,
                 members: self.leaving(args, instance),
             }),
-            "describe" => Command::Describe(args.names.iter().map(|name| (*name).to_owned()).collect()),
-            "list" => Command::List(Arc::new(ListGroups::new(args.list("states"), args.list("types")))),
-            "delete" => Command::DeleteGroups(args.names.iter().map(|name| (*name).to_owned()).collect()),
+            "describe" => {
+                Command::Describe(args.names.iter().map(|name| (*name).to_owned()).collect())
+            }
+            "list" => Command::List(Arc::new(ListGroups::new(
+                args.list("states"),
+                args.list("types"),
+            ))),
+            "delete" => {
+                Command::DeleteGroups(args.names.iter().map(|name| (*name).to_owned()).collect())
+            }
             "commit" => Command::CommitOffsets(self.commit(args)),
             "fetch" => Command::FetchOffsets(FetchOffsets {
                 group_id,
@@ -203,7 +212,9 @@ impl ScriptedCoordinator {
                     .map(|name| (name.to_owned(), vec![0]))
                     .collect(),
             }),
-            "topic-deleted" => Command::TopicsDeleted(vec![(topic_id(args), args.name().to_owned())]),
+            "topic-deleted" => {
+                Command::TopicsDeleted(vec![(topic_id(args), args.name().to_owned())])
+            }
             "expire" => Command::ExpireOffsets,
             _ => self.consumer_command(args),
         }
@@ -267,8 +278,8 @@ impl ScriptedCoordinator {
         args.names.iter().map(named).collect()
     }
 
-    /// Returns the member id: none for `member=-`, otherwise the given value, or the id from the client's last
-    /// response.
+    /// Returns the member id: none for `member=-`, otherwise the given value, or the id from the
+    /// client's last response.
     pub(super) fn member_id(&self, args: &Args<'_>) -> String {
         match args.get("member") {
             Some("-") => String::new(),
@@ -302,10 +313,13 @@ impl ScriptedCoordinator {
             return;
         }
         match self.append {
-            Append::Commits => self.committed(outcome.records, outcome.delayed_responses, outcome.then),
-            Append::Holds => self
-                .held
-                .push((outcome.records, outcome.delayed_responses, outcome.then)),
+            Append::Commits => {
+                self.committed(outcome.records, outcome.delayed_responses, outcome.then)
+            }
+            Append::Holds => {
+                self.held
+                    .push((outcome.records, outcome.delayed_responses, outcome.then))
+            }
             Append::Fails(error) => {
                 let failed = outcome
                     .delayed_responses
@@ -345,8 +359,10 @@ impl ScriptedCoordinator {
     }
 
     fn append_record(&mut self, producer_id: i64, record: Record) {
-        self.log
-            .push(Logged::Record(producer_id, record.encode().expect("encodes")));
+        self.log.push(Logged::Record(
+            producer_id,
+            record.encode().expect("encodes"),
+        ));
         self.shard
             .replay(self.log.len() as i64 - 1, producer_id, record, self.now);
     }
@@ -372,7 +388,8 @@ impl ScriptedCoordinator {
     fn restart(&mut self) {
         let responses = self.shard.unloaded();
         self.respond(responses);
-        // Uncommitted records are lost, and the coordinator loop answers the requests that wait for them.
+        // Uncommitted records are lost, and the coordinator loop answers the requests that wait for
+        // them.
         self.held.clear();
         self.waiting.clear();
         self.shard = GroupShard::new(Arc::new(self.config.clone()));
@@ -380,8 +397,10 @@ impl ScriptedCoordinator {
         for (offset, logged) in self.log.iter().enumerate() {
             match logged {
                 Logged::Record(producer_id, encoded) => {
-                    let record = GroupShard::decode(&encoded.key, encoded.value.as_deref()).expect("decodes");
-                    self.shard.replay(offset as i64, *producer_id, record, self.now);
+                    let record = GroupShard::decode(&encoded.key, encoded.value.as_deref())
+                        .expect("decodes");
+                    self.shard
+                        .replay(offset as i64, *producer_id, record, self.now);
                 }
                 Logged::Marker(producer_id, committed) => {
                     self.shard.end_transaction(*producer_id, *committed)
@@ -394,7 +413,9 @@ impl ScriptedCoordinator {
 
     /// Resolves the expressions that are due. With `resolve late`, matching exceeds its time limit.
     fn resolve(&mut self, has_time: bool) {
-        let outcome = self.shard.handle(Command::NextResolutions, RESOLVER, self.now);
+        let outcome = self
+            .shard
+            .handle(Command::NextResolutions, RESOLVER, self.now);
         self.settle(outcome);
         for resolution in std::mem::take(&mut self.resolutions) {
             let resolved = Command::RegexesResolved(resolution.run(|| has_time));
@@ -411,9 +432,16 @@ impl ScriptedCoordinator {
                 }
                 continue;
             }
-            let name = self.waiting.remove(&token).expect("nobody is answered twice");
+            let name = self
+                .waiting
+                .remove(&token)
+                .expect("nobody is answered twice");
             self.learn(&name, &response);
-            let name = if name.is_empty() { "-".to_owned() } else { name };
+            let name = if name.is_empty() {
+                "-".to_owned()
+            } else {
+                name
+            };
             self.happened
                 .push(format!("{name}: {}", print::response(&response)));
         }

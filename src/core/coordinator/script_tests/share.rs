@@ -1,8 +1,9 @@
 //! Script commands for share groups:
 //!
 //! - `share a topics=t` joins: epoch 0. `share-beat a ...` sends any other heartbeat.
-//! - `states` shows which partitions have a state. `made 1:0/1:1` and `not-made 1:0` report the result of requested
-//!   initializations. `alter t:0=5`, `forget t`, `forget-group` and `forgotten 1` are administrator actions.
+//! - `states` shows which partitions have a state. `made 1:0/1:1` and `not-made 1:0` report the
+//!   result of requested initializations. `alter t:0=5`, `forget t`, `forget-group` and
+//!   `forgotten 1` are administrator actions.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +36,8 @@ impl ScriptedCoordinator {
                 let beat = ShareHeartbeat {
                     group_id: args.text("group", "g"),
                     member_id: args.name().to_owned(),
-                    member_epoch: args.number("epoch", if args.verb == "share" { 0 } else { generation }),
+                    member_epoch: args
+                        .number("epoch", if args.verb == "share" { 0 } else { generation }),
                     rack_id: args.get("rack").map(str::to_owned),
                     client_id: args.name().to_owned(),
                     client_host: "/127.0.0.1".to_owned(),

@@ -1,16 +1,21 @@
 //! Script commands for streams groups:
 //!
-//! - `stream a ...` joins: epoch 0, with all fields that a join requires. `process=` defaults to the member itself,
-//!   `app=` selects a [`topology`], and `endpoint=h:1` sets the endpoint for queries.
-//! - `stream-beat a ...` sends any other heartbeat. `owns=0:0/1:1` are active tasks, `copies=` standby tasks. Without
-//!   either, the request does not contain the owned tasks; `owns=-` is an empty set.
-//! - Both take `instance=i`, `tags=zone,rack` for client tags, and `offsets=0:1@5/0:2@7` and `ends=` for task offsets.
+//! - `stream a ...` joins: epoch 0, with all fields that a join requires. `process=` defaults to
+//!   the member itself, `app=` selects a [`topology`], and `endpoint=h:1` sets the endpoint for
+//!   queries.
+//! - `stream-beat a ...` sends any other heartbeat. `owns=0:0/1:1` are active tasks, `copies=`
+//!   standby tasks. Without either, the request does not contain the owned tasks; `owns=-` is an
+//!   empty set.
+//! - Both take `instance=i`, `tags=zone,rack` for client tags, and `offsets=0:1@5/0:2@7` and
+//!   `ends=` for task offsets.
 
 use super::args::Args;
 use super::scripted_coordinator::ScriptedCoordinator;
 use crate::command::*;
 use crate::config::StreamsGroupConfig;
-use crate::records::{CopartitionGroup, InternalTopic, StreamsGroupTopologyValue, Subtopology, UserEndpoint};
+use crate::records::{
+    CopartitionGroup, InternalTopic, StreamsGroupTopologyValue, Subtopology, UserEndpoint,
+};
 use crate::streams::tasks::{TaskId, TaskSets, Tasks};
 
 pub fn config(config: StreamsGroupConfig, args: &Args<'_>) -> StreamsGroupConfig {
@@ -106,7 +111,10 @@ fn offsets(text: &str) -> Vec<(TaskId, i64)> {
             offset.parse().expect("a number"),
         )
     };
-    text.split('/').filter(|pair| *pair != "-").map(offset).collect()
+    text.split('/')
+        .filter(|pair| *pair != "-")
+        .map(offset)
+        .collect()
 }
 
 fn endpoint(text: &str) -> UserEndpoint {
@@ -121,8 +129,8 @@ fn endpoint(text: &str) -> UserEndpoint {
 ///
 /// - `map`: reads t, stateless.
 /// - `count`: reads t, stores its state in the changelog c.
-/// - `regroup`: reads t, writes r; another subtopology reads r and has the changelog c. `r=n` sets the partition count
-///   of r.
+/// - `regroup`: reads t, writes r; another subtopology reads r and has the changelog c. `r=n` sets
+///   the partition count of r.
 /// - `join`: reads t and u, which must have the same number of partitions.
 /// - `through`: joins t and r; r is written from u.
 /// - `loop`: r is written only from r.

@@ -38,8 +38,8 @@ impl ShareGroup {
     }
 }
 
-/// Returns the records that remove a member. The group epoch is incremented, so its partitions are assigned to other
-/// members.
+/// Returns the records that remove a member. The group epoch is incremented, so its partitions are
+/// assigned to other members.
 pub(crate) fn removal(group: &ShareGroup, member: &Member, topics: &Topics) -> Vec<Record> {
     let hash = metadata_hash::of_topics(group.subscribed(&member.id, None), topics);
     let mut records = group.member_tombstones(&member.id).to_vec();

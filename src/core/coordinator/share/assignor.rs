@@ -1,6 +1,6 @@
-//! Kafka's simple assignor for share groups. Each partition has at least one member. If there are more members than
-//! partitions, each member shares a partition with others. Members keep their previous partitions as long as the
-//! distribution is even.
+//! Kafka's simple assignor for share groups. Each partition has at least one member. If there are
+//! more members than partitions, each member shares a partition with others. Members keep their
+//! previous partitions as long as the distribution is even.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -23,8 +23,10 @@ pub type Members = BTreeMap<Arc<str>, MemberSpec>;
 
 /// Computes the target assignment. `assignable` contains the partitions whose state is initialized.
 pub fn assign(members: &Members, assignable: &Partitions) -> BTreeMap<Arc<str>, Partitions> {
-    let mut assignment: BTreeMap<Arc<str>, Partitions> =
-        members.keys().map(|id| (id.clone(), Partitions::new())).collect();
+    let mut assignment: BTreeMap<Arc<str>, Partitions> = members
+        .keys()
+        .map(|id| (id.clone(), Partitions::new()))
+        .collect();
     let mut subscriptions = members.values().map(|member| &member.subscribed);
     let first = subscriptions.next();
     let all_the_same = subscriptions.all(|subscribed| Some(subscribed) == first);
@@ -32,15 +34,16 @@ pub fn assign(members: &Members, assignable: &Partitions) -> BTreeMap<Arc<str>, 
         .values()
         .flat_map(|member| member.subscribed.iter().copied())
         .collect();
-    // If all members have the same subscription, all topics are assigned together. Otherwise, each topic is assigned
-    // separately to its subscribers.
+    // If all members have the same subscription, all topics are assigned together. Otherwise, each
+    // topic is assigned separately to its subscribers.
     let together: Vec<Vec<Uuid>> = if all_the_same {
         vec![topics.into_iter().collect()]
     } else {
         topics.into_iter().map(|topic| vec![topic]).collect()
     };
     for topics in together {
-        let wants = |member: &&MemberSpec| topics.iter().all(|topic| member.subscribed.contains(topic));
+        let wants =
+            |member: &&MemberSpec| topics.iter().all(|topic| member.subscribed.contains(topic));
         let readers = members.iter().filter(|(_, member)| wants(member)).collect();
         let partitions = topics.iter().flat_map(|topic| {
             let partitions = assignable.get(topic).into_iter().flatten();
@@ -64,14 +67,17 @@ struct Reader<'a> {
 
 type Share<'a> = (&'a Arc<str>, Uuid, i32);
 
-fn spread<'a>(members: Vec<(&'a Arc<str>, &'a MemberSpec)>, partitions: Vec<(Uuid, i32)>) -> Vec<Share<'a>> {
+fn spread<'a>(
+    members: Vec<(&'a Arc<str>, &'a MemberSpec)>,
+    partitions: Vec<(Uuid, i32)>,
+) -> Vec<Share<'a>> {
     if members.is_empty() || partitions.is_empty() {
         return Vec::new();
     }
     let readers_each = members.len().div_ceil(partitions.len());
     let shares = readers_each * partitions.len();
-    // A share is the assignment of one partition to one member. If the shares cannot be divided evenly, some members
-    // receive one more than others.
+    // A share is the assignment of one partition to one member. If the shares cannot be divided
+    // evenly, some members receive one more than others.
     let up_to = |index: usize| (shares * index).div_ceil(members.len());
     let mut readers: Vec<Reader<'a>> = members
         .iter()
@@ -88,8 +94,9 @@ fn spread<'a>(members: Vec<(&'a Arc<str>, &'a MemberSpec)>, partitions: Vec<(Uui
         .collect();
     for (index, reader) in readers.iter_mut().enumerate() {
         let before = reader.before.iter();
-        let before =
-            before.flat_map(|(topic, partitions)| partitions.iter().map(|partition| (*topic, *partition)));
+        let before = before.flat_map(|(topic, partitions)| {
+            partitions.iter().map(|partition| (*topic, *partition))
+        });
         for partition in before {
             let has_capacity = |readers: &&mut BTreeSet<usize>| readers.len() < readers_each;
             if reader.free > 0
@@ -104,7 +111,9 @@ fn spread<'a>(members: Vec<(&'a Arc<str>, &'a MemberSpec)>, partitions: Vec<(Uui
     for of_partition in taken.values_mut() {
         let mut passed_over = 0;
         while of_partition.len() < readers_each && passed_over < waiting.len() {
-            let Some(index) = waiting.pop_front() else { break };
+            let Some(index) = waiting.pop_front() else {
+                break;
+            };
             let Some(reader) = readers.get_mut(index).filter(|reader| reader.free > 0) else {
                 continue;
             };
@@ -116,11 +125,13 @@ fn spread<'a>(members: Vec<(&'a Arc<str>, &'a MemberSpec)>, partitions: Vec<(Uui
             }
         }
     }
-    let shares = taken.into_iter().flat_map(|((topic, partition), of_partition)| {
-        of_partition
-            .into_iter()
-            .map(move |index| (index, topic, partition))
-    });
+    let shares = taken
+        .into_iter()
+        .flat_map(|((topic, partition), of_partition)| {
+            of_partition
+                .into_iter()
+                .map(move |index| (index, topic, partition))
+        });
     shares
         .filter_map(|(index, topic, partition)| Some((readers.get(index)?.id, topic, partition)))
         .collect()
@@ -165,7 +176,10 @@ mod tests {
             [2, 2]
         );
         assert_eq!(
-            counts(&assign(&members(&[&[1], &[1], &[1]]), &partitions(&[(1, 4)]))),
+            counts(&assign(
+                &members(&[&[1], &[1], &[1]]),
+                &partitions(&[(1, 4)])
+            )),
             [2, 1, 1]
         );
         assert_eq!(
@@ -173,7 +187,10 @@ mod tests {
             [2, 1, 1, 1, 1]
         );
         assert_eq!(
-            counts(&assign(&members(&[&[1], &[2]]), &partitions(&[(1, 3), (2, 1)]))),
+            counts(&assign(
+                &members(&[&[1], &[2]]),
+                &partitions(&[(1, 3), (2, 1)])
+            )),
             [3, 1]
         );
         assert_eq!(counts(&assign(&members(&[&[1]]), &Partitions::new())), [0]);

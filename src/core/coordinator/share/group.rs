@@ -22,7 +22,8 @@ pub type ShareGroup = ModernGroup<Share>;
 pub struct ShareGroupDetails {
     /// `None` until the first initialization of a partition state starts.
     pub states: Option<States>,
-    /// Version of the topic metadata for which all partitions were initialized and assigned. Kept in memory only.
+    /// Version of the topic metadata for which all partitions were initialized and assigned. Kept
+    /// in memory only.
     pub settled_at: Option<i64>,
 }
 
@@ -36,10 +37,16 @@ impl GroupType for Share {
 
     fn target_record(key: MemberKey, target: &Partitions) -> Record {
         let topic_partitions = assignment::to_record(target);
-        Record::ShareGroupTargetAssignmentMember(key, Some(TargetAssignmentMemberValue { topic_partitions }))
+        Record::ShareGroupTargetAssignmentMember(
+            key,
+            Some(TargetAssignmentMemberValue { topic_partitions }),
+        )
     }
 
-    fn target_metadata_record(key: GroupKey, value: Option<TargetAssignmentMetadataValue>) -> Record {
+    fn target_metadata_record(
+        key: GroupKey,
+        value: Option<TargetAssignmentMetadataValue>,
+    ) -> Record {
         Record::ShareGroupTargetAssignmentMetadata(key, value)
     }
 
@@ -73,8 +80,13 @@ impl GroupType for Share {
 }
 
 impl ShareGroup {
-    /// Returns the subscribed topics of all members. `changed` replaces the stored member with the id `without`.
-    pub fn subscribed<'a>(&'a self, without: &str, changed: Option<&'a Member>) -> BTreeSet<&'a str> {
+    /// Returns the subscribed topics of all members. `changed` replaces the stored member with the
+    /// id `without`.
+    pub fn subscribed<'a>(
+        &'a self,
+        without: &str,
+        changed: Option<&'a Member>,
+    ) -> BTreeSet<&'a str> {
         let others = self.members().filter(|member| *member.id != *without);
         let members = others.chain(changed);
         members
@@ -105,7 +117,10 @@ impl ShareGroup {
     }
 
     pub fn epoch_record(&self, epoch: i32, metadata_hash: i64) -> Record {
-        let value = ShareGroupMetadataValue { epoch, metadata_hash };
+        let value = ShareGroupMetadataValue {
+            epoch,
+            metadata_hash,
+        };
         Record::ShareGroupMetadata(self.key(), Some(value))
     }
 

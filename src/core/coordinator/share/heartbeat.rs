@@ -1,8 +1,8 @@
 //! One step of a share group on behalf of one member.
 //!
-//! The subscriptions and the initialized partitions determine the group epoch, and the group epoch determines the
-//! target assignment. The member takes its new assignment immediately. The state only changes when the resulting
-//! records are replayed.
+//! The subscriptions and the initialized partitions determine the group epoch, and the group epoch
+//! determines the target assignment. The member takes its new assignment immediately. The state
+//! only changes when the resulting records are replayed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,7 +46,8 @@ impl MemberUpdate<'_> {
             self.records.push(member.metadata_record(&group.id));
         }
         let has_new_subscription = member.topics != stored.topics;
-        let was_settled = !has_new_subscription && group.details.settled_at == Some(self.topics.version());
+        let was_settled =
+            !has_new_subscription && group.details.settled_at == Some(self.topics.version());
         let epoch = if was_settled {
             group.epoch
         } else {
@@ -59,8 +60,9 @@ impl MemberUpdate<'_> {
         } else {
             self.new_states(epoch, &member)
         };
-        let has_assignment =
-            request.member_epoch == 0 || request.topic_names.is_some() || member.assigned != stored.assigned;
+        let has_assignment = request.member_epoch == 0
+            || request.topic_names.is_some()
+            || member.assigned != stored.assigned;
         let waits = group
             .details
             .states
@@ -100,7 +102,8 @@ impl MemberUpdate<'_> {
     fn epoch(&mut self, has_new_subscription: bool, member: &Member) -> i32 {
         let group = self.group;
         let is_assigned = group.assignment_epoch >= group.epoch;
-        let needs_assignment = has_new_subscription || (is_assigned && group.has_unassigned(self.topics));
+        let needs_assignment =
+            has_new_subscription || (is_assigned && group.has_unassigned(self.topics));
         let subscribed = group.subscribed(&member.id, Some(member));
         let hash = metadata_hash::of_topics(subscribed, self.topics);
         if !needs_assignment && hash == group.metadata_hash {
@@ -111,11 +114,12 @@ impl MemberUpdate<'_> {
         epoch
     }
 
-    /// Returns the target assignment of the member and its epoch. Recomputes it if the group epoch has advanced and the
-    /// assignment interval has passed.
+    /// Returns the target assignment of the member and its epoch. Recomputes it if the group epoch
+    /// has advanced and the assignment interval has passed.
     fn target_assignment(&mut self, epoch: i32, updated: &Member) -> (i32, Partitions) {
         let group = self.group;
-        let is_too_early = group.is_assignment_recent(self.now_ms, self.config.assignment_interval_ms);
+        let is_too_early =
+            group.is_assignment_recent(self.now_ms, self.config.assignment_interval_ms);
         if group.assignment_epoch >= epoch || is_too_early {
             return (group.assignment_epoch, group.target_assignment(&updated.id));
         }
@@ -123,7 +127,11 @@ impl MemberUpdate<'_> {
             subscribed: self.topics.ids(member.topics.iter().map(String::as_str)),
             target: group.target_assignment(&member.id),
         };
-        let assignable = group.details.states.as_ref().map(|states| states.assignable());
+        let assignable = group
+            .details
+            .states
+            .as_ref()
+            .map(|states| states.assignable());
         let assignable = assignable.unwrap_or_default();
         let size = group.members().count() + assignable.values().map(BTreeSet::len).sum::<usize>();
         self.executor.run(size, || {
@@ -139,8 +147,8 @@ impl MemberUpdate<'_> {
         })
     }
 
-    /// Assigns the target partitions to the member. This takes effect with a single heartbeat, because several members
-    /// may read a partition and no revocation is necessary.
+    /// Assigns the target partitions to the member. This takes effect with a single heartbeat,
+    /// because several members may read a partition and no revocation is necessary.
     fn reconcile(
         &mut self,
         member: &mut Member,
@@ -151,8 +159,8 @@ impl MemberUpdate<'_> {
         if !has_changed && member.epoch == target_epoch {
             return;
         }
-        // The target assignment may be older than the subscription, so topics that are no longer subscribed to are
-        // removed from it.
+        // The target assignment may be older than the subscription, so topics that are no longer
+        // subscribed to are removed from it.
         let subscribed: BTreeSet<_> = self.topics.ids(member.topics.iter().map(String::as_str));
         target.retain(|topic, _| subscribed.contains(topic));
         let before = member.clone();
@@ -166,8 +174,8 @@ impl MemberUpdate<'_> {
         }
     }
 
-    /// Returns the subscribed partitions without a state. An initialization that has been pending for longer than the
-    /// retry interval counts as failed and is repeated.
+    /// Returns the subscribed partitions without a state. An initialization that has been pending
+    /// for longer than the retry interval counts as failed and is repeated.
     fn new_states(&mut self, epoch: i32, member: &Member) -> Option<NewStates> {
         let group = self.group;
         let mut states = group.details.states.clone().unwrap_or_default();
@@ -179,17 +187,22 @@ impl MemberUpdate<'_> {
             partitions.retain(|partition| !states.has_state(topic, *partition, is_under_way));
             (topic, partitions)
         });
-        let missing: Partitions = missing.filter(|(_, partitions)| !partitions.is_empty()).collect();
+        let missing: Partitions = missing
+            .filter(|(_, partitions)| !partitions.is_empty())
+            .collect();
         if missing.is_empty() {
             return None;
         }
         let start_offsets = missing.iter().map(|(topic, partitions)| {
-            // New partitions of a topic that the group already reads start at 0, so that no record is skipped. With -1,
-            // the partition leader applies `share.auto.offset.reset`. Kafka also uses 0 when it repeats the first
-            // initialization of a topic, so that a group with `latest` would read the whole topic.
+            // New partitions of a topic that the group already reads start at 0, so that no record
+            // is skipped. With -1, the partition leader applies `share.auto.offset.reset`. Kafka
+            // also uses 0 when it repeats the first initialization of a topic, so that a group with
+            // `latest` would read the whole topic.
             let is_known = states.initialized.contains_key(topic);
             let start_offset = if is_known { 0 } else { -1 };
-            let partitions = partitions.iter().map(|partition| (*partition, start_offset));
+            let partitions = partitions
+                .iter()
+                .map(|partition| (*partition, start_offset));
             (*topic, partitions.collect())
         });
         let start_offsets: BTreeMap<_, _> = start_offsets.collect();

@@ -3,7 +3,9 @@
 use super::group::Share;
 use crate::command::ShareHeartbeat;
 use crate::modern_group::{self, assignment, member_key};
-use crate::records::{Record, ShareGroupCurrentMemberAssignmentValue, ShareGroupMemberMetadataValue};
+use crate::records::{
+    Record, ShareGroupCurrentMemberAssignmentValue, ShareGroupMemberMetadataValue,
+};
 
 /// Code of the member state in records.
 const STABLE: i8 = 0;

@@ -1,10 +1,13 @@
-//! Share groups (KIP-932): members share partitions, and each record is acquired by one member at a time.
+//! Share groups (KIP-932): members share partitions, and each record is acquired by one member at a
+//! time.
 //!
-//! The coordinator assigns partitions to members; several members may read the same partition. Only the partition
-//! leader knows which member has acquired which records. The share coordinator persists the state that must survive a
-//! leader change: see [`crate::share_state`]. A partition is assigned after this state has been initialized.
+//! The coordinator assigns partitions to members; several members may read the same partition. Only
+//! the partition leader knows which member has acquired which records. The share coordinator
+//! persists the state that must survive a leader change: see [`crate::share_state`]. A partition is
+//! assigned after this state has been initialized.
 //!
-//! - [`member`], [`states`], [`group`]: what share groups have in addition to other [modern groups](crate::modern_group).
+//! - [`member`], [`states`], [`group`]: what share groups have in addition to other [modern
+//!   groups](crate::modern_group).
 //! - `assignor`: the target assignment.
 //! - `heartbeat`: member requests; `offsets`: administrator requests.
 //! - `shard`: calls these; `replay`: reading the records; `admin`: describe.

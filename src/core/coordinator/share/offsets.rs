@@ -1,7 +1,8 @@
-//! Lifecycle of share partition states from the group's view: initializing, initialized, altered, deleted.
+//! Lifecycle of share partition states from the group's view: initializing, initialized, altered,
+//! deleted.
 //!
-//! Each step is persisted before the request to the share coordinator is sent, so no state can remain there that the
-//! group does not know about.
+//! Each step is persisted before the request to the share coordinator is sent, so no state can
+//! remain there that the group does not know about.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,7 +12,8 @@ use ottla_base::ErrorCode;
 use super::group::ShareGroup;
 use super::states::{self, States, all_of};
 use crate::command::{
-    AlterTopic, NewStates, NothingToDelete, Response, ShareStates, ShareStatesResponse, ShareStatesStep,
+    AlterTopic, NewStates, NothingToDelete, Response, ShareStates, ShareStatesResponse,
+    ShareStatesStep,
 };
 use crate::machine::{Outcome, Token};
 use crate::modern_group::GroupOutcome;
@@ -63,9 +65,9 @@ impl GroupShard {
                     Ok(start_group_deletion(group, topics))
                 }
             },
-            ShareStatesStep::Initialized(partitions) => {
-                Ok(change(group, topics, |states| states.finish(&partitions, topics)))
-            }
+            ShareStatesStep::Initialized(partitions) => Ok(change(group, topics, |states| {
+                states.finish(&partitions, topics)
+            })),
             ShareStatesStep::NotInitialized(partitions) => Ok(change(group, topics, |states| {
                 states.cancel_initialization(&partitions)
             })),
@@ -76,7 +78,11 @@ impl GroupShard {
     }
 
     /// Alters the start offsets of a group. Creates the group if it does not exist.
-    fn alter(&self, id: &Arc<str>, altered: Vec<AlterTopic>) -> Result<RecordsAndResponse, ErrorCode> {
+    fn alter(
+        &self,
+        id: &Arc<str>,
+        altered: Vec<AlterTopic>,
+    ) -> Result<RecordsAndResponse, ErrorCode> {
         let topics = &*self.topics;
         let new_group = if self.has_group(id) {
             return Err(ErrorCode::GroupIdNotFound);
@@ -86,12 +92,15 @@ impl GroupShard {
         let group = self.share.groups.get(id).unwrap_or(&new_group);
         check_empty(group)?;
         let mut new_states = NewStates {
-            // A new epoch fences the writes of partition leaders that still have the old state (KAFKA-20910).
+            // A new epoch fences the writes of partition leaders that still have the old state
+            // (KAFKA-20910).
             state_epoch: group.epoch.saturating_add(1),
             start_offsets: BTreeMap::new(),
         };
         let creates_group = group.details.states.is_none()
-            && altered.iter().any(|topic| topics.by_name(&topic.name).is_some());
+            && altered
+                .iter()
+                .any(|topic| topics.by_name(&topic.name).is_some());
         let mut results = Vec::with_capacity(altered.len());
         for topic in altered {
             let topic_image = topics.by_name(&topic.name);
@@ -120,8 +129,8 @@ impl GroupShard {
         Ok((records, ShareStatesResponse::Altering(results, new_states)))
     }
 
-    /// Returns records that remove the deleted topics from the groups. The share coordinator deletes the states of
-    /// these topics itself.
+    /// Returns records that remove the deleted topics from the groups. The share coordinator
+    /// deletes the states of these topics itself.
     pub(crate) fn without_share_states(&self, gone: &BTreeSet<ottla_base::Uuid>) -> Vec<Record> {
         let groups = self.share.groups.values();
         let changed = groups.filter_map(|group| {
@@ -141,7 +150,8 @@ fn check_empty(group: &ShareGroup) -> Result<(), ErrorCode> {
     }
 }
 
-/// Changes the states of a group. The group may have been deleted in the meantime; no record is necessary then.
+/// Changes the states of a group. The group may have been deleted in the meantime; no record is
+/// necessary then.
 fn change(
     group: Option<&ShareGroup>,
     topics: &Topics,
@@ -175,7 +185,9 @@ fn start_deletion(group: &ShareGroup, names: Vec<String>, topics: &Topics) -> Re
             deleted.insert(topic, initialized.partitions);
         } else if states.deleting.contains(&topic) {
             // An earlier deletion has not completed, so it is repeated.
-            deleted.entry(topic).or_insert_with(|| all_of(topic, topics));
+            deleted
+                .entry(topic)
+                .or_insert_with(|| all_of(topic, topics));
         } else {
             nothing.push(NothingToDelete {
                 topic: name,
@@ -184,7 +196,10 @@ fn start_deletion(group: &ShareGroup, names: Vec<String>, topics: &Topics) -> Re
         }
     }
     let record = group.states_record(&states, topics);
-    (vec![record], ShareStatesResponse::Deleting(nothing, deleted))
+    (
+        vec![record],
+        ShareStatesResponse::Deleting(nothing, deleted),
+    )
 }
 
 fn start_group_deletion(group: &ShareGroup, topics: &Topics) -> RecordsAndResponse {
@@ -199,15 +214,21 @@ fn start_group_deletion(group: &ShareGroup, topics: &Topics) -> RecordsAndRespon
         deleted.entry(topic).or_default().extend(partitions);
     }
     for topic in &states.deleting {
-        deleted.entry(*topic).or_default().extend(all_of(*topic, topics));
+        deleted
+            .entry(*topic)
+            .or_default()
+            .extend(all_of(*topic, topics));
     }
-    // The group misses a topic deletion that happens while the coordinator partition has no leader. The states were
-    // deleted with the topic, so deleting them again would fail.
+    // The group misses a topic deletion that happens while the coordinator partition has no leader.
+    // The states were deleted with the topic, so deleting them again would fail.
     deleted.retain(|topic, _| topics.by_id(*topic).is_some());
     let going = States {
         deleting: deleted.keys().copied().collect(),
         ..States::default()
     };
     let record = group.states_record(&going, topics);
-    (vec![record], ShareStatesResponse::Deleting(Vec::new(), deleted))
+    (
+        vec![record],
+        ShareStatesResponse::Deleting(Vec::new(), deleted),
+    )
 }

@@ -25,7 +25,8 @@ impl ModernGroups<Share> {
                 self.replay_target(&key, target);
             }
             Record::ShareGroupCurrentMemberAssignment(key, value) => {
-                let update = value.map(|value| |member: &mut Member| member.replay_current_assignment(value));
+                let update = value
+                    .map(|value| |member: &mut Member| member.replay_current_assignment(value));
                 self.replay_current_assignment(&key, update);
             }
             Record::ShareGroupStatePartitionMetadata(key, value) => {

@@ -46,7 +46,11 @@ impl GroupShard {
         id: &Arc<str>,
         request: &ShareHeartbeat,
     ) -> Result<(GroupOutcome, ShareHeartbeatResponse), ErrorCode> {
-        let group = self.share.groups.get(id).ok_or(ErrorCode::GroupIdNotFound)?;
+        let group = self
+            .share
+            .groups
+            .get(id)
+            .ok_or(ErrorCode::GroupIdNotFound)?;
         let member = group
             .member(&request.member_id)
             .ok_or(ErrorCode::UnknownMemberId)?;

@@ -1,4 +1,5 @@
-//! Partitions for which a share group has a state, and those whose state is being initialized or deleted.
+//! Partitions for which a share group has a state, and those whose state is being initialized or
+//! deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,8 @@ pub struct States {
     pub initializing: NamedTopics,
     pub initialized: NamedTopics,
     pub deleting: BTreeSet<Uuid>,
-    /// Time when the record was replayed. Initializations that have been pending for too long are retried.
+    /// Time when the record was replayed. Initializations that have been pending for too long are
+    /// retried.
     pub known_since_ms: i64,
 }
 
@@ -44,18 +46,24 @@ impl States {
         Self {
             initializing: topicwise(value.initializing_topics),
             initialized: topicwise(value.initialized_topics),
-            deleting: value.deleting_topics.iter().map(|topic| topic.topic_id).collect(),
+            deleting: value
+                .deleting_topics
+                .iter()
+                .map(|topic| topic.topic_id)
+                .collect(),
             known_since_ms,
         }
     }
 
     pub fn to_record(&self, topics: &Topics) -> ShareGroupStatePartitionMetadataValue {
         let topicwise = |states: &NamedTopics| {
-            let states = states.iter().map(|(topic_id, states)| ShareTopicPartitions {
-                topic_id: *topic_id,
-                topic_name: states.name.clone(),
-                partitions: states.partitions.iter().copied().collect(),
-            });
+            let states = states
+                .iter()
+                .map(|(topic_id, states)| ShareTopicPartitions {
+                    topic_id: *topic_id,
+                    topic_name: states.name.clone(),
+                    partitions: states.partitions.iter().copied().collect(),
+                });
             states.collect()
         };
         let deleting = self.deleting.iter().map(|topic_id| ShareTopic {
@@ -73,7 +81,8 @@ impl States {
         partitions(&self.initialized)
     }
 
-    /// Returns whether the partition has a state. With `counts_initializing`, a pending initialization counts as well.
+    /// Returns whether the partition has a state. With `counts_initializing`, a pending
+    /// initialization counts as well.
     pub fn has_state(&self, topic: Uuid, partition: i32, counts_initializing: bool) -> bool {
         let has = |states: &NamedTopics| {
             let of_topic = states.get(&topic);
@@ -84,7 +93,8 @@ impl States {
 
     pub fn start_initialization(&mut self, partitions: &Partitions, topics: &Topics) {
         add(&mut self.initializing, partitions, topics);
-        self.deleting.retain(|topic| !partitions.contains_key(topic));
+        self.deleting
+            .retain(|topic| !partitions.contains_key(topic));
     }
 
     pub fn finish(&mut self, finished: &Partitions, topics: &Topics) {
@@ -116,7 +126,9 @@ impl States {
 }
 
 pub fn partitions(states: &NamedTopics) -> Partitions {
-    let states = states.iter().filter(|(_, states)| !states.partitions.is_empty());
+    let states = states
+        .iter()
+        .filter(|(_, states)| !states.partitions.is_empty());
     states
         .map(|(topic, states)| (*topic, states.partitions.clone()))
         .collect()

@@ -1,23 +1,32 @@
 //! Merging of delivery states by offset: the known states, and the changes of a partition leader.
 //!
-//! If two states exist for an offset, the one with more deliveries is newer. With equal delivery counts, a final state
-//! takes precedence. The result therefore does not depend on the order of the batches.
+//! If two states exist for an offset, the one with more deliveries is newer. With equal delivery
+//! counts, a final state takes precedence. The result therefore does not depend on the order of the
+//! batches.
 
 use std::collections::{BTreeSet, BinaryHeap};
 
 use crate::records::share_state::StateBatch;
 
-/// Returns one state for each offset from `start`, sorted by offset. Adjacent offsets with the same state are combined.
+/// Returns one state for each offset from `start`, sorted by offset. Adjacent offsets with the same
+/// state are combined.
 pub fn combine(current: &[StateBatch], added: &[StateBatch], start: i64) -> Vec<StateBatch> {
     let cut = |batch: &StateBatch| StateBatch {
         first_offset: batch.first_offset.max(start),
         ..*batch
     };
-    let is_left =
-        |batch: &StateBatch| batch.first_offset <= batch.last_offset && batch.last_offset < i64::MAX;
-    let mut batches: Vec<StateBatch> = current.iter().chain(added).map(cut).filter(is_left).collect();
+    let is_left = |batch: &StateBatch| {
+        batch.first_offset <= batch.last_offset && batch.last_offset < i64::MAX
+    };
+    let mut batches: Vec<StateBatch> = current
+        .iter()
+        .chain(added)
+        .map(cut)
+        .filter(is_left)
+        .collect();
     batches.sort_by_key(|batch| batch.first_offset);
-    // Batch boundaries: all offsets between two consecutive boundaries have the same set of batches.
+    // Batch boundaries: all offsets between two consecutive boundaries have the same set of
+    // batches.
     let boundaries: BTreeSet<i64> = batches
         .iter()
         .flat_map(|batch| [batch.first_offset, batch.last_offset + 1])
@@ -27,7 +36,11 @@ pub fn combine(current: &[StateBatch], added: &[StateBatch], start: i64) -> Vec<
     let mut combined: Vec<StateBatch> = Vec::new();
     for (boundary, next) in boundaries.iter().zip(boundaries.iter().skip(1)) {
         while let Some(batch) = coming.next_if(|batch| batch.first_offset <= *boundary) {
-            open.push((batch.delivery_count, batch.delivery_state, batch.last_offset));
+            open.push((
+                batch.delivery_count,
+                batch.delivery_state,
+                batch.last_offset,
+            ));
         }
         while open
             .peek()
@@ -59,7 +72,9 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn batch((first_offset, length, delivery_state, delivery_count): (i64, i64, i8, i16)) -> StateBatch {
+    fn batch(
+        (first_offset, length, delivery_state, delivery_count): (i64, i64, i8, i16),
+    ) -> StateBatch {
         StateBatch {
             first_offset,
             last_offset: first_offset + length - 1,
@@ -74,7 +89,11 @@ mod tests {
         let combined = combine(&known, &[batch((12, 3, 2, 1)), batch((15, 1, 2, 1))], 11);
         assert_eq!(
             combined,
-            [batch((11, 1, 0, 1)), batch((12, 4, 2, 1)), batch((16, 4, 0, 1))]
+            [
+                batch((11, 1, 0, 1)),
+                batch((12, 4, 2, 1)),
+                batch((16, 4, 0, 1))
+            ]
         );
         assert_eq!(combine(&combined, &known, 13), combine(&combined, &[], 13));
         let backwards = StateBatch {

@@ -11,8 +11,8 @@ pub enum Command {
     OfPartition(PartitionCommand),
     /// Topics were deleted; their states are deleted as well.
     TopicsDeleted(BTreeSet<Uuid>),
-    /// Writes new snapshots of states that have not been written for a long time, so the start of the log can be
-    /// deleted.
+    /// Writes new snapshots of states that have not been written for a long time, so the start of
+    /// the log can be deleted.
     RefreshOld,
     /// Responds with [`Response::FirstNeeded`].
     FindFirstNeeded,
@@ -28,8 +28,8 @@ pub struct PartitionCommand {
 
 #[derive(Clone, Debug)]
 pub enum StateOperation {
-    /// Initializes the state and replaces an existing one. With a start offset of -1, the partition leader determines
-    /// the start offset.
+    /// Initializes the state and replaces an existing one. With a start offset of -1, the partition
+    /// leader determines the start offset.
     Initialize {
         state_epoch: i32,
         start_offset: i64,
@@ -60,7 +60,8 @@ pub enum Response {
     Done,
     State(StateRead),
     Summary(StateSummary),
-    /// Records before this offset are obsolete and can be deleted; `None` if the offset is not known.
+    /// Records before this offset are obsolete and can be deleted; `None` if the offset is not
+    /// known.
     FirstNeeded(Option<i64>),
     Failed(ErrorCode),
 }

@@ -1,15 +1,17 @@
-//! Share coordinator: persists the state of share partitions in `__share_group_state`, so it survives a change of the
-//! partition leader.
+//! Share coordinator: persists the state of share partitions in `__share_group_state`, so it
+//! survives a change of the partition leader.
 //!
-//! The state consists of the start offset of the group and the delivery states of the records after it.
+//! The state consists of the start offset of the group and the delivery states of the records after
+//! it.
 //!
 //! - [`command`]: commands and responses.
 //! - `batches`: merging of delivery states.
 //! - `state`: the state of one share partition and its conversion from and to records.
 //! - [`shard`]: the state machine for one partition of `__share_group_state`.
 //!
-//! Two epochs fence outdated writers. The **leader epoch** increases when a new partition leader reads the state. The
-//! **state epoch** increases when an administrator changes the start offset of the group.
+//! Two epochs fence outdated writers. The **leader epoch** increases when a new partition leader
+//! reads the state. The **state epoch** increases when an administrator changes the start offset of
+//! the group.
 
 mod batches;
 pub mod command;

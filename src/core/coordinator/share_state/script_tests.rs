@@ -1,6 +1,8 @@
-//! Script tests of the share coordinator with `testdata/share_state.txt`; see `crate::script_tests` for the format.
+//! Script tests of the share coordinator with `testdata/share_state.txt`; see `crate::script_tests`
+//! for the format.
 //!
-//! `g/1/0` means partition 0 of topic 1 in group g. `5-7:2/1` means offsets 5 to 7 in state 2 after one delivery.
+//! `g/1/0` means partition 0 of topic 1 in group g. `5-7:2/1` means offsets 5 to 7 in state 2 after
+//! one delivery.
 
 use std::collections::HashMap;
 
@@ -191,14 +193,18 @@ impl ScriptedCoordinator {
     fn restart(&mut self) {
         self.shard = shard();
         for (offset, encoded) in (0..).zip(&self.log) {
-            let record = ShareStateShard::decode(&encoded.key, encoded.value.as_deref()).expect("decodes");
+            let record =
+                ShareStateShard::decode(&encoded.key, encoded.value.as_deref()).expect("decodes");
             self.shard.replay(offset, -1, record, self.now);
         }
     }
 
     fn respond(&mut self, responses: Vec<(Token, Response)>) {
         for (token, response) in responses {
-            let name = self.waiting.remove(&token).expect("nobody is answered twice");
+            let name = self
+                .waiting
+                .remove(&token)
+                .expect("nobody is answered twice");
             let result = match response {
                 Response::Done => "done".to_owned(),
                 Response::State(state) => format!(
@@ -209,7 +215,10 @@ impl ScriptedCoordinator {
                 ),
                 Response::Summary(state) => format!(
                     "epoch {} leader {} start {} done {}",
-                    state.state_epoch, state.leader_epoch, state.start_offset, state.delivery_complete_count
+                    state.state_epoch,
+                    state.leader_epoch,
+                    state.start_offset,
+                    state.delivery_complete_count
                 ),
                 Response::FirstNeeded(offset) => format!("{offset:?}"),
                 Response::Failed(error) => format!("failed {error}"),
@@ -221,7 +230,12 @@ impl ScriptedCoordinator {
 
 fn shown(record: &ShareStateRecord) -> String {
     let (ShareStateRecord::Snapshot(key, _) | ShareStateRecord::Update(key, _)) = record;
-    let key = format!("{}/{}/{}", key.group_id, key.topic_id.as_u128(), key.partition);
+    let key = format!(
+        "{}/{}/{}",
+        key.group_id,
+        key.topic_id.as_u128(),
+        key.partition
+    );
     match record {
         ShareStateRecord::Snapshot(_, Some(value)) => format!(
             "snapshot {key} #{} epoch {} leader {} start {} done {} created {} written {} {}",
@@ -242,7 +256,9 @@ fn shown(record: &ShareStateRecord) -> String {
             value.delivery_complete_count,
             batches(&value.state_batches)
         ),
-        ShareStateRecord::Snapshot(_, None) | ShareStateRecord::Update(_, None) => format!("- {key}"),
+        ShareStateRecord::Snapshot(_, None) | ShareStateRecord::Update(_, None) => {
+            format!("- {key}")
+        }
     }
 }
 
@@ -253,5 +269,8 @@ fn batches(batches: &[StateBatch]) -> String {
             batch.first_offset, batch.last_offset, batch.delivery_state, batch.delivery_count
         )
     };
-    format!("[{}]", batches.iter().map(one).collect::<Vec<_>>().join(" "))
+    format!(
+        "[{}]",
+        batches.iter().map(one).collect::<Vec<_>>().join(" ")
+    )
 }

@@ -1,14 +1,17 @@
 //! Share coordinator for one partition of `__share_group_state`.
 //!
-//! Each state executes one step at a time: while its record is being written, further requests for it are queued. Each
-//! step is therefore based on the committed state, and a failed write has no effect.
+//! Each state executes one step at a time: while its record is being written, further requests for
+//! it are queued. Each step is therefore based on the committed state, and a failed write has no
+//! effect.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use ottla_base::{ErrorCode, Uuid};
 
-use super::command::{Command, PartitionCommand, Response, StateChange, StateOperation, StateSummary};
+use super::command::{
+    Command, PartitionCommand, Response, StateChange, StateOperation, StateSummary,
+};
 use super::state::{Limits, PartitionState, beginning};
 use crate::machine::{AfterCommit, DeferredRequest, Machine, Now, Outcome, Token};
 use crate::records::share_state::{ShareStateKey, ShareStateRecord};
@@ -118,7 +121,10 @@ impl ShareStateShard {
                 _,
             ) => {
                 let value = beginning(state, state_epoch, start_offset, now.wall_ms);
-                (Some(ShareStateRecord::Snapshot(of, Some(value))), Response::Done)
+                (
+                    Some(ShareStateRecord::Snapshot(of, Some(value))),
+                    Response::Done,
+                )
             }
             (StateOperation::Summarize, state) => (
                 None,
@@ -149,10 +155,12 @@ impl ShareStateShard {
     }
 
     fn refresh_old(&self, now: Now) -> Vec<ShareStateRecord> {
-        let is_refreshed =
-            |state: &PartitionState| state.current.create_timestamp != state.current.write_timestamp;
+        let is_refreshed = |state: &PartitionState| {
+            state.current.create_timestamp != state.current.write_timestamp
+        };
         if self.states.values().all(is_refreshed) {
-            // No state has been updated since its last refresh, so the log does not grow and needs no new snapshots.
+            // No state has been updated since its last refresh, so the log does not grow and needs
+            // no new snapshots.
             return Vec::new();
         }
         let is_old = |state: &PartitionState| {
@@ -165,14 +173,20 @@ impl ShareStateShard {
     }
 
     fn without_topics(&self, gone: &BTreeSet<Uuid>) -> Vec<ShareStateRecord> {
-        let keys = self.states.keys().filter(|(_, topic, _)| gone.contains(topic));
+        let keys = self
+            .states
+            .keys()
+            .filter(|(_, topic, _)| gone.contains(topic));
         keys.map(|key| ShareStateRecord::Snapshot(record_key(key), None))
             .collect()
     }
 
     fn first_needed(&self) -> Option<i64> {
         let snapshots = self.states.values().filter_map(|state| state.snapshot_at);
-        snapshots.min().or(self.deleted_at).filter(|offset| *offset > 0)
+        snapshots
+            .min()
+            .or(self.deleted_at)
+            .filter(|offset| *offset > 0)
     }
 }
 
@@ -184,7 +198,11 @@ fn check(state: Option<&PartitionState>, operation: &StateOperation) -> Result<(
         StateOperation::Write(change) => (Some(change.leader_epoch), Some(change.state_epoch)),
         StateOperation::Delete | StateOperation::Summarize => return Ok(()),
     };
-    if leader_epoch.into_iter().chain(state_epoch).any(i32::is_negative) {
+    if leader_epoch
+        .into_iter()
+        .chain(state_epoch)
+        .any(i32::is_negative)
+    {
         return Err(ErrorCode::InvalidRequest);
     }
     let Some(state) = state else {
@@ -214,7 +232,8 @@ fn record_key((group_id, topic_id, partition): &Key) -> ShareStateKey {
     }
 }
 
-/// Returns the outcome of an internal command that writes records. The records may be split into several batches.
+/// Returns the outcome of an internal command that writes records. The records may be split into
+/// several batches.
 fn splittable(records: Vec<ShareStateRecord>, token: Token) -> Outcome<ShareStateShard> {
     Outcome {
         splittable: true,
@@ -250,7 +269,9 @@ impl Machine for ShareStateShard {
             Command::OfPartition(command) => self.handle_one(command, token, now),
             Command::TopicsDeleted(gone) => splittable(self.without_topics(&gone), token),
             Command::RefreshOld => splittable(self.refresh_old(now), token),
-            Command::FindFirstNeeded => Outcome::respond(token, Response::FirstNeeded(self.first_needed())),
+            Command::FindFirstNeeded => {
+                Outcome::respond(token, Response::FirstNeeded(self.first_needed()))
+            }
         }
     }
 
@@ -263,7 +284,8 @@ impl Machine for ShareStateShard {
         Some(self.handle_one(command, token, now))
     }
 
-    /// Updates follow the snapshot that they change and have a different key, so the snapshot must be replayed as well.
+    /// Updates follow the snapshot that they change and have a different key, so the snapshot must
+    /// be replayed as well.
     fn replaces_earlier(_key: &[u8], _value: &[u8]) -> bool {
         false
     }
@@ -279,7 +301,10 @@ impl Machine for ShareStateShard {
                 self.deleted_at = Some(offset);
             }
             ShareStateRecord::Update(key, Some(value)) => {
-                self.states.entry(key_of(&key)).or_default().replay_update(&value);
+                self.states
+                    .entry(key_of(&key))
+                    .or_default()
+                    .replay_update(&value);
             }
             // Update tombstones are never written.
             ShareStateRecord::Update(_, None) => {}

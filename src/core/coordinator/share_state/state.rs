@@ -4,14 +4,17 @@ use std::cmp::Ordering;
 
 use super::batches::combine;
 use super::command::{StateChange, StateRead, StateSummary};
-use crate::records::share_state::{ShareSnapshotValue, ShareStateKey, ShareStateRecord, ShareUpdateValue};
+use crate::records::share_state::{
+    ShareSnapshotValue, ShareStateKey, ShareStateRecord, ShareUpdateValue,
+};
 
 /// Leader epoch of a state that no partition leader has read yet.
 const NO_LEADER_EPOCH: i32 = 0;
 /// Delivery-complete count of a state without a start offset.
 const NOTHING_COUNTED: i32 = -1;
-/// Maximum number of state batches in a snapshot. Each takes 20 bytes, and a record of more than 1 MB cannot be written
-/// with the default settings. Larger states are changed by updates until they have shrunk.
+/// Maximum number of state batches in a snapshot. Each takes 20 bytes, and a record of more than 1
+/// MB cannot be written with the default settings. Larger states are changed by updates until they
+/// have shrunk.
 const SNAPSHOT_BATCHES_MAX: usize = 40_000;
 
 #[derive(Clone, Debug, Default)]
@@ -21,8 +24,8 @@ pub struct PartitionState {
     /// The highest leader epoch so far; requests with a lower one are fenced.
     pub leader_epoch: i32,
     pub state_epoch: i32,
-    /// Number of updates since the update limit last triggered a snapshot. Snapshots that are written for other reasons
-    /// do not reset it.
+    /// Number of updates since the update limit last triggered a snapshot. Snapshots that are
+    /// written for other reasons do not reset it.
     pub updates: i32,
     /// Offset of the last snapshot in the log.
     pub snapshot_at: Option<i64>,
@@ -46,8 +49,8 @@ impl PartitionState {
         }
     }
 
-    /// Returns the record of a change: usually an update with the change only, and a complete snapshot after
-    /// `updates_per_snapshot` updates.
+    /// Returns the record of a change: usually an update with the change only, and a complete
+    /// snapshot after `updates_per_snapshot` updates.
     pub fn changed(
         &self,
         key: ShareStateKey,
@@ -68,7 +71,9 @@ impl PartitionState {
         let is_snapshot_due = self.updates >= limits.updates_per_snapshot;
         let all_batches =
             is_snapshot_due.then(|| combine(&current.state_batches, &change.batches, start_offset));
-        let Some(state_batches) = all_batches.filter(|batches| batches.len() <= SNAPSHOT_BATCHES_MAX) else {
+        let Some(state_batches) =
+            all_batches.filter(|batches| batches.len() <= SNAPSHOT_BATCHES_MAX)
+        else {
             let value = ShareUpdateValue {
                 snapshot_epoch: current.snapshot_epoch,
                 leader_epoch,
@@ -105,7 +110,12 @@ impl PartitionState {
         ShareStateRecord::Snapshot(key, Some(value))
     }
 
-    pub fn replay_snapshot(&mut self, value: ShareSnapshotValue, offset: i64, updates_per_snapshot: i32) {
+    pub fn replay_snapshot(
+        &mut self,
+        value: ShareSnapshotValue,
+        offset: i64,
+        updates_per_snapshot: i32,
+    ) {
         self.leader_epoch = self.leader_epoch.max(value.leader_epoch);
         self.state_epoch = self.state_epoch.max(value.state_epoch);
         self.current = value;
@@ -124,7 +134,11 @@ impl PartitionState {
             current.leader_epoch = value.leader_epoch;
         }
         current.delivery_complete_count = value.delivery_complete_count;
-        current.state_batches = combine(&current.state_batches, &value.state_batches, current.start_offset);
+        current.state_batches = combine(
+            &current.state_batches,
+            &value.state_batches,
+            current.start_offset,
+        );
     }
 }
 
@@ -147,7 +161,11 @@ pub fn beginning(
         state_epoch,
         leader_epoch: NO_LEADER_EPOCH,
         start_offset,
-        delivery_complete_count: if start_offset == -1 { NOTHING_COUNTED } else { 0 },
+        delivery_complete_count: if start_offset == -1 {
+            NOTHING_COUNTED
+        } else {
+            0
+        },
         create_timestamp: now_ms,
         write_timestamp: now_ms,
         state_batches: Vec::new(),

@@ -1,4 +1,5 @@
-//! Simulated clients. Each has one request in flight and only uses the partitions that the responses assigned to it.
+//! Simulated clients. Each has one request in flight and only uses the partitions that the
+//! responses assigned to it.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +19,8 @@ pub enum Kind {
     ConsumerByRegex,
     /// Classic protocol; revokes all partitions before it rejoins.
     Eager,
-    /// Classic protocol; revokes only partitions that are no longer assigned to it, and then rejoins.
+    /// Classic protocol; revokes only partitions that are no longer assigned to it, and then
+    /// rejoins.
     Cooperative,
 }
 
@@ -61,7 +63,11 @@ impl Client {
         let name = format!("m{number}");
         let is_consumer = matches!(kind, Kind::Consumer | Kind::ConsumerByRegex);
         Self {
-            member_id: if is_consumer { name.clone() } else { String::new() },
+            member_id: if is_consumer {
+                name.clone()
+            } else {
+                String::new()
+            },
             name,
             kind,
             instance_id,
@@ -186,7 +192,11 @@ impl Client {
             } else {
                 vec![TOPIC.to_owned()]
             }),
-            topic_regex: Some(if by_regex { "[t]".to_owned() } else { String::new() }),
+            topic_regex: Some(if by_regex {
+                "[t]".to_owned()
+            } else {
+                String::new()
+            }),
             server_assignor: None,
             owned: Some(self.owned.clone()),
             visible_topics: VisibleTopics::default(),
@@ -225,11 +235,11 @@ impl Client {
         })
     }
 
-    /// Returns the SyncGroup request. The leader keeps the current owners and distributes unowned partitions
-    /// round-robin.
+    /// Returns the SyncGroup request. The leader keeps the current owners and distributes unowned
+    /// partitions round-robin.
     fn sync(&mut self, coordinator: &Coordinator) -> Command {
-        // A leader that skips the assignment does not know for which version of the topics the current assignment was
-        // computed.
+        // A leader that skips the assignment does not know for which version of the topics the
+        // current assignment was computed.
         self.led_version = if self.skips_assignment {
             0
         } else {

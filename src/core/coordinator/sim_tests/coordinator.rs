@@ -1,5 +1,5 @@
-//! Simulated coordinator with its log. Appends are committed immediately, held back, or fail. A restart replays the
-//! log.
+//! Simulated coordinator with its log. Appends are committed immediately, held back, or fail. A
+//! restart replays the log.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -76,7 +76,9 @@ impl Coordinator {
 
     /// As the runtime does.
     fn resolve_regexes(&mut self) {
-        let outcome = self.shard.handle(Command::NextResolutions, RESOLVER, self.now);
+        let outcome = self
+            .shard
+            .handle(Command::NextResolutions, RESOLVER, self.now);
         self.settle(outcome);
         while let Some(Response::ResolveRegexes(resolutions)) = self.responses.remove(&RESOLVER) {
             for resolution in resolutions {
@@ -120,7 +122,11 @@ impl Coordinator {
 
     pub fn wait(&mut self, ms: i64) {
         let until_ms = self.now.uptime_ms + ms;
-        while let Some(at_ms) = self.shard.next_deadline_ms().filter(|at_ms| *at_ms <= until_ms) {
+        while let Some(at_ms) = self
+            .shard
+            .next_deadline_ms()
+            .filter(|at_ms| *at_ms <= until_ms)
+        {
             self.advance((at_ms - self.now.uptime_ms).max(0));
             self.expire();
         }
@@ -173,7 +179,8 @@ impl Coordinator {
         }
     }
 
-    /// Checks that the generation or epoch of the group never decreases while the group has members.
+    /// Checks that the generation or epoch of the group never decreases while the group has
+    /// members.
     fn check_epoch(&mut self) {
         let epoch = self.epoch_with_members();
         if let (Some(before), Some(now)) = (self.epoch, epoch) {
@@ -196,10 +203,12 @@ impl Coordinator {
 
     /// Checks that replaying the log restores the state in memory, with and without compaction.
     pub fn check_log(&self) {
-        // The state of a classic group between two generations is kept in memory only. The same applies to a rejoined
-        // static member until its record is committed or the replacement is undone.
+        // The state of a classic group between two generations is kept in memory only. The same
+        // applies to a rejoined static member until its record is committed or the replacement is
+        // undone.
         let is_settled = |group: &ClassicGroup| group.is_in(State::Stable);
-        let with_classic = self.held.is_empty() && self.shard.groups.get(GROUP).is_none_or(is_settled);
+        let with_classic =
+            self.held.is_empty() && self.shard.groups.get(GROUP).is_none_or(is_settled);
         let snapshot = |shard: &GroupShard| snapshot(shard, with_classic);
         let expected = snapshot(&self.shard);
         assert_eq!(snapshot(&self.replayed(&self.log)), expected, "a replay");
@@ -207,7 +216,8 @@ impl Coordinator {
         for (index, record) in self.log.iter().enumerate() {
             last.insert(&record.key, index);
         }
-        let is_last = |(index, record): &(usize, &Encoded)| last.get(&record.key[..]) == Some(index);
+        let is_last =
+            |(index, record): &(usize, &Encoded)| last.get(&record.key[..]) == Some(index);
         let compacted: Vec<Encoded> = self
             .log
             .iter()
@@ -216,7 +226,10 @@ impl Coordinator {
             .map(|(_, r)| r.clone())
             .collect();
         assert_eq!(snapshot(&self.replayed(&compacted)), expected, "compacted");
-        let without_tombstones: Vec<Encoded> = compacted.into_iter().filter(|r| r.value.is_some()).collect();
+        let without_tombstones: Vec<Encoded> = compacted
+            .into_iter()
+            .filter(|r| r.value.is_some())
+            .collect();
         assert_eq!(
             snapshot(&self.replayed(&without_tombstones)),
             expected,
@@ -335,12 +348,15 @@ fn snapshot(shard: &GroupShard, with_classic: bool) -> Vec<Record> {
             .map(|(regex, resolved)| resolved.record(GROUP, regex));
         records.extend(regexes);
     }
-    let classic = shard.groups.get(GROUP).filter(|group| group.members().len() > 0);
+    let classic = shard
+        .groups
+        .get(GROUP)
+        .filter(|group| group.members().len() > 0);
     if let Some(group) = classic.filter(|_| with_classic) {
         let record = group.metadata_record(|member| member.assignment.clone());
         if let Record::GroupMetadata(key, Some(value)) = record {
-            // The log contains the time when the group started to wait for the assignment, not the time when it became
-            // stable.
+            // The log contains the time when the group started to wait for the assignment, not the
+            // time when it became stable.
             let value = GroupMetadataValue {
                 current_state_timestamp: 0,
                 ..value

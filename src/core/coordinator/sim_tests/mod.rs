@@ -1,8 +1,9 @@
-//! Simulation of group members of both protocols that behave like real clients, in random order, while topics grow,
-//! appends fail and the coordinator restarts.
+//! Simulation of group members of both protocols that behave like real clients, in random order,
+//! while topics grow, appends fail and the coordinator restarts.
 //!
-//! The invariants: no partition has two owners, epochs never decrease, the log matches the state in memory, also after
-//! compaction, and when all events have been processed, all partitions are assigned.
+//! The invariants: no partition has two owners, epochs never decrease, the log matches the state in
+//! memory, also after compaction, and when all events have been processed, all partitions are
+//! assigned.
 
 mod client;
 mod coordinator;
@@ -95,8 +96,8 @@ impl Sim {
         }
     }
 
-    /// Advances the time. Clients that receive no response within the session timeout detect by their own clock that
-    /// they have lost their partitions.
+    /// Advances the time. Clients that receive no response within the session timeout detect by
+    /// their own clock that they have lost their partitions.
     fn wait(&mut self, ms: i64) {
         let until_ms = self.coordinator.now_ms() + ms;
         let coordinator = &self.coordinator;
@@ -181,8 +182,8 @@ proptest! {
     }
 }
 
-/// A static member waits for its JoinGroup response when the heartbeat of another member starts the upgrade. The static
-/// member then crashes, and the records of the upgrade cannot be written.
+/// A static member waits for its JoinGroup response when the heartbeat of another member starts the
+/// upgrade. The static member then crashes, and the records of the upgrade cannot be written.
 #[test]
 fn a_failed_upgrade_keeps_no_departed_members() {
     let mut sim = Sim::new();

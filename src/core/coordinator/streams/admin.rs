@@ -62,7 +62,8 @@ impl StreamsGroup {
 
 fn described_topology(topology: &Topology, configured: Option<&Configured>) -> DescribedTopology {
     let internal = |topics: &[InternalTopic]| {
-        let sized = |topic: &InternalTopic| configured.map_or_else(|| topic.clone(), |c| c.sized(topic));
+        let sized =
+            |topic: &InternalTopic| configured.map_or_else(|| topic.clone(), |c| c.sized(topic));
         let mut topics: Vec<InternalTopic> = topics.iter().map(sized).collect();
         topics.sort_by(|a, b| a.name.cmp(&b.name));
         topics
@@ -86,8 +87,8 @@ fn described_topology(topology: &Topology, configured: Option<&Configured>) -> D
     }
 }
 
-/// Returns the records that remove a member. The group epoch is incremented, so its tasks are assigned to other
-/// members.
+/// Returns the records that remove a member. The group epoch is incremented, so its tasks are
+/// assigned to other members.
 pub(crate) fn removal(group: &StreamsGroup, member: &Member) -> Vec<Record> {
     let mut records = group.member_tombstones(&member.id).to_vec();
     let epoch = group.epoch.saturating_add(1);

@@ -1,8 +1,9 @@
-//! The "sticky" assignor of streams groups. Tasks stay with their member as long as the distribution is fair.
-//! Otherwise, they move to a member with a standby or with local state, or to the process with the lowest load.
+//! The "sticky" assignor of streams groups. Tasks stay with their member as long as the
+//! distribution is fair. Otherwise, they move to a member with a standby or with local state, or to
+//! the process with the lowest load.
 //!
-//! If several processes or members are equally suitable, Kafka selects the first in the iteration order of its hash
-//! maps. Here, the one with the smallest id is selected.
+//! If several processes or members are equally suitable, Kafka selects the first in the iteration
+//! order of its hash maps. Here, the one with the smallest id is selected.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,8 +64,8 @@ fn tasks(subtopologies: &[SubtopologySpec<'_>], only_stateful: bool) -> Vec<Task
     tasks.collect()
 }
 
-/// Returns the members with a standby or with local state of each task. Members with a standby come first. Both
-/// kinds are sorted by descending offset.
+/// Returns the members with a standby or with local state of each task. Members with a standby come
+/// first. Both kinds are sorted by descending offset.
 fn members_with_state<'a>(members: &'a [MemberSpec<'a>]) -> BTreeMap<&'a TaskId, Vec<MemberIndex>> {
     let mut candidates = Vec::new();
     for (index, member) in members.iter().enumerate() {
@@ -96,7 +97,8 @@ struct Assignment<'a> {
     /// Load and index of each process.
     by_load: BTreeSet<(u128, usize)>,
     previous_active: BTreeMap<&'a TaskId, MemberIndex>,
-    /// Members with a standby or with local state of each task, in the order of [`members_with_state`].
+    /// Members with a standby or with local state of each task, in the order of
+    /// [`members_with_state`].
     with_state: BTreeMap<&'a TaskId, Vec<MemberIndex>>,
     active_quota: Quota,
     total_quota: Quota,
@@ -124,8 +126,8 @@ impl ProcessLoad {
     }
 }
 
-/// Maximum number of tasks per member so that all tasks can be assigned. When a member reaches it, the quota is
-/// recomputed for the remaining members and tasks.
+/// Maximum number of tasks per member so that all tasks can be assigned. When a member reaches it,
+/// the quota is recomputed for the remaining members and tasks.
 struct Quota {
     tasks: usize,
     members: usize,
@@ -170,7 +172,9 @@ impl<'a> Assignment<'a> {
         let process_ids = Vec::from_iter(by_process.keys().copied());
         let members = specs.iter().map(|spec| MemberLoad {
             id: spec.id,
-            process: process_ids.binary_search(&spec.process_id).unwrap_or_default(),
+            process: process_ids
+                .binary_search(&spec.process_id)
+                .unwrap_or_default(),
             tasks: 0,
             assigned: TaskSets::default(),
         });
@@ -219,10 +223,12 @@ impl<'a> Assignment<'a> {
         }
     }
 
-    /// Assigns an active task to its previous owner or to a member with its state, unless this exceeds the quota.
+    /// Assigns an active task to its previous owner or to a member with its state, unless this
+    /// exceeds the quota.
     fn assign_to_previous_owner(&mut self, member: Option<MemberIndex>, task: &TaskId) -> bool {
         let quota = self.active_quota.per_member;
-        let has_capacity = |index: &MemberIndex| self.members.get(*index).is_some_and(|m| m.tasks < quota);
+        let has_capacity =
+            |index: &MemberIndex| self.members.get(*index).is_some_and(|m| m.tasks < quota);
         match member.filter(has_capacity) {
             Some(member) => {
                 self.assign(member, task.clone(), true);
@@ -232,8 +238,8 @@ impl<'a> Assignment<'a> {
         }
     }
 
-    /// Assigns standby tasks. A process never has a task twice, because a standby next to the active task provides no
-    /// redundancy.
+    /// Assigns standby tasks. A process never has a task twice, because a standby next to the
+    /// active task provides no redundancy.
     fn assign_standbys(&mut self, mut tasks: Vec<TaskId>, replicas: usize) {
         tasks.sort_by(|a, b| (b.partition, &b.subtopology).cmp(&(a.partition, &a.subtopology)));
         let mut left = Vec::new();
@@ -263,7 +269,10 @@ impl<'a> Assignment<'a> {
         let can_take = |member: &MemberIndex| {
             let capacity = self.total_quota.per_member;
             self.has_no_copy_of(*member, task)
-                && self.members.get(*member).is_some_and(|m| m.tasks < capacity)
+                && self
+                    .members
+                    .get(*member)
+                    .is_some_and(|m| m.tasks < capacity)
         };
         let active = self.previous_active.get(task).copied();
         active
@@ -271,8 +280,9 @@ impl<'a> Assignment<'a> {
             .or_else(|| self.best_with_state(task).filter(can_take))
     }
 
-    /// Returns the highest-ranked member with state of the task, among the processes that do not have the task yet. A
-    /// lower-ranked member is preferred only if both the member and its process have less load.
+    /// Returns the highest-ranked member with state of the task, among the processes that do not
+    /// have the task yet. A lower-ranked member is preferred only if both the member and its
+    /// process have less load.
     fn best_with_state(&self, task: &TaskId) -> Option<MemberIndex> {
         let ranked = self.with_state.get(task)?.iter().copied();
         let free = ranked.filter(|member| self.has_no_copy_of(*member, task));
@@ -299,14 +309,15 @@ impl<'a> Assignment<'a> {
         process.is_some_and(|process| !process.tasks.contains(task))
     }
 
-    /// Returns the least loaded member of the least loaded process. With `task`, only processes that do not have this
-    /// task are considered.
+    /// Returns the least loaded member of the least loaded process. With `task`, only processes
+    /// that do not have this task are considered.
     fn least_loaded(&self, task: Option<&TaskId>) -> Option<MemberIndex> {
         let mut processes = self
             .by_load
             .iter()
             .filter_map(|(_, index)| self.processes.get(*index));
-        let process = processes.find(|process| task.is_none_or(|task| !process.tasks.contains(task)))?;
+        let process =
+            processes.find(|process| task.is_none_or(|task| !process.tasks.contains(task)))?;
         let members = process.members.iter().copied();
         members.min_by_key(|index| self.members.get(*index).map(|member| member.tasks))
     }
@@ -337,8 +348,8 @@ impl<'a> Assignment<'a> {
 
 #[cfg(test)]
 mod tests {
-    //! Tests of properties that hold for every assignment, regardless of members and previous assignments, and of a few
-    //! known results.
+    //! Tests of properties that hold for every assignment, regardless of members and previous
+    //! assignments, and of a few known results.
 
     use proptest::prelude::*;
 
@@ -348,7 +359,8 @@ mod tests {
 
     /// Creates members from pairs of member id and process id.
     fn members(all: &[(&str, &str)]) -> Members {
-        let member = |(id, process): &(&str, &str)| ((*id).into(), ((*process).into(), TaskSets::default()));
+        let member =
+            |(id, process): &(&str, &str)| ((*id).into(), ((*process).into(), TaskSets::default()));
         all.iter().map(member).collect()
     }
 
@@ -372,7 +384,10 @@ mod tests {
         for (id, sets) in assignment {
             members.get_mut(&id).unwrap().1 = sets;
         }
-        members.iter().map(|(id, (_, sets))| shown(id, sets)).collect()
+        members
+            .iter()
+            .map(|(id, (_, sets))| shown(id, sets))
+            .collect()
     }
 
     fn shown(id: &str, sets: &TaskSets) -> String {
@@ -421,7 +436,10 @@ mod tests {
         let before = assigned(&mut group, &parts, 1);
         assert_eq!(before, ["a: 0_0 / 0_2", "b: 0_1 / 0_0", "c: 0_2 / 0_1"]);
         group.remove("c");
-        assert_eq!(assigned(&mut group, &parts, 0), ["a: 0_0 0_2 / ", "b: 0_1 / "]);
+        assert_eq!(
+            assigned(&mut group, &parts, 0),
+            ["a: 0_0 0_2 / ", "b: 0_1 / "]
+        );
     }
 
     #[test]
@@ -440,7 +458,8 @@ mod tests {
     /// Partitions of the standby tasks of a member, and its offsets by partition.
     type LocalState<'a> = (&'a [i32], &'a [(i32, i64)]);
 
-    /// Assigns two stateful tasks to the members a, b and c, each in its own process. Returns the member that receives task 0.
+    /// Assigns two stateful tasks to the members a, b and c, each in its own process. Returns the
+    /// member that receives task 0.
     fn owner_of_first_task(states: [LocalState; 3]) -> String {
         let task = |partition: i32| TaskId {
             subtopology: "0".into(),
@@ -463,7 +482,9 @@ mod tests {
             offsets: Some(&offsets[index]),
         });
         let assignment = assign(&specs, &[part("0", 2, true)], 0);
-        let owner = assignment.iter().find(|(_, sets)| sets.active.contains(&task(0)));
+        let owner = assignment
+            .iter()
+            .find(|(_, sets)| sets.active.contains(&task(0)));
         owner.unwrap().0.to_string()
     }
 
@@ -516,8 +537,8 @@ mod tests {
                 }
                 assigned(&mut group, &parts, standbys);
                 check(&group, tasks, standbys);
-                // As in Apache Kafka, the quotas depend on which member reaches its limit first. A second assignment may
-                // therefore still improve the balance.
+                // As in Apache Kafka, the quotas depend on which member reaches its limit first. A
+                // second assignment may therefore still improve the balance.
                 assigned(&mut group, &parts, standbys);
                 let again = group.clone();
                 assigned(&mut group, &parts, standbys);
@@ -542,7 +563,10 @@ mod tests {
             let distinct: BTreeSet<&&TaskId> = tasks.iter().collect();
             assert_eq!(distinct.len(), tasks.len(), "{process} has a task twice");
         }
-        let copies = group.values().map(|(_, sets)| sets.standby.len()).sum::<usize>();
+        let copies = group
+            .values()
+            .map(|(_, sets)| sets.standby.len())
+            .sum::<usize>();
         assert_eq!(copies, tasks as usize * standbys.min(by_process.len() - 1));
     }
 }

@@ -10,8 +10,8 @@ use crate::consumer::has_no_member;
 use crate::records::Subtopology;
 
 impl StreamsGroup {
-    /// Checks an offset commit. A member that has not received its latest epoch yet may commit for tasks that it has
-    /// owned since the epoch in the request.
+    /// Checks an offset commit. A member that has not received its latest epoch yet may commit for
+    /// tasks that it has owned since the epoch in the request.
     pub fn check_commit(&self, request: &CommitOffsets) -> Result<(), ErrorCode> {
         let epoch = request.generation_id;
         let has_no_member_id = request.is_transactional && has_no_member(request);
@@ -21,14 +21,19 @@ impl StreamsGroup {
         let member = self
             .member(&request.member_id)
             .ok_or(ErrorCode::UnknownMemberId)?;
-        // Member epochs require version 9 of OffsetCommit, which also introduced GROUP_ID_NOT_FOUND.
+        // Member epochs require version 9 of OffsetCommit, which also introduced
+        // GROUP_ID_NOT_FOUND.
         if !request.is_transactional && !request.supports_epoch_errors {
             return Err(ErrorCode::UnsupportedVersion);
         }
         if epoch == member.epoch {
             return Ok(());
         }
-        let readers = self.details.topology.as_ref().map(|topology| topology.readers());
+        let readers = self
+            .details
+            .topology
+            .as_ref()
+            .map(|topology| topology.readers());
         let readers = readers.unwrap_or_default();
         let has_had = |topic: &str, partition: i32| {
             let subtopology = readers.get(topic);
@@ -61,12 +66,16 @@ impl StreamsGroup {
     }
 }
 
-/// Returns the epoch in which the partition's task was assigned to the member; `None` if the member does not own it.
+/// Returns the epoch in which the partition's task was assigned to the member; `None` if the member
+/// does not own it.
 fn assigned_in(member: &Member, subtopology: &Subtopology, partition: i32) -> Option<i32> {
     let task = TaskId {
         subtopology: subtopology.subtopology_id.as_str().into(),
         partition,
     };
     let (has, loses) = (&member.assigned, &member.pending_revocation);
-    has.active.get(&task).or_else(|| loses.active.get(&task)).copied()
+    has.active
+        .get(&task)
+        .or_else(|| loses.active.get(&task))
+        .copied()
 }

@@ -1,10 +1,10 @@
-//! Applies a topology to the existing topics: the number of tasks of each subtopology, the partition counts of the
-//! internal topics, and the missing topics.
+//! Applies a topology to the existing topics: the number of tasks of each subtopology, the
+//! partition counts of the internal topics, and the missing topics.
 //!
-//! Members, tools and other coordinators expect the same numbers as in Kafka, so they are derived in the same way. A
-//! repartition topic has the partition count that the application sets, or that of the largest input of the
-//! subtopologies that write it. Copartitioned topics have equal partition counts. A changelog topic has one partition
-//! per task.
+//! Members, tools and other coordinators expect the same numbers as in Kafka, so they are derived
+//! in the same way. A repartition topic has the partition count that the application sets, or that
+//! of the largest input of the subtopologies that write it. Copartitioned topics have equal
+//! partition counts. A changelog topic has one partition per task.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -16,12 +16,13 @@ use crate::records::{InternalTopic, Subtopology};
 /// Maximum number of topic names in a status message; the others are only counted.
 const NAMES_SHOWN_MAX: usize = 3;
 
-/// Maximum number of tasks of a group. Their assignment must fit into one batch of `__consumer_offsets`, which is
-/// limited to 1 MB by default: 12 bytes per task, and 4 to 8 more per standby replica. Even a small topology can have
-/// many tasks, because each subtopology may read the same topic with thousands of partitions.
+/// Maximum number of tasks of a group. Their assignment must fit into one batch of
+/// `__consumer_offsets`, which is limited to 1 MB by default: 12 bytes per task, and 4 to 8 more
+/// per standby replica. Even a small topology can have many tasks, because each subtopology may
+/// read the same topic with thousands of partitions.
 const TASKS_MAX: i64 = 50_000;
-/// Maximum length of the subtopology ids of all tasks together, because each lookup of a task hashes the id. Kafka
-/// Streams uses numbers as ids.
+/// Maximum length of the subtopology ids of all tasks together, because each lookup of a task
+/// hashes the id. Kafka Streams uses numbers as ids.
 const TASK_ID_BYTES_MAX: i64 = 100 * TASKS_MAX;
 
 #[derive(Debug, Default, PartialEq)]
@@ -70,7 +71,8 @@ impl From<HeartbeatError> for TopologyError {
     }
 }
 
-/// Configures a topology. Fails if the topology itself is invalid, regardless of the existing topics.
+/// Configures a topology. Fails if the topology itself is invalid, regardless of the existing
+/// topics.
 pub fn configure(topology: &Topology, topics: &Topics) -> Result<Configured, HeartbeatError> {
     let counting = Counting {
         topology,
@@ -110,8 +112,9 @@ impl Counting<'_> {
             let widest = input_topics(subtopology)
                 .filter_map(|topic| self.count(topic))
                 .max();
-            let widest = widest
-                .ok_or_else(|| HeartbeatError::topology(format!("Subtopology {id} has no source topics.")))?;
+            let widest = widest.ok_or_else(|| {
+                HeartbeatError::topology(format!("Subtopology {id} has no source topics."))
+            })?;
             tasks.insert(id.clone(), widest);
             let changelogs = subtopology.state_changelog_topics.iter();
             self.decided
@@ -151,21 +154,22 @@ impl Counting<'_> {
         ))
     }
 
-    /// Returns the partition count of a topic. For existing topics, the actual count takes precedence over the computed
-    /// one.
+    /// Returns the partition count of a topic. For existing topics, the actual count takes
+    /// precedence over the computed one.
     fn count(&self, topic: &str) -> Option<i32> {
         let existing = self.topics.by_name(topic);
         let existing = existing.map(|topic| self.topics.partition_count(topic.id));
         existing.or_else(|| self.decided.get(topic).copied())
     }
 
-    /// Computes the partition counts of the repartition topics. The count is the one that the application sets, or that
-    /// of the largest input of a subtopology that writes the topic. This input may be a repartition topic itself, so
-    /// each computed count is propagated to the readers of the topic.
+    /// Computes the partition counts of the repartition topics. The count is the one that the
+    /// application sets, or that of the largest input of a subtopology that writes the topic. This
+    /// input may be a repartition topic itself, so each computed count is propagated to the readers
+    /// of the topic.
     ///
-    /// Kafka iterates over all subtopologies in rounds and uses the largest input known at that time. To obtain the
-    /// same result, each subtopology is processed at its round and position, but only if one of its inputs has changed:
-    /// a topology can be as large as a request.
+    /// Kafka iterates over all subtopologies in rounds and uses the largest input known at that
+    /// time. To obtain the same result, each subtopology is processed at its round and position,
+    /// but only if one of its inputs has changed: a topology can be as large as a request.
     fn count_repartition_topics(&self) -> Result<BTreeMap<String, i32>, HeartbeatError> {
         let subtopologies: Vec<&Subtopology> = self.topology.subtopologies.values().collect();
         let mut readers: HashMap<&str, Vec<usize>> = HashMap::new();
@@ -178,7 +182,8 @@ impl Counting<'_> {
                 }
             }
         }
-        let mut queue: BTreeSet<(usize, usize)> = (0..subtopologies.len()).map(|index| (0, index)).collect();
+        let mut queue: BTreeSet<(usize, usize)> =
+            (0..subtopologies.len()).map(|index| (0, index)).collect();
         let mut open: BTreeSet<usize> = (0..subtopologies.len()).collect();
         while let Some((round, index)) = queue.pop_first() {
             let subtopology = subtopologies.get(index).filter(|_| open.contains(&index));
@@ -194,10 +199,13 @@ impl Counting<'_> {
                 }
                 counts.insert(sink.clone(), widest);
                 let readers = readers.get(sink.as_str()).into_iter().flatten();
-                queue.extend(readers.map(|reader| (round + usize::from(*reader <= index), *reader)));
+                queue
+                    .extend(readers.map(|reader| (round + usize::from(*reader <= index), *reader)));
             }
         }
-        let mut sinks = subtopologies.iter().flat_map(|one| &one.repartition_sink_topics);
+        let mut sinks = subtopologies
+            .iter()
+            .flat_map(|one| &one.repartition_sink_topics);
         if sinks.any(|sink| !counts.contains_key(sink)) {
             let message = "The repartition topics depend only on each other.";
             return Err(HeartbeatError::topology(message));
@@ -216,7 +224,11 @@ impl Counting<'_> {
     }
 
     /// Returns the largest partition count of the inputs for which it is known.
-    fn widest_input(&self, subtopology: &Subtopology, counts: &BTreeMap<String, i32>) -> Option<i32> {
+    fn widest_input(
+        &self,
+        subtopology: &Subtopology,
+        counts: &BTreeMap<String, i32>,
+    ) -> Option<i32> {
         let sources = subtopology.source_topics.iter();
         let repartitioned = subtopology.repartition_source_topics.iter();
         repartitioned
@@ -225,7 +237,8 @@ impl Counting<'_> {
             .max()
     }
 
-    /// Copartitioned topics must have equal partition counts. Missing topics receive the count of the others.
+    /// Copartitioned topics must have equal partition counts. Missing topics receive the count of
+    /// the others.
     fn common_partitions(
         &self,
         group: &BTreeSet<&str>,
@@ -249,10 +262,12 @@ impl Counting<'_> {
         let Some(common) = common else {
             return Ok(BTreeMap::new());
         };
-        let differs = |name: &&str| repartitioned.fixed.contains(name) && self.count(name) != Some(common);
+        let differs =
+            |name: &&str| repartitioned.fixed.contains(name) && self.count(name) != Some(common);
         if let Some(name) = internal.iter().copied().find(differs) {
             let message = format!(
-                "Number of partitions [{}] of repartition topic [{name}] doesn't match number of partitions [{common}] of the source topic.",
+                "Number of partitions [{}] of repartition topic [{name}] doesn't match number of \
+                 partitions [{common}] of the source topic.",
                 self.count(name).unwrap_or(0)
             );
             return Err(TopologyError::Topics(mispartitioned(message)));
@@ -267,7 +282,8 @@ impl Counting<'_> {
 fn check_task_count(tasks: &BTreeMap<String, i32>) -> Result<(), HeartbeatError> {
     let count: i64 = tasks.values().map(|count| i64::from(*count)).sum();
     if count > TASKS_MAX {
-        let message = format!("The application has {count} tasks; a group can have at most {TASKS_MAX}.");
+        let message =
+            format!("The application has {count} tasks; a group can have at most {TASKS_MAX}.");
         return Err(HeartbeatError::topology(message));
     }
 
@@ -302,10 +318,13 @@ impl<'a> Repartitioned<'a> {
         }
     }
 
-    /// Returns the common partition count of all topics with a fixed count, or `None` if there are none. As in Kafka,
-    /// this includes topics that are not copartitioned. Copartitioning does not change fixed counts, so they are
-    /// compared only once.
-    fn common(&mut self, with_count: impl Fn(&str) -> (String, i32)) -> Result<Option<i32>, TopologyError> {
+    /// Returns the common partition count of all topics with a fixed count, or `None` if there are
+    /// none. As in Kafka, this includes topics that are not copartitioned. Copartitioning does not
+    /// change fixed counts, so they are compared only once.
+    fn common(
+        &mut self,
+        with_count: impl Fn(&str) -> (String, i32),
+    ) -> Result<Option<i32>, TopologyError> {
         if self.common.is_none() && !self.fixed.is_empty() {
             let fixed = self.fixed.iter().map(|name| with_count(name)).collect();
             self.common = Some(one_of(&fixed)?);
@@ -320,7 +339,9 @@ fn one_of(partitions: &BTreeMap<String, i32>) -> Result<i32, TopologyError> {
     match (counts.first(), counts.len()) {
         (Some(count), 1) => Ok(*count),
         _ => {
-            let all = partitions.iter().map(|(name, count)| format!("{name}={count}"));
+            let all = partitions
+                .iter()
+                .map(|(name, count)| format!("{name}={count}"));
             let all = all.collect::<Vec<_>>().join(", ");
             Err(TopologyError::Topics(mispartitioned(format!(
                 "Following topics do not have the same number of partitions: [{{{all}}}]"
@@ -367,7 +388,8 @@ fn missing_topics(
         let found = topics.partition_count(existing.id);
         if found != required.partitions {
             return Err(TopologyError::Topics(mispartitioned(format!(
-                "Existing topic {name} has different number of partitions: expected {}, found {found}",
+                "Existing topic {name} has different number of partitions: expected {}, found \
+                 {found}",
                 required.partitions
             ))));
         }
@@ -390,8 +412,8 @@ fn some_of(names: BTreeSet<&str>) -> String {
 
 #[cfg(test)]
 mod tests {
-    //! Tests with large topologies. Clients can send topologies of any size, so partition counts must be computed without
-    //! repeated passes over all subtopologies.
+    //! Tests with large topologies. Clients can send topologies of any size, so partition counts
+    //! must be computed without repeated passes over all subtopologies.
 
     use ottla_base::Uuid;
     use proptest::prelude::*;
@@ -439,7 +461,8 @@ mod tests {
         }
     }
 
-    /// Each subtopology reads what the next one writes, so each pass over all of them determines only one more count.
+    /// Each subtopology reads what the next one writes, so each pass over all of them determines
+    /// only one more count.
     #[test]
     fn long_chains_of_repartition_topics_are_resolved_once() {
         const LENGTH: usize = 20_000;
@@ -481,8 +504,8 @@ mod tests {
         assert!(configure(&reads(51), &topics).is_err());
     }
 
-    /// Reference implementation that computes the partition counts like Kafka: in passes over all subtopologies until
-    /// nothing changes.
+    /// Reference implementation that computes the partition counts like Kafka: in passes over all
+    /// subtopologies until nothing changes.
     fn counted_in_rounds(topology: &Topology, topics: &Topics) -> BTreeMap<String, i32> {
         let mut counts = BTreeMap::new();
         // Each pass that makes progress determines at least one topic.
@@ -492,7 +515,8 @@ mod tests {
                     let sources = part.source_topics.iter();
                     let sources = sources.filter_map(|name| topics.by_name(name));
                     let repartitioned = part.repartition_source_topics.iter();
-                    let repartitioned = repartitioned.filter_map(|topic| counts.get(&topic.name).copied());
+                    let repartitioned =
+                        repartitioned.filter_map(|topic| counts.get(&topic.name).copied());
                     let widest = repartitioned
                         .chain(sources.map(|topic| topics.partition_count(topic.id)))
                         .max();

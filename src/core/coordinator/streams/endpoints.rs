@@ -1,4 +1,5 @@
-//! Partitions by process endpoint. The application uses them to route interactive queries for a key.
+//! Partitions by process endpoint. The application uses them to route interactive queries for a
+//! key.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +11,8 @@ use crate::command::EndpointPartitions;
 use crate::modern_group::topics::Topics;
 use crate::records::Subtopology;
 
-/// Returns the partitions of all members with an endpoint. `updated` replaces the stored version of that member.
-/// Warm-up tasks count as standby tasks.
+/// Returns the partitions of all members with an endpoint. `updated` replaces the stored version of
+/// that member. Warm-up tasks count as standby tasks.
 pub fn of_members(
     group: &StreamsGroup,
     updated: &Member,
@@ -24,7 +25,10 @@ pub fn of_members(
         Some(EndpointPartitions {
             endpoint: member.details.user_endpoint.clone()?,
             active: partitions(member.assigned.active.keys(), &inputs),
-            standby: partitions(member.assigned.standby.union(&member.assigned.warmup), &inputs),
+            standby: partitions(
+                member.assigned.standby.union(&member.assigned.warmup),
+                &inputs,
+            ),
         })
     };
     others.chain([updated]).filter_map(endpoint).collect()
@@ -33,8 +37,8 @@ pub fn of_members(
 /// Input topics with their partition counts, by subtopology.
 type Inputs<'a> = BTreeMap<&'a str, Vec<(&'a str, i32)>>;
 
-/// Returns the inputs of all subtopologies. They are looked up once for all tasks, because all members request this
-/// information whenever a task moves.
+/// Returns the inputs of all subtopologies. They are looked up once for all tasks, because all
+/// members request this information whenever a task moves.
 fn inputs<'a>(topology: &'a Topology, topics: &Topics) -> Inputs<'a> {
     let with_count = |name: &'a str| {
         let topic = topics.by_name(name)?;
@@ -47,7 +51,8 @@ fn inputs<'a>(topology: &'a Topology, topics: &Topics) -> Inputs<'a> {
     topology.subtopologies.iter().map(inputs).collect()
 }
 
-/// Returns the partitions of the given tasks. Task `n` reads partition `n` of each input topic that has this partition.
+/// Returns the partitions of the given tasks. Task `n` reads partition `n` of each input topic that
+/// has this partition.
 fn partitions<'a>(
     tasks: impl IntoIterator<Item = &'a TaskId>,
     inputs: &Inputs<'_>,

@@ -10,8 +10,8 @@ use super::tasks::{self, OwnedTasks, TaskId, TaskSets};
 use super::topology::{Topology, input_topics};
 use crate::modern_group::{GroupState, GroupType, ModernGroup};
 use crate::records::{
-    GroupKey, MemberKey, Record, StreamsGroupMetadataValue, StreamsGroupTargetAssignmentMemberValue,
-    TargetAssignmentMetadataValue,
+    GroupKey, MemberKey, Record, StreamsGroupMetadataValue,
+    StreamsGroupTargetAssignmentMemberValue, TargetAssignmentMetadataValue,
 };
 
 /// Group type of Kafka Streams applications.
@@ -34,8 +34,9 @@ pub struct StreamsGroupDetails {
     owners: Owners,
 }
 
-/// Topology epochs for which a plugin of Apache Kafka has stored a topology description, or has failed to (KIP-1331).
-/// Ottla has no such plugin, but preserves the values in case Apache Kafka coordinates the group again.
+/// Topology epochs for which a plugin of Apache Kafka has stored a topology description, or has
+/// failed to (KIP-1331). Ottla has no such plugin, but preserves the values in case Apache Kafka
+/// coordinates the group again.
 #[derive(Clone, Copy, Debug)]
 pub struct DescriptionEpochs {
     pub stored: i32,
@@ -57,14 +58,15 @@ pub struct VolatileState {
     pub configured: Option<Arc<Configured>>,
     /// Version of the topic metadata for which the metadata hash was last confirmed.
     pub hash_checked_at: Option<i64>,
-    /// Incremented when the endpoint of a member changes, or the tasks of a member with an endpoint.
+    /// Incremented when the endpoint of a member changes, or the tasks of a member with an
+    /// endpoint.
     pub endpoint_epoch: i32,
     /// The member that requested a shutdown of the application; kept while the group has members.
     pub shutdown_requested_by: Option<Arc<str>>,
 }
 
-/// Process of each active task, and the processes with standby or warm-up tasks. While a process has an entry,
-/// conflicting assignments of the task are blocked.
+/// Process of each active task, and the processes with standby or warm-up tasks. While a process
+/// has an entry, conflicting assignments of the task are blocked.
 #[derive(Debug, Default)]
 struct Owners {
     active: HashMap<TaskId, Arc<str>>,
@@ -89,7 +91,10 @@ impl GroupType for Streams {
         Record::StreamsGroupTargetAssignmentMember(key, Some(value))
     }
 
-    fn target_metadata_record(key: GroupKey, value: Option<TargetAssignmentMetadataValue>) -> Record {
+    fn target_metadata_record(
+        key: GroupKey,
+        value: Option<TargetAssignmentMetadataValue>,
+    ) -> Record {
         Record::StreamsGroupTargetAssignmentMetadata(key, value)
     }
 
@@ -109,7 +114,11 @@ impl GroupType for Streams {
     }
 
     fn state(group: &StreamsGroup) -> GroupState {
-        let topology_epoch = group.details.topology.as_ref().map(|topology| topology.epoch);
+        let topology_epoch = group
+            .details
+            .topology
+            .as_ref()
+            .map(|topology| topology.epoch);
         if !group.is_empty() && topology_epoch != Some(group.details.validated_topology_epoch) {
             GroupState::NotReady
         } else {
@@ -189,8 +198,9 @@ impl Owners {
         }
     }
 
-    /// Removes the tasks of a member from the owners. After compaction, the record of the new owner can precede the
-    /// record in which the previous owner releases the task. The task then stays with the new owner.
+    /// Removes the tasks of a member from the owners. After compaction, the record of the new owner
+    /// can precede the record in which the previous owner releases the task. The task then stays
+    /// with the new owner.
     fn release(&mut self, member: &Member) {
         let process = &member.details.process_id;
         for tasks in [&member.assigned, &member.pending_revocation] {

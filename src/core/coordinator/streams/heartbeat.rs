@@ -1,8 +1,8 @@
 //! One step of a streams group on behalf of one member.
 //!
-//! The request and the topic metadata determine the group epoch, the group epoch determines the target assignment, and
-//! the member then moves towards its target. Apart from [`VolatileState`], the state only changes when the resulting
-//! records are replayed.
+//! The request and the topic metadata determine the group epoch, the group epoch determines the
+//! target assignment, and the member then moves towards its target. Apart from [`VolatileState`],
+//! the state only changes when the resulting records are replayed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,7 +40,8 @@ pub(super) struct MemberUpdate<'a> {
     pub now_ms: i64,
     /// The first assignment is delayed to wait for more members.
     pub is_delayed: bool,
-    /// The last target assignment was too large to be written, so the previous one stays in use for now.
+    /// The last target assignment was too large to be written, so the previous one stays in use for
+    /// now.
     pub is_oversized: bool,
     pub records: Vec<Record>,
     pub status: Vec<StreamsStatus>,
@@ -60,7 +61,10 @@ pub(super) struct HeartbeatResult {
 }
 
 impl MemberUpdate<'_> {
-    pub fn heartbeat(mut self, request: &StreamsHeartbeat) -> Result<HeartbeatResult, HeartbeatError> {
+    pub fn heartbeat(
+        mut self,
+        request: &StreamsHeartbeat,
+    ) -> Result<HeartbeatResult, HeartbeatError> {
         let stored = self.member(request)?;
         let mut member = stored.clone();
         apply_request(&mut member, request);
@@ -97,7 +101,8 @@ impl MemberUpdate<'_> {
             .then(|| endpoints::of_members(self.group, &member, &topology, self.topics));
         self.status.extend(configured.problem.clone());
         self.status.extend(shutdown_status(&memory));
-        self.status.extend(missing_tags_status(self.config, &member));
+        self.status
+            .extend(missing_tags_status(self.config, &member));
         let response = StreamsHeartbeatResponse {
             member_epoch: member.epoch,
             heartbeat_interval_ms: self.config.heartbeat_interval_ms,
@@ -105,8 +110,8 @@ impl MemberUpdate<'_> {
             acceptable_recovery_lag: self.config.acceptable_recovery_lag,
             status: self.status,
             tasks: sends_tasks.then(|| member.assigned.sets()),
-            // The in-memory state of a new group is only kept after the first records of the group are written, so the
-            // endpoint epoch is still 0.
+            // The in-memory state of a new group is only kept after the first records of the group
+            // are written, so the endpoint epoch is still 0.
             endpoint_epoch: if self.is_new_group {
                 0
             } else {
@@ -148,9 +153,14 @@ impl MemberUpdate<'_> {
         Ok(has_changed)
     }
 
-    /// Returns whether the changes of a member require a new assignment. A static member that restarts with a
-    /// different client id, host or endpoint keeps its assignment.
-    fn needs_rebalance(&self, request: &StreamsHeartbeat, stored: &Member, updated: &Member) -> bool {
+    /// Returns whether the changes of a member require a new assignment. A static member that
+    /// restarts with a different client id, host or endpoint keeps its assignment.
+    fn needs_rebalance(
+        &self,
+        request: &StreamsHeartbeat,
+        stored: &Member,
+        updated: &Member,
+    ) -> bool {
         if request.instance_id.is_none() {
             return updated != stored;
         }
@@ -167,7 +177,11 @@ impl MemberUpdate<'_> {
         configured: &Configured,
     ) -> i32 {
         let group = self.group;
-        let validated_epoch = if configured.is_ready() { topology.epoch } else { -1 };
+        let validated_epoch = if configured.is_ready() {
+            topology.epoch
+        } else {
+            -1
+        };
         let configs = assignment_configs(self.config);
         let has_changed = has_member_changed
             || hash != group.metadata_hash
@@ -216,7 +230,8 @@ impl MemberUpdate<'_> {
         }
     }
 
-    /// Returns the member of a join. A static member replaces its previous instance and keeps its tasks.
+    /// Returns the member of a join. A static member replaces its previous instance and keeps its
+    /// tasks.
     fn joining_member(&mut self, request: &StreamsHeartbeat) -> Result<Member, HeartbeatError> {
         let (group, id) = (self.group, request.member_id.as_str());
         let instance_id = request.instance_id.as_deref();
@@ -235,7 +250,10 @@ impl MemberUpdate<'_> {
                 "Member {} has the same instance id and has not left the group.",
                 old.id
             );
-            return Err(HeartbeatError::new(ErrorCode::UnreleasedInstanceId, message));
+            return Err(HeartbeatError::new(
+                ErrorCode::UnreleasedInstanceId,
+                message,
+            ));
         }
         if group.is_id_of_other_member(id, old) {
             let message = format!("The instance id of member {id} belongs to another member.");
@@ -249,8 +267,8 @@ impl MemberUpdate<'_> {
         Ok(member)
     }
 
-    /// Returns the topology of the group. The first member sets it. Topology updates are not supported yet, as in
-    /// Kafka.
+    /// Returns the topology of the group. The first member sets it. Topology updates are not
+    /// supported yet, as in Kafka.
     fn topology(
         &mut self,
         member: &Member,
@@ -267,10 +285,12 @@ impl MemberUpdate<'_> {
             return Ok(Arc::new(Topology::from_record(requested.clone())));
         };
         let is_other = |requested: &crate::records::StreamsGroupTopologyValue| {
-            requested.epoch >= topology.epoch && Topology::from_record(requested.clone()) != **topology
+            requested.epoch >= topology.epoch
+                && Topology::from_record(requested.clone()) != **topology
         };
         if requested.is_some_and(is_other) {
-            let message = "The topology of a group cannot be changed. Use a new group for the new topology.";
+            let message =
+                "The topology of a group cannot be changed. Use a new group for the new topology.";
             return Err(HeartbeatError::new(ErrorCode::InvalidRequest, message));
         }
         if member.details.topology_epoch < topology.epoch {
@@ -278,13 +298,14 @@ impl MemberUpdate<'_> {
                 "The member uses topology epoch {}, but the group uses {}.",
                 member.details.topology_epoch, topology.epoch
             );
-            self.status.push(StreamsStatusCode::StaleTopology.with(message));
+            self.status
+                .push(StreamsStatusCode::StaleTopology.with(message));
         }
         Ok(topology.clone())
     }
 
-    /// Returns the configured topology. The metadata hash is only recomputed when the topics have changed, and the
-    /// configuration only when the hash has changed.
+    /// Returns the configured topology. The metadata hash is only recomputed when the topics have
+    /// changed, and the configuration only when the hash has changed.
     fn configured(
         &self,
         topology: &Topology,
@@ -298,8 +319,8 @@ impl MemberUpdate<'_> {
             return Ok((group.metadata_hash, cached));
         }
         let hash = metadata_hash::of_topics(topology.required_topics(), self.topics);
-        // If the hash differs, the group epoch is incremented. The hash is checked again after the record with the new
-        // epoch and hash is replayed.
+        // If the hash differs, the group epoch is incremented. The hash is checked again after the
+        // record with the new epoch and hash is replayed.
         let holds = hash == group.metadata_hash;
         memory.hash_checked_at = holds.then(|| self.topics.version());
         let configured = match cached.filter(|cached| cached.metadata_hash == hash) {
@@ -313,8 +334,8 @@ impl MemberUpdate<'_> {
         Ok((hash, configured))
     }
 
-    /// Returns the target assignment of the member and its epoch. Recomputes it if the group epoch has advanced and the
-    /// assignment interval has passed.
+    /// Returns the target assignment of the member and its epoch. Recomputes it if the group epoch
+    /// has advanced and the assignment interval has passed.
     fn target_assignment(
         &mut self,
         epoch: i32,
@@ -332,7 +353,8 @@ impl MemberUpdate<'_> {
         }
         if self.is_oversized {
             self.delay(
-                "The last assignment was too large for a batch of __consumer_offsets (max.message.bytes).",
+                "The last assignment was too large for a batch of __consumer_offsets \
+                 (max.message.bytes).",
             );
             return (group.assignment_epoch, group.inherited_target(member));
         }
@@ -357,10 +379,12 @@ impl MemberUpdate<'_> {
     }
 
     fn delay(&mut self, why: &str) {
-        self.status.push(StreamsStatusCode::AssignmentDelayed.with(why));
+        self.status
+            .push(StreamsStatusCode::AssignmentDelayed.with(why));
     }
 
-    /// Computes the target assignment of all members. `updated` replaces the stored version of that member.
+    /// Computes the target assignment of all members. `updated` replaces the stored version of that
+    /// member.
     fn assign(
         &mut self,
         epoch: i32,
@@ -401,16 +425,20 @@ impl MemberUpdate<'_> {
         });
         let (specs, subtopologies): (Vec<_>, Vec<_>) = (specs.collect(), subtopologies.collect());
         let assignment = assignor::assign(&specs, &subtopologies, standbys);
-        // If a static member was replaced, `self.records` already contains the record of its inherited target.
+        // If a static member was replaced, `self.records` already contains the record of its
+        // inherited target.
         let records = group.assignment_records(&assignment, epoch, self.now_ms);
-        let records: Vec<Record> = records.filter(|record| !self.records.contains(record)).collect();
+        let records: Vec<Record> = records
+            .filter(|record| !self.records.contains(record))
+            .collect();
         self.records.extend(records);
         assignment
     }
 }
 
-/// Returns whether the member reports other tasks than it was assigned. They are then sent again, unless a new target
-/// assignment is pending. In Kafka, such a member runs the wrong tasks until its assignment changes.
+/// Returns whether the member reports other tasks than it was assigned. They are then sent again,
+/// unless a new target assignment is pending. In Kafka, such a member runs the wrong tasks until
+/// its assignment changes.
 fn has_missed_response(request: &StreamsHeartbeat, member: &Member) -> bool {
     request
         .owned
@@ -431,7 +459,8 @@ fn missing_tags_status(config: &StreamsGroupConfig, member: &Member) -> Option<S
         .collect();
     (!missing.is_empty()).then(|| {
         StreamsStatusCode::MissingClientTags.with(format!(
-            "The member lacks client tags for rack-aware assignment: {}. Set them with client.tag.<name>.",
+            "The member lacks client tags for rack-aware assignment: {}. Set them with \
+             client.tag.<name>.",
             missing.join(", ")
         ))
     })
@@ -446,7 +475,8 @@ fn assignment_configs(config: &StreamsGroupConfig) -> BTreeMap<String, String> {
     configs
 }
 
-/// Applies a heartbeat request to a member. Omitted fields remain unchanged, except for the endpoint in a join.
+/// Applies a heartbeat request to a member. Omitted fields remain unchanged, except for the
+/// endpoint in a join.
 fn apply_request(member: &mut Member, request: &StreamsHeartbeat) {
     if request.instance_id.is_some() {
         member.instance_id.clone_from(&request.instance_id);
@@ -464,7 +494,10 @@ fn apply_request(member: &mut Member, request: &StreamsHeartbeat) {
         member.details.process_id = process_id.as_str().into();
     }
     if request.user_endpoint.is_some() || request.member_epoch == 0 {
-        member.details.user_endpoint.clone_from(&request.user_endpoint);
+        member
+            .details
+            .user_endpoint
+            .clone_from(&request.user_endpoint);
     }
     if let Some(tags) = &request.client_tags {
         member.details.client_tags.clone_from(tags);
@@ -495,30 +528,38 @@ pub(super) fn sender<'a>(
     request: &StreamsHeartbeat,
 ) -> Result<&'a Member, HeartbeatError> {
     let id = &request.member_id;
-    group.sender(id, request.instance_id.as_deref()).map_err(|error| {
-        let message = match error {
-            ErrorCode::FencedInstanceId => {
-                format!("The instance id of member {id} belongs to another member.")
-            }
-            _ => format!("Member {id} is not a member of group {}.", group.id),
-        };
-        HeartbeatError::new(error, message)
-    })
+    group
+        .sender(id, request.instance_id.as_deref())
+        .map_err(|error| {
+            let message = match error {
+                ErrorCode::FencedInstanceId => {
+                    format!("The instance id of member {id} belongs to another member.")
+                }
+                _ => format!("Member {id} is not a member of group {}.", group.id),
+            };
+            HeartbeatError::new(error, message)
+        })
 }
 
 fn wrong_epoch(member: &Member, received: i32) -> HeartbeatError {
     let known = member.epoch;
-    let relation = if received > known { "greater" } else { "smaller" };
+    let relation = if received > known {
+        "greater"
+    } else {
+        "smaller"
+    };
     let message = format!(
-        "The streams group member has a {relation} member epoch ({received}) than the one known by the group \
-         coordinator ({known}). The member must abandon all its partitions and rejoin."
+        "The streams group member has a {relation} member epoch ({received}) than the one known \
+         by the group coordinator ({known}). The member must abandon all its partitions and \
+         rejoin."
     );
     HeartbeatError::new(ErrorCode::FencedMemberEpoch, message)
 }
 
 fn fenced(member: &Member) -> HeartbeatError {
     let message = format!(
-        "The epoch of the member is fenced: member {} is in epoch {}. It must abandon all its tasks and rejoin.",
+        "The epoch of the member is fenced: member {} is in epoch {}. It must abandon all its \
+         tasks and rejoin.",
         member.id, member.epoch
     );
     HeartbeatError::new(ErrorCode::FencedMemberEpoch, message)

@@ -1,4 +1,5 @@
-//! Member of a streams group: its properties in addition to those of other modern groups, and its records.
+//! Member of a streams group: its properties in addition to those of other modern groups, and its
+//! records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +8,8 @@ use super::group::Streams;
 use super::tasks::{self, OwnedTasks};
 use crate::modern_group::{self, LEAVE_STATIC_EPOCH, MemberState, member_key};
 use crate::records::{
-    KeyValue, Record, StreamsGroupCurrentMemberAssignmentValue, StreamsGroupMemberMetadataValue, UserEndpoint,
+    KeyValue, Record, StreamsGroupCurrentMemberAssignmentValue, StreamsGroupMemberMetadataValue,
+    UserEndpoint,
 };
 
 /// Code of [`MemberState::Stable`] in records.
@@ -25,13 +27,17 @@ pub struct StreamsMemberDetails {
 }
 
 impl Member {
-    /// Returns the static member as it is stored during a temporary absence. Its active tasks have epoch 0, so the
-    /// member that replaces it can commit their offsets with any epoch.
+    /// Returns the static member as it is stored during a temporary absence. Its active tasks have
+    /// epoch 0, so the member that replaces it can commit their offsets with any epoch.
     pub fn after_static_leave(&self) -> Self {
         let mut member = self.clone();
         member.epoch = LEAVE_STATIC_EPOCH;
         member.pending_revocation = OwnedTasks::default();
-        member.assigned.active.values_mut().for_each(|epoch| *epoch = 0);
+        member
+            .assigned
+            .active
+            .values_mut()
+            .for_each(|epoch| *epoch = 0);
         member
     }
 
@@ -96,7 +102,10 @@ impl Member {
             warmup: tasks::passive_from_record(value.warmup_tasks),
         };
         self.pending_revocation = OwnedTasks {
-            active: tasks::active_from_record(value.active_tasks_pending_revocation, value.member_epoch),
+            active: tasks::active_from_record(
+                value.active_tasks_pending_revocation,
+                value.member_epoch,
+            ),
             standby: tasks::passive_from_record(value.standby_tasks_pending_revocation),
             warmup: tasks::passive_from_record(value.warmup_tasks_pending_revocation),
         };
@@ -112,5 +121,8 @@ pub fn pairs(map: &BTreeMap<String, String>) -> Vec<KeyValue> {
 }
 
 pub fn map(pairs: Vec<KeyValue>) -> BTreeMap<String, String> {
-    pairs.into_iter().map(|pair| (pair.key, pair.value)).collect()
+    pairs
+        .into_iter()
+        .map(|pair| (pair.key, pair.value))
+        .collect()
 }

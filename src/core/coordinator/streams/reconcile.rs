@@ -1,12 +1,13 @@
-//! Moves a streams group member from its current to its target tasks: the member first revokes tasks, then receives
-//! tasks that no other member owns.
+//! Moves a streams group member from its current to its target tasks: the member first revokes
+//! tasks, then receives tasks that no other member owns.
 //!
-//! The state of a task is stored on disk in a directory that belongs to one process. A process is therefore not
-//! assigned a task while another member in the same process still owns it, as an active or a standby task.
+//! The state of a task is stored on disk in a directory that belongs to one process. A process is
+//! therefore not assigned a task while another member in the same process still owns it, as an
+//! active or a standby task.
 //!
-//! A task that only changes its role within a member is not revoked first, because the member would have to close and
-//! reopen its state. An active task becomes a standby in the response that revokes it. A standby stays assigned until
-//! the member receives the active task.
+//! A task that only changes its role within a member is not revoked first, because the member would
+//! have to close and reopen its state. An active task becomes a standby in the response that
+//! revokes it. A standby stays assigned until the member receives the active task.
 
 use super::group::StreamsGroup;
 use super::member::Member;
@@ -40,9 +41,14 @@ impl Reconciliation<'_> {
         match member.state {
             MemberState::Stable if member.epoch == self.target_epoch => {}
             MemberState::UnrevokedPartitions if self.may_own(&member.pending_revocation) => {}
-            // Increment the member epoch, as Kafka does: members see the epoch in the heartbeat response.
-            MemberState::UnrevokedPartitions => self.advance(member, member.epoch.saturating_add(1)),
-            MemberState::Stable | MemberState::UnreleasedPartitions => self.advance(member, member.epoch),
+            // Increment the member epoch, as Kafka does: members see the epoch in the heartbeat
+            // response.
+            MemberState::UnrevokedPartitions => {
+                self.advance(member, member.epoch.saturating_add(1))
+            }
+            MemberState::Stable | MemberState::UnreleasedPartitions => {
+                self.advance(member, member.epoch)
+            }
             MemberState::Unknown if self.owned.is_some_and(TaskSets::is_empty) => {
                 self.advance(member, self.target_epoch);
             }
@@ -51,14 +57,14 @@ impl Reconciliation<'_> {
         Ok(())
     }
 
-    /// Returns whether the member may still own revoked tasks. This is assumed if the request does not contain the
-    /// owned tasks.
+    /// Returns whether the member may still own revoked tasks. This is assumed if the request does
+    /// not contain the owned tasks.
     fn may_own(&self, revoked: &OwnedTasks) -> bool {
         self.owned.is_none_or(|owned| owned.has_any(revoked))
     }
 
-    /// Moves the member towards its target. It stays in `epoch` while it has tasks to revoke, and otherwise
-    /// advances to the target epoch.
+    /// Moves the member towards its target. It stays in `epoch` while it has tasks to revoke, and
+    /// otherwise advances to the target epoch.
     fn advance(&self, member: &mut Member, epoch: i32) {
         let Difference {
             mut retained,
@@ -69,8 +75,12 @@ impl Reconciliation<'_> {
         if !revoked.is_empty() && self.may_own(&revoked) {
             return member.start_revocation(epoch, retained, revoked);
         }
-        retained.standby.retain(|task| !added.active.contains_key(task));
-        retained.warmup.retain(|task| !added.active.contains_key(task));
+        retained
+            .standby
+            .retain(|task| !added.active.contains_key(task));
+        retained
+            .warmup
+            .retain(|task| !added.active.contains_key(task));
         retained.active.extend(added.active);
         retained.standby.extend(added.standby);
         retained.warmup.extend(added.warmup);
@@ -96,10 +106,14 @@ impl Reconciliation<'_> {
             .iter()
             .filter(|task| !current.contains_key(*task))
         {
-            if self.group.is_active_anywhere(task) || self.is_replica_of_other_member(member, task) {
+            if self.group.is_active_anywhere(task) || self.is_replica_of_other_member(member, task)
+            {
                 difference.is_incomplete = true;
             } else {
-                difference.added.active.insert(task.clone(), self.target_epoch);
+                difference
+                    .added
+                    .active
+                    .insert(task.clone(), self.target_epoch);
             }
         }
     }
@@ -130,7 +144,9 @@ impl Reconciliation<'_> {
             }
         }
         for task in target.warmup.difference(&current.warmup) {
-            if self.group.is_active_at(task, process) || self.is_replica_of_other_member(member, task) {
+            if self.group.is_active_at(task, process)
+                || self.is_replica_of_other_member(member, task)
+            {
                 *is_incomplete = true;
             } else if revoked.standby.remove(task) {
                 retained.warmup.insert(task.clone());
@@ -140,7 +156,8 @@ impl Reconciliation<'_> {
         }
     }
 
-    /// Returns whether the member's process has a standby or warm-up task that is not assigned to the member itself.
+    /// Returns whether the member's process has a standby or warm-up task that is not assigned to
+    /// the member itself.
     fn is_replica_of_other_member(&self, member: &Member, task: &TaskId) -> bool {
         let (process, current) = (&*member.details.process_id, &member.assigned);
         (self.group.is_standby_at(task, process) && !current.standby.contains(task))
@@ -191,7 +208,9 @@ mod tests {
     /// Reconciles the first member with a target that contains task 0 in this role.
     fn step(members: &[Member], role: &str) -> (MemberState, TaskSets) {
         let mut group = StreamsGroup::new("g".into());
-        members.iter().for_each(|member| group.insert(member.clone()));
+        members
+            .iter()
+            .for_each(|member| group.insert(member.clone()));
         let mut member = members[0].clone();
         let reconciliation = Reconciliation {
             group: &group,
@@ -221,7 +240,10 @@ mod tests {
     #[test]
     fn standby_and_warmup_tasks_change_their_role_in_one_step() {
         for (from, to) in [("standby", "warmup"), ("warmup", "standby")] {
-            assert_eq!(step(&[member("a", from)], to), (MemberState::Stable, in_role(to)));
+            assert_eq!(
+                step(&[member("a", from)], to),
+                (MemberState::Stable, in_role(to))
+            );
         }
     }
 }

@@ -29,7 +29,9 @@ impl ModernGroups<Streams> {
             Record::StreamsGroupMetadata(key, value) => {
                 self.replay_epoch(
                     &key,
-                    value.as_ref().map(|value| (value.epoch, value.metadata_hash)),
+                    value
+                        .as_ref()
+                        .map(|value| (value.epoch, value.metadata_hash)),
                 );
                 self.change(&key.group, false, |group| {
                     let value = value.unwrap_or_default();
@@ -68,7 +70,8 @@ impl ModernGroups<Streams> {
                 });
             }
             Record::StreamsGroupCurrentMemberAssignment(key, value) => {
-                let update = value.map(|value| |member: &mut Member| member.replay_current_assignment(value));
+                let update = value
+                    .map(|value| |member: &mut Member| member.replay_current_assignment(value));
                 self.replay_current_assignment(&key, update);
             }
             other => return Err(Box::new(other)),

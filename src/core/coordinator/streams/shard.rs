@@ -58,7 +58,11 @@ impl GroupShard {
         });
         if request.shutdown_application {
             let member = member.id.clone();
-            group.details.memory.shutdown_requested_by.get_or_insert(member);
+            group
+                .details
+                .memory
+                .shutdown_requested_by
+                .get_or_insert(member);
         }
         let response = StreamsHeartbeatResponse {
             member_epoch: request.member_epoch,
@@ -134,7 +138,8 @@ impl GroupShard {
         Ok((GroupOutcome::records(records), response))
     }
 
-    /// Returns the new group if the join has to create one, and the records for it. An empty classic group is replaced.
+    /// Returns the new group if the join has to create one, and the records for it. An empty
+    /// classic group is replaced.
     fn group_for_streams_join(
         &self,
         id: &Arc<str>,
@@ -145,20 +150,37 @@ impl GroupShard {
         }
         let is_taken = self.consumer.contains(id) || self.share.contains(id);
         let classic = self.groups.get(id);
-        if request.member_epoch != 0 || is_taken || classic.is_some_and(|group| !group.is_in(State::Empty)) {
+        if request.member_epoch != 0
+            || is_taken
+            || classic.is_some_and(|group| !group.is_in(State::Empty))
+        {
             return Err(self.no_streams_group(request));
         }
         let key = GroupKey {
             group: id.to_string(),
         };
         let records = classic.map(|_| Record::GroupMetadata(key, None));
-        Ok((Some(StreamsGroup::new(id.clone())), records.into_iter().collect()))
+        Ok((
+            Some(StreamsGroup::new(id.clone())),
+            records.into_iter().collect(),
+        ))
     }
 
-    /// Handles JoinGroup for a streams group. An empty group is replaced by a classic one; otherwise the request fails.
-    pub(crate) fn join_streams_group(&mut self, request: JoinGroup, token: Token, now: Now) -> Outcome<Self> {
+    /// Handles JoinGroup for a streams group. An empty group is replaced by a classic one;
+    /// otherwise the request fails.
+    pub(crate) fn join_streams_group(
+        &mut self,
+        request: JoinGroup,
+        token: Token,
+        now: Now,
+    ) -> Outcome<Self> {
         let id: Arc<str> = request.group_id.as_str().into();
-        match self.streams.groups.get(&id).filter(|group| group.is_empty()) {
+        match self
+            .streams
+            .groups
+            .get(&id)
+            .filter(|group| group.is_empty())
+        {
             Some(group) => {
                 let records = group.tombstones(None);
                 self.make_classic(id, records, request, token, now)
@@ -170,13 +192,15 @@ impl GroupShard {
         }
     }
 
-    /// Computes the first assignment after the initial rebalance delay. If the tasks are not known yet, the next
-    /// heartbeat computes it.
+    /// Computes the first assignment after the initial rebalance delay. If the tasks are not known
+    /// yet, the next heartbeat computes it.
     pub(crate) fn first_assignment(&mut self, id: Arc<str>, now: Now) -> Outcome<Self> {
         let config = self.managed_config(&id);
         let waiting = self.streams.groups.get(&id);
-        let waiting = waiting.filter(|group| !group.is_empty() && group.epoch > group.assignment_epoch);
-        let ready = waiting.and_then(|group| Some((group, group.details.memory.configured.clone()?)));
+        let waiting =
+            waiting.filter(|group| !group.is_empty() && group.epoch > group.assignment_epoch);
+        let ready =
+            waiting.and_then(|group| Some((group, group.details.memory.configured.clone()?)));
         let Some((group, configured)) = ready else {
             return Outcome::default();
         };

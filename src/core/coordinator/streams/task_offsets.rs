@@ -1,4 +1,5 @@
-//! Task offsets that members report in their heartbeats. The assignor uses them to find members with local state.
+//! Task offsets that members report in their heartbeats. The assignor uses them to find members
+//! with local state.
 //!
 //! They are kept in memory only, so a new coordinator has none until the members report them again.
 
@@ -11,8 +12,8 @@ use super::group::StreamsGroup;
 use super::tasks::TaskId;
 use crate::command::{HeartbeatError, StreamsHeartbeat};
 
-/// Memory limit for one list of offsets. Unlike the other properties of a member, offsets are not limited by the size
-/// of a record batch. The limit is sufficient for 16,000 tasks on one member.
+/// Memory limit for one list of offsets. Unlike the other properties of a member, offsets are not
+/// limited by the size of a record batch. The limit is sufficient for 16,000 tasks on one member.
 const LIST_BYTES_MAX: usize = 1 << 20;
 /// Estimated memory of an entry without its subtopology id.
 const ENTRY_BYTES: usize = 64;
@@ -28,8 +29,8 @@ pub struct ReportedOffsets {
 }
 
 impl StreamsGroup {
-    /// Returns the offsets of a member after its heartbeat, or `None` if the request contains none. An omitted list
-    /// remains unchanged.
+    /// Returns the offsets of a member after its heartbeat, or `None` if the request contains none.
+    /// An omitted list remains unchanged.
     pub(super) fn offsets_after(
         &self,
         request: &StreamsHeartbeat,
@@ -61,9 +62,14 @@ impl StreamsGroup {
 
 fn by_task(list: &[(TaskId, i64)]) -> Result<TaskOffsets, HeartbeatError> {
     let invalid = |message| Err(HeartbeatError::new(ErrorCode::InvalidRequest, message));
-    let bytes = list.iter().map(|(task, _)| ENTRY_BYTES + task.subtopology.len());
+    let bytes = list
+        .iter()
+        .map(|(task, _)| ENTRY_BYTES + task.subtopology.len());
     if bytes.sum::<usize>() > LIST_BYTES_MAX {
-        return invalid(format!("The list of {} task offsets is too large.", list.len()));
+        return invalid(format!(
+            "The list of {} task offsets is too large.",
+            list.len()
+        ));
     }
     let mut offsets = TaskOffsets::new();
     for (task, offset) in list {
@@ -93,7 +99,10 @@ mod tests {
         };
         assert_eq!(by_task(&list("0", 16_000)).unwrap().len(), 16_000);
         for too_large in [list("0", 17_000), list(&"0".repeat(30_000), 300)] {
-            assert_eq!(by_task(&too_large).unwrap_err().error, ErrorCode::InvalidRequest);
+            assert_eq!(
+                by_task(&too_large).unwrap_err().error,
+                ErrorCode::InvalidRequest
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Tasks and their assignment to members. A task processes one partition of the inputs of a subtopology.
+//! Tasks and their assignment to members. A task processes one partition of the inputs of a
+//! subtopology.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,7 +39,8 @@ pub struct TaskSets {
     pub warmup: Tasks,
 }
 
-/// Tasks that a member owns. Active tasks have the epoch of their assignment, which is used to detect outdated commits.
+/// Tasks that a member owns. Active tasks have the epoch of their assignment, which is used to
+/// detect outdated commits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OwnedTasks {
     pub active: BTreeMap<TaskId, i32>,
@@ -63,7 +65,9 @@ impl TaskSets {
     }
 
     pub fn is_part_of(&self, owned: &OwnedTasks) -> bool {
-        self.active.iter().all(|task| owned.active.contains_key(task))
+        self.active
+            .iter()
+            .all(|task| owned.active.contains_key(task))
             && self.standby.is_subset(&owned.standby)
             && self.warmup.is_subset(&owned.warmup)
     }
@@ -94,12 +98,14 @@ pub fn from_record(all: Vec<TaskIds>) -> Tasks {
     }
 
     // In sorted order, only the first task of each subtopology needs a comparison of the ids.
-    let tasks = by_subtopology.into_iter().flat_map(|(subtopology, partitions)| {
-        partitions.into_iter().map(move |partition| TaskId {
-            subtopology: subtopology.clone(),
-            partition,
-        })
-    });
+    let tasks = by_subtopology
+        .into_iter()
+        .flat_map(|(subtopology, partitions)| {
+            partitions.into_iter().map(move |partition| TaskId {
+                subtopology: subtopology.clone(),
+                partition,
+            })
+        });
     tasks.collect()
 }
 
@@ -107,7 +113,9 @@ pub fn to_record(tasks: &Tasks) -> Vec<TaskIds> {
     let mut all: Vec<TaskIds> = Vec::new();
     for task in tasks {
         match all.last_mut() {
-            Some(last) if *last.subtopology_id == *task.subtopology => last.partitions.push(task.partition),
+            Some(last) if *last.subtopology_id == *task.subtopology => {
+                last.partitions.push(task.partition)
+            }
             _ => all.push(TaskIds {
                 subtopology_id: task.subtopology.to_string(),
                 partitions: vec![task.partition],
@@ -117,8 +125,8 @@ pub fn to_record(tasks: &Tasks) -> Vec<TaskIds> {
     all
 }
 
-/// Restores active tasks from a record. Records of older releases contain no epoch per task; the member epoch is used
-/// instead.
+/// Restores active tasks from a record. Records of older releases contain no epoch per task; the
+/// member epoch is used instead.
 pub fn active_from_record(all: Vec<AssignedTasks>, member_epoch: i32) -> BTreeMap<TaskId, i32> {
     let mut tasks = BTreeMap::new();
     for assigned in all {

@@ -23,8 +23,8 @@ impl Topology {
         }
     }
 
-    /// Returns all topics that tasks read from or store data in. Topics that the application only writes to are not
-    /// included.
+    /// Returns all topics that tasks read from or store data in. Topics that the application only
+    /// writes to are not included.
     pub fn required_topics(&self) -> impl Iterator<Item = &str> {
         self.subtopologies.values().flat_map(|subtopology| {
             let changelogs = subtopology.state_changelog_topics.iter();
@@ -62,8 +62,8 @@ pub fn input_topics(subtopology: &Subtopology) -> impl Iterator<Item = &str> {
 
 /// Checks the requirements for a valid topology that do not depend on the existing topics.
 pub fn check(value: &StreamsGroupTopologyValue) -> Result<(), HeartbeatError> {
-    // Reject a negative epoch: Kafka cannot load a `__consumer_offsets` partition that contains one, which makes all
-    // groups of the partition unavailable.
+    // Reject a negative epoch: Kafka cannot load a `__consumer_offsets` partition that contains
+    // one, which makes all groups of the partition unavailable.
     if value.epoch < 0 {
         let message = format!("Invalid topology epoch {}.", value.epoch);
         return Err(HeartbeatError::topology(message));
@@ -105,7 +105,10 @@ pub fn check(value: &StreamsGroupTopologyValue) -> Result<(), HeartbeatError> {
         }
         let mut repartitioned = subtopology.repartition_source_topics.iter();
         if let Some(topic) = repartitioned.find(|topic| topic.partitions < 0) {
-            let message = format!("{} cannot have {} partitions.", topic.name, topic.partitions);
+            let message = format!(
+                "{} cannot have {} partitions.",
+                topic.name, topic.partitions
+            );
             return Err(HeartbeatError::topology(message));
         }
     }

@@ -51,7 +51,8 @@ impl TransactionShard {
         Response::Listed(transactions)
     }
 
-    /// Writes a tombstone for each transactional id that has expired. Runs only while no other record is being written.
+    /// Writes a tombstone for each transactional id that has expired. Runs only while no other
+    /// record is being written.
     pub(super) fn expire_ids(&mut self, token: Token, now: Now) -> Outcome<Self> {
         let idle_since_ms = now.wall_ms - self.config.id_expiration_ms;
         let is_idle = |entry: &Entry| {
@@ -79,8 +80,9 @@ impl TransactionShard {
 impl ListTransactions {
     /// Returns the state filters that do not match any known state.
     pub fn unknown_states(&self) -> impl Iterator<Item = &str> {
-        let is_known =
-            |name: &str| STATES.iter().any(|state| state.name() == name) || PASSING_STATES.contains(&name);
+        let is_known = |name: &str| {
+            STATES.iter().any(|state| state.name() == name) || PASSING_STATES.contains(&name)
+        };
         self.states
             .iter()
             .map(String::as_str)
@@ -88,12 +90,14 @@ impl ListTransactions {
     }
 }
 
-/// Checks a transaction against the filters. As in Kafka, an id without a transaction counts as running since timestamp
-/// 0.
+/// Checks a transaction against the filters. As in Kafka, an id without a transaction counts as
+/// running since timestamp 0.
 fn passes(transaction: &Transaction, filters: &ListTransactions, now_ms: i64) -> bool {
     let state = transaction.state.name();
-    let by_id = filters.producer_ids.is_empty() || filters.producer_ids.contains(&transaction.producer_id);
+    let by_id =
+        filters.producer_ids.is_empty() || filters.producer_ids.contains(&transaction.producer_id);
     let by_state = filters.states.is_empty() || filters.states.contains(state);
-    let by_duration = filters.duration_ms < 0 || now_ms - transaction.start_ms > filters.duration_ms;
+    let by_duration =
+        filters.duration_ms < 0 || now_ms - transaction.start_ms > filters.duration_ms;
     by_id && by_state && by_duration
 }

@@ -16,7 +16,8 @@ pub enum Command {
     VerifyPartitions(AddPartitions),
     EndTransaction(EndTransaction),
     Describe(String),
-    /// Shared by all coordinator partitions instead of copied, because the filters may be as large as a request.
+    /// Shared by all coordinator partitions instead of copied, because the filters may be as large
+    /// as a request.
     List(Arc<ListTransactions>),
     /// Deletes transactional ids that have been idle for longer than the expiration time.
     ExpireIds,
@@ -68,7 +69,8 @@ pub struct EndTransaction {
 pub struct ListTransactions {
     pub states: BTreeSet<String>,
     pub producer_ids: BTreeSet<i64>,
-    /// Selects transactions that have been running for longer than this; a negative value selects all.
+    /// Selects transactions that have been running for longer than this; a negative value selects
+    /// all.
     pub duration_ms: i64,
 }
 
@@ -123,12 +125,13 @@ pub struct ListedTransaction {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Work {
     WriteMarkers(Markers),
-    /// Get a new producer id for this transactional id. Its transaction timed out, and the epochs of the current
-    /// producer id are exhausted.
+    /// Get a new producer id for this transactional id. Its transaction timed out, and the epochs
+    /// of the current producer id are exhausted.
     FetchProducerId(Arc<str>),
 }
 
-/// Transaction markers for the partitions that have not acknowledged the end of the transaction yet.
+/// Transaction markers for the partitions that have not acknowledged the end of the transaction
+/// yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Markers {
     pub transactional_id: Arc<str>,
@@ -138,7 +141,7 @@ pub struct Markers {
     pub coordinator_epoch: i32,
     pub transaction_version: i16,
     pub partitions: Arc<Partitions>,
-    /// Set if the producer may have begun later transactions that the coordinator has lost. A partition then needs no marker if the
-    /// last one of this producer has at least this timestamp.
+    /// Set if the producer may have begun later transactions that the coordinator has lost. A
+    /// partition then needs no marker if the last one of this producer has at least this timestamp.
     pub written_since_ms: Option<i64>,
 }

@@ -1,4 +1,5 @@
-//! End of a transaction: by its producer, by a new producer with the same transactional id, or by timeout.
+//! End of a transaction: by its producer, by a new producer with the same transactional id, or by
+//! timeout.
 
 use std::sync::Arc;
 
@@ -20,7 +21,8 @@ const ENDED: Response = Response::Ended {
 enum End {
     /// The transaction moves to this state, and the response follows.
     To(Transaction, Response),
-    /// Response to a retry of a completed request, or to an invalid request. The state does not change.
+    /// Response to a retry of a completed request, or to an invalid request. The state does not
+    /// change.
     Already(Response),
 }
 
@@ -52,19 +54,23 @@ impl TransactionShard {
         }
     }
 
-    /// Responds with INVALID_TXN_STATE. The error is fatal for the producer, so an outdated coordinator must not send
-    /// it: partition leaders may already have added partitions to the transaction through a newer coordinator. The
-    /// unchanged state is therefore written first. This write succeeds only on the current coordinator; on any other
-    /// broker it fails, and the client looks up the new coordinator.
+    /// Responds with INVALID_TXN_STATE. The error is fatal for the producer, so an outdated
+    /// coordinator must not send it: partition leaders may already have added partitions to the
+    /// transaction through a newer coordinator. The unchanged state is therefore written first.
+    /// This write succeeds only on the current coordinator; on any other broker it fails, and the
+    /// client looks up the new coordinator.
     fn reject_as_invalid(&self, request: &EndTransaction, token: Token) -> Outcome<Self> {
         let refused = Response::Failed(ErrorCode::InvalidTxnState);
-        let Some((id, entry)) = self.entries.get_key_value(request.transactional_id.as_str()) else {
+        let Some((id, entry)) = self
+            .entries
+            .get_key_value(request.transactional_id.as_str())
+        else {
             return Outcome::respond(token, refused);
         };
         let state = entry.current.state.name();
         warn!(transactional_id = %id, state, committed = request.committed, "rejected EndTxn: transaction state does not allow it");
-        // Without other replicas, this is the only coordinator and no write is needed. While a record is being written,
-        // writing the current state would revert it.
+        // Without other replicas, this is the only coordinator and no write is needed. While a
+        // record is being written, writing the current state would revert it.
         if !self.is_replicated || entry.is_writing {
             return Outcome::respond(token, refused);
         }
@@ -75,13 +81,23 @@ impl TransactionShard {
         }
     }
 
-    /// Returns the state with which the coordinator aborts an open transaction and fences its producer. Returns `None`
-    /// if this requires a new producer id and none was passed.
-    pub(super) fn abort(&self, id: &str, fresh_producer_id: Option<i64>, now: Now) -> Option<Transaction> {
+    /// Returns the state with which the coordinator aborts an open transaction and fences its
+    /// producer. Returns `None` if this requires a new producer id and none was passed.
+    pub(super) fn abort(
+        &self,
+        id: &str,
+        fresh_producer_id: Option<i64>,
+        now: Now,
+    ) -> Option<Transaction> {
         let current = &self.entries.get(id)?.current;
         if self.version >= EPOCH_BUMP_VERSION {
             let next_producer_id = next_producer_id(current, fresh_producer_id)?;
-            return Some(current.prepared_with_bump(false, next_producer_id, self.version, now.wall_ms));
+            return Some(current.prepared_with_bump(
+                false,
+                next_producer_id,
+                self.version,
+                now.wall_ms,
+            ));
         }
         let fenced = Transaction {
             producer_epoch: current.producer_epoch.saturating_add(1),
@@ -97,8 +113,9 @@ impl TransactionShard {
         fresh_producer_id: Option<i64>,
         now: Now,
     ) -> Outcome<Self> {
-        let has_timed_out =
-            |entry: &&Entry| !entry.has_pending_transition() && entry.current.has_timed_out(now.wall_ms);
+        let has_timed_out = |entry: &&Entry| {
+            !entry.has_pending_transition() && entry.current.has_timed_out(now.wall_ms)
+        };
         if self.entries.get(id).filter(has_timed_out).is_none() {
             self.watch_timeout(id, now);
             return Outcome::default();
@@ -116,8 +133,8 @@ impl TransactionShard {
     }
 }
 
-/// Handles EndTxn with `transaction.version` 0 and 1, where a retry cannot be distinguished from the request for the
-/// next transaction.
+/// Handles EndTxn with `transaction.version` 0 and 1, where a retry cannot be distinguished from
+/// the request for the next transaction.
 fn end_without_bump(entry: &Entry, request: &EndTransaction, now: Now) -> Result<End, ErrorCode> {
     let current = &entry.current;
     if current.producer_id != request.producer_id {
@@ -136,13 +153,13 @@ fn end_without_bump(entry: &Entry, request: &EndTransaction, now: Now) -> Result
     }
 }
 
-/// Handles EndTxn with `transaction.version` 2, where the epoch distinguishes retries, outdated requests, and the end
-/// of the next transaction. An abort is accepted even without partitions, because the producer does not know whether
-/// one was added.
+/// Handles EndTxn with `transaction.version` 2, where the epoch distinguishes retries, outdated
+/// requests, and the end of the next transaction. An abort is accepted even without partitions,
+/// because the producer does not know whether one was added.
 fn end_with_bump(entry: &Entry, request: &EndTransaction, now: Now) -> Result<End, ErrorCode> {
     let current = &entry.current;
-    // Check for a pending transition first, because the producer's new id may be in a record that is still being
-    // written.
+    // Check for a pending transition first, because the producer's new id may be in a record that
+    // is still being written.
     if entry.has_pending_transition() {
         return Err(ErrorCode::ConcurrentTransactions);
     }
@@ -167,13 +184,14 @@ fn end_with_bump(entry: &Entry, request: &EndTransaction, now: Now) -> Result<En
         return Ok(End::Already(Response::NeedsProducerId));
     };
     let version = request.client_version;
-    let next = current.prepared_with_bump(request.committed, next_producer_id, version, now.wall_ms);
+    let next =
+        current.prepared_with_bump(request.committed, next_producer_id, version, now.wall_ms);
     let response = completed_response(&next.completed(now.wall_ms));
     Ok(End::To(next, response))
 }
 
-/// Returns whether this is a retry of the request that ended the current transaction: its epoch is the previous one, or
-/// it was the last epoch of the previous producer id.
+/// Returns whether this is a retry of the request that ended the current transaction: its epoch is
+/// the previous one, or it was the last epoch of the previous producer id.
 fn is_retry(current: &Transaction, request: &EndTransaction) -> bool {
     let bumped = current.producer_id == request.producer_id
         && i32::from(current.producer_epoch) == i32::from(request.producer_epoch) + 1;
@@ -190,8 +208,8 @@ fn completed_response(transaction: &Transaction) -> Response {
     }
 }
 
-/// Returns the next producer id, or -1 if the current one has epochs left. Returns `None` if a new id is required and
-/// none was passed.
+/// Returns the next producer id, or -1 if the current one has epochs left. Returns `None` if a new
+/// id is required and none was passed.
 fn next_producer_id(current: &Transaction, fresh_producer_id: Option<i64>) -> Option<i64> {
     if current.is_epoch_exhausted() {
         fresh_producer_id

@@ -1,4 +1,5 @@
-//! InitProducerId: starts a producer session and fences earlier producers with the same transactional id.
+//! InitProducerId: starts a producer session and fences earlier producers with the same
+//! transactional id.
 
 use std::sync::Arc;
 
@@ -38,8 +39,8 @@ impl TransactionShard {
             return Outcome::respond(token, Response::Failed(ErrorCode::ProducerFenced));
         }
         if entry.current.state == State::Ongoing {
-            // Abort the open transaction first; the producer retries and then gets its epoch. The epoch of the abort is
-            // never returned to a producer.
+            // Abort the open transaction first; the producer retries and then gets its epoch. The
+            // epoch of the abort is never returned to a producer.
             let again = Response::Failed(ErrorCode::ConcurrentTransactions);
             return match self.abort(id, request.fresh_producer_id, now) {
                 Some(next) => self.write(id, next, Some((token, again))),
@@ -61,7 +62,8 @@ impl TransactionShard {
 }
 
 impl TransactionConfig {
-    /// Returns the transaction timeout of the producer, or an error if the requested one is not allowed.
+    /// Returns the transaction timeout of the producer, or an error if the requested one is not
+    /// allowed.
     pub fn timeout_ms(&self, request: &InitProducerId) -> Result<i32, ErrorCode> {
         if request.transactional_id.is_empty() {
             return Err(ErrorCode::InvalidRequest);
@@ -81,8 +83,9 @@ impl TransactionConfig {
     }
 }
 
-/// Returns whether a producer may continue with the id that it sent, because no other producer has started since. The
-/// previous producer id is also valid if its epochs were exhausted: the response with the new id may have been lost.
+/// Returns whether a producer may continue with the id that it sent, because no other producer has
+/// started since. The previous producer id is also valid if its epochs were exhausted: the response
+/// with the new id may have been lost.
 fn is_known_to(current: &Transaction, expected: Option<(i64, i16)>) -> bool {
     let Some((producer_id, epoch)) = expected else {
         return true;
@@ -111,7 +114,8 @@ fn next_session(
         return Ok(current.initialized(epoch + 1, last_epoch, timeout_ms, now_ms));
     }
     if !current.is_epoch_exhausted() && expected_epoch == Some(current.last_producer_epoch) {
-        // The response to the previous request was lost and the producer retries, so send the same response again.
+        // The response to the previous request was lost and the producer retries, so send the same
+        // response again.
         return Ok(current.initialized(epoch, current.last_producer_epoch, timeout_ms, now_ms));
     }
     Err(Response::Failed(ErrorCode::ProducerFenced))

@@ -1,5 +1,5 @@
-//! Transaction markers: a prepared transaction is complete when all of its partitions have received the marker. Failed
-//! writes are retried.
+//! Transaction markers: a prepared transaction is complete when all of its partitions have received
+//! the marker. Failed writes are retried.
 
 use std::sync::Arc;
 
@@ -25,8 +25,8 @@ enum MarkerResult {
 const RETRIES_PER_LINE: u32 = 600;
 
 impl TransactionShard {
-    /// Continues a prepared transaction: sends markers to the remaining partitions, or writes the Complete state if
-    /// there are none.
+    /// Continues a prepared transaction: sends markers to the remaining partitions, or writes the
+    /// Complete state if there are none.
     pub(super) fn complete(&mut self, id: &Arc<str>, now: Now) -> Outcome<Self> {
         let prepared = self
             .entries
@@ -56,16 +56,20 @@ impl TransactionShard {
 
     /// Returns [`Markers::written_since_ms`].
     ///
-    /// A power failure can cut the only replica of this log back to an earlier commit. Without an epoch bump, the marker of that
-    /// commit would also commit the open transaction of the producer (decision 4).
+    /// A power failure can cut the only replica of this log back to an earlier commit. Without an
+    /// epoch bump, the marker of that commit would also commit the open transaction of the producer
+    /// (decision 4).
     fn written_since_ms(&self, entry: &Entry) -> Option<i64> {
         let current = &entry.current;
         let may_be_outdated = entry.is_loaded && !self.is_replicated;
         let commits_any_transaction =
             current.state == State::PrepareCommit && current.client_version < EPOCH_BUMP_VERSION;
 
-        // The marker of the previous transaction can have the same timestamp as the start of this one.
-        let since_ms = current.last_update_ms.max(current.start_ms.saturating_add(1));
+        // The marker of the previous transaction can have the same timestamp as the start of this
+        // one.
+        let since_ms = current
+            .last_update_ms
+            .max(current.start_ms.saturating_add(1));
         (may_be_outdated && commits_any_transaction).then_some(since_ms)
     }
 
@@ -76,7 +80,8 @@ impl TransactionShard {
         };
         let current = &mut entry.current;
         let is_meant = current.state.is_prepared()
-            && (current.producer_id, current.producer_epoch) == (written.producer_id, written.producer_epoch);
+            && (current.producer_id, current.producer_epoch)
+                == (written.producer_id, written.producer_epoch);
         if !is_meant || entry.is_writing {
             return Outcome::default();
         }
@@ -85,7 +90,8 @@ impl TransactionShard {
             .results
             .iter()
             .filter(|(_, _, error)| *error != ErrorCode::None);
-        // Log one line per transaction, regardless of the number of partitions, and about one per minute during retries.
+        // Log one line per transaction, regardless of the number of partitions, and about one per
+        // minute during retries.
         if entry.retries.is_multiple_of(RETRIES_PER_LINE)
             && let Some((topic, partition, error)) = failed.next()
         {
@@ -94,7 +100,9 @@ impl TransactionShard {
         }
         for (topic, partition, error) in &written.results {
             match marker_result(*error) {
-                MarkerResult::Done => remove(Arc::make_mut(&mut current.partitions), topic, *partition),
+                MarkerResult::Done => {
+                    remove(Arc::make_mut(&mut current.partitions), topic, *partition)
+                }
                 MarkerResult::Again => {}
                 MarkerResult::Superseded => is_superseded = true,
             }
@@ -118,8 +126,9 @@ fn marker_result(error: ErrorCode) -> MarkerResult {
         // The partition does not support transactions, so it cannot contain data of this one.
         | ErrorCode::UnsupportedForMessageFormat
         | ErrorCode::UnsupportedVersion
-        // The partition contains a newer producer epoch, which is only possible after the end of this transaction.
-        // Kafka stops here, and the transactional id remains unusable until its coordinator moves (KAFKA-19999).
+        // The partition contains a newer producer epoch, which is only possible after the end of
+        // this transaction. Kafka stops here, and the transactional id remains unusable until its
+        // coordinator moves (KAFKA-19999).
         | ErrorCode::InvalidProducerEpoch => MarkerResult::Done,
         ErrorCode::TransactionCoordinatorFenced => MarkerResult::Superseded,
         _ => MarkerResult::Again,

@@ -1,5 +1,5 @@
-//! Partitions of a transaction: adding the first one starts the transaction. Partition leaders verify them before they
-//! append.
+//! Partitions of a transaction: adding the first one starts the transaction. Partition leaders
+//! verify them before they append.
 
 use std::sync::Arc;
 
@@ -11,14 +11,21 @@ use super::state::State;
 use crate::machine::{Now, Outcome, Token};
 
 impl TransactionShard {
-    /// Adds partitions to a transaction. The previous transaction is often still being completed, which takes a short
-    /// time. Kafka rejects such requests, and the client retries. Here, the requests wait, for as long as Kafka's
-    /// partition leaders would retry.
-    pub(super) fn add_partitions(&mut self, request: AddPartitions, token: Token, now: Now) -> Outcome<Self> {
+    /// Adds partitions to a transaction. The previous transaction is often still being completed,
+    /// which takes a short time. Kafka rejects such requests, and the client retries. Here, the
+    /// requests wait, for as long as Kafka's partition leaders would retry.
+    pub(super) fn add_partitions(
+        &mut self,
+        request: AddPartitions,
+        token: Token,
+        now: Now,
+    ) -> Outcome<Self> {
         if let Err(error) = self.entry_of(&request) {
             return Outcome::respond(token, Response::Failed(error));
         }
-        let existing = self.entries.get_key_value(request.transactional_id.as_str());
+        let existing = self
+            .entries
+            .get_key_value(request.transactional_id.as_str());
         let Some(id) = existing.map(|(id, _)| id.clone()) else {
             return Outcome::default();
         };
@@ -35,8 +42,8 @@ impl TransactionShard {
         self.add_now(&request, token, now)
     }
 
-    /// Processes the requests that wait for a transactional id after its transition has completed, until one of them
-    /// starts the next transition.
+    /// Processes the requests that wait for a transactional id after its transition has completed,
+    /// until one of them starts the next transition.
     pub(super) fn admit_waiting(&mut self, id: &Arc<str>, now: Now) -> Outcome<Self> {
         let mut responses = Vec::new();
         while let Some(entry) = self.entries.get_mut(id)
@@ -49,7 +56,10 @@ impl TransactionShard {
             let mut outcome = self.add_now(&request, token, now);
             responses.append(&mut outcome.responses);
             if !outcome.records.is_empty() {
-                return Outcome { responses, ..outcome };
+                return Outcome {
+                    responses,
+                    ..outcome
+                };
             }
         }
         Outcome {
@@ -86,14 +96,19 @@ impl TransactionShard {
         if entry.current.state == State::Ongoing && entry.current.contains(&request.partitions) {
             return Outcome::respond(token, Response::Done);
         }
-        let next = entry
-            .current
-            .with_partitions(&request.partitions, request.client_version, now.wall_ms);
-        self.write(&request.transactional_id, next, Some((token, Response::Done)))
+        let next =
+            entry
+                .current
+                .with_partitions(&request.partitions, request.client_version, now.wall_ms);
+        self.write(
+            &request.transactional_id,
+            next,
+            Some((token, Response::Done)),
+        )
     }
 
-    /// Verifies partitions against the committed state. This does not wait for records that are being written, because
-    /// the partition leader verifies again when it appends.
+    /// Verifies partitions against the committed state. This does not wait for records that are
+    /// being written, because the partition leader verifies again when it appends.
     pub(super) fn verify_partitions(&self, request: &AddPartitions) -> Response {
         let entry = match self.entry_of(request) {
             Ok(entry) => entry,

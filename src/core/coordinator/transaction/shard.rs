@@ -29,7 +29,8 @@ pub struct TransactionConfig {
     pub two_phase_commit: bool,
     /// Maximum delay before rejected markers and failed writes are retried.
     pub retry_backoff_ms: i64,
-    /// Time that a new transaction waits for the end of the previous one: `add.partitions.to.txn.retry.backoff.max.ms`.
+    /// Time that a new transaction waits for the end of the previous one:
+    /// `add.partitions.to.txn.retry.backoff.max.ms`.
     pub concurrent_transactions_wait_ms: i64,
 }
 
@@ -65,7 +66,8 @@ pub struct Transition {
 #[derive(Debug)]
 pub(super) struct Entry {
     pub current: Transaction,
-    /// The record of the next state is being written. No other transition can start until this completes.
+    /// The record of the next state is being written. No other transition can start until this
+    /// completes.
     pub is_writing: bool,
     /// `current` was read from the log when the shard was loaded.
     pub is_loaded: bool,
@@ -86,8 +88,8 @@ impl Entry {
         }
     }
 
-    /// Returns whether a transition is in progress. Other requests for the transactional id are then rejected, and the
-    /// clients retry.
+    /// Returns whether a transition is in progress. Other requests for the transactional id are
+    /// then rejected, and the clients retry.
     pub fn has_pending_transition(&self) -> bool {
         self.is_writing || self.current.state.is_prepared()
     }
@@ -96,11 +98,13 @@ impl Entry {
 #[derive(Debug)]
 pub struct TransactionShard {
     pub(super) config: Arc<TransactionConfig>,
-    /// Leader epoch of the coordinator partition. Partitions reject markers of an older coordinator.
+    /// Leader epoch of the coordinator partition. Partitions reject markers of an older
+    /// coordinator.
     pub(super) coordinator_epoch: i32,
     /// Finalized level of `transaction.version`.
     pub(super) version: i16,
-    /// Other brokers have replicas of this partition, so one of them may already be the coordinator.
+    /// Other brokers have replicas of this partition, so one of them may already be the
+    /// coordinator.
     pub(super) is_replicated: bool,
     pub(super) entries: HashMap<Arc<str>, Entry>,
     /// Timeouts of open transactions, in wall clock time as in the records.
@@ -113,7 +117,8 @@ pub struct TransactionShard {
     retries: Timers<Arc<str>, ()>,
     /// Time limits of the requests that wait for a transactional id, by uptime.
     pub(super) request_timeouts: Timers<Arc<str>, ()>,
-    /// Work that has not been sent to the worker yet. `worker` is the worker's pending request for work.
+    /// Work that has not been sent to the worker yet. `worker` is the worker's pending request for
+    /// work.
     work: Vec<Work>,
     worker: Option<Token>,
 }
@@ -184,7 +189,11 @@ impl TransactionShard {
         }
     }
 
-    pub(super) fn record(&self, transactional_id: Arc<str>, transaction: Transaction) -> StateRecord {
+    pub(super) fn record(
+        &self,
+        transactional_id: Arc<str>,
+        transaction: Transaction,
+    ) -> StateRecord {
         StateRecord {
             transactional_id,
             transaction: Some(transaction),
@@ -200,8 +209,8 @@ impl TransactionShard {
         self.work.push(work);
     }
 
-    /// Schedules the next attempt to complete a prepared transaction. After a change of a partition leader, the first
-    /// retries usually succeed.
+    /// Schedules the next attempt to complete a prepared transaction. After a change of a partition
+    /// leader, the first retries usually succeed.
     pub(super) fn retry_later(&mut self, id: Arc<str>, now: Now) {
         let Some(entry) = self.entries.get_mut(&id) else {
             return;
@@ -225,8 +234,8 @@ impl TransactionShard {
         }
     }
 
-    /// Checks for timed-out transactions at the configured interval, and aborts one transaction per call. A failed
-    /// abort is retried at the next check.
+    /// Checks for timed-out transactions at the configured interval, and aborts one transaction per
+    /// call. A failed abort is retried at the next check.
     fn expire_transaction(&mut self, now: Now) -> Option<Outcome<Self>> {
         if self
             .next_abort_check_ms
@@ -235,8 +244,10 @@ impl TransactionShard {
             while let Some((id, ())) = self.timeouts.pop_due(now.wall_ms - 1) {
                 self.overdue.push(id);
             }
-            let is_watching = !self.overdue.is_empty() || self.timeouts.next_deadline_ms().is_some();
-            self.next_abort_check_ms = is_watching.then_some(now.uptime_ms + self.config.abort_interval_ms);
+            let is_watching =
+                !self.overdue.is_empty() || self.timeouts.next_deadline_ms().is_some();
+            self.next_abort_check_ms =
+                is_watching.then_some(now.uptime_ms + self.config.abort_interval_ms);
         }
         let id = self.overdue.pop()?;
         Some(self.abort_timed_out(&id, None, now))
@@ -262,8 +273,8 @@ impl TransactionShard {
             entry.is_loaded = false;
             entry.retries = 0;
         } else if entry.current.producer_epoch < 0 {
-            // The first record of the transactional id could not be written, so no producer uses the id and it can be
-            // removed.
+            // The first record of the transactional id could not be written, so no producer uses
+            // the id and it can be removed.
             let rejections = self.reject_waiting(&id);
             self.entries.remove(&id);
             return rejections;
@@ -296,7 +307,9 @@ impl TransactionShard {
         match command {
             Command::InitProducerId(request) => self.init_producer_id(&request, token, now),
             Command::AddPartitions(request) => self.add_partitions(request, token, now),
-            Command::VerifyPartitions(request) => Outcome::respond(token, self.verify_partitions(&request)),
+            Command::VerifyPartitions(request) => {
+                Outcome::respond(token, self.verify_partitions(&request))
+            }
             Command::EndTransaction(request) => self.end_transaction_of(&request, token, now),
             Command::Describe(id) => Outcome::respond(token, self.describe(id)),
             Command::List(filters) => Outcome::respond(token, self.list(&filters, now)),
@@ -335,7 +348,8 @@ impl Machine for TransactionShard {
     type Record = StateRecord;
     type Resume = Transition;
 
-    /// Values of newer releases are skipped, as in Kafka. A later record of the same id contains the complete state.
+    /// Values of newer releases are skipped, as in Kafka. A later record of the same id contains
+    /// the complete state.
     fn decode(key: &[u8], value: Option<&[u8]>) -> Result<StateRecord, RecordError> {
         let record = TransactionRecord::decode(key, value).map_err(|error| match error {
             RecordError::Malformed(SchemaError::UnsupportedVersion { version, .. }) => {
@@ -448,8 +462,8 @@ impl Machine for TransactionShard {
         ids.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         for (id, state) in ids {
             if state.is_prepared() {
-                // Each transaction needs its own record, and the write may fail. Prepared transactions are therefore
-                // scheduled as retries.
+                // Each transaction needs its own record, and the write may fail. Prepared
+                // transactions are therefore scheduled as retries.
                 self.retries.schedule(id, now.uptime_ms, ());
             } else {
                 self.watch_timeout(&id, now);
@@ -466,6 +480,9 @@ impl Machine for TransactionShard {
             .flat_map(|entry| entry.waiting.drain(..));
         let waiting = waiting.map(|(token, _)| token);
         let tokens: Vec<Token> = waiting.chain(self.worker.take()).collect();
-        tokens.into_iter().map(|token| (token, failed.clone())).collect()
+        tokens
+            .into_iter()
+            .map(|token| (token, failed.clone()))
+            .collect()
     }
 }

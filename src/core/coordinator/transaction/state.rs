@@ -13,10 +13,12 @@ pub const NO_PRODUCER_EPOCH: i16 = -1;
 /// Highest epoch for clients. The coordinator needs one more to fence the producer.
 const CLIENT_EPOCH_MAX: i16 = i16::MAX - 1;
 
-/// Since this `transaction.version`, the producer epoch is incremented at the end of each transaction (KIP-890).
+/// Since this `transaction.version`, the producer epoch is incremented at the end of each
+/// transaction (KIP-890).
 pub const EPOCH_BUMP_VERSION: i16 = 2;
 
-/// States that are valid filters of ListTransactions but never match, because Kafka only uses them temporarily.
+/// States that are valid filters of ListTransactions but never match, because Kafka only uses them
+/// temporarily.
 pub(super) const PASSING_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 /// Partitions of a transaction, by topic.
@@ -26,9 +28,11 @@ pub type Partitions = BTreeMap<Arc<str>, BTreeSet<i32>>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transaction {
     pub producer_id: i64,
-    /// Producer id before the last transition. Identifies retries by a producer whose epochs were exhausted.
+    /// Producer id before the last transition. Identifies retries by a producer whose epochs were
+    /// exhausted.
     pub previous_producer_id: i64,
-    /// Producer id to use after this transaction, because the epochs of the current one are exhausted.
+    /// Producer id to use after this transaction, because the epochs of the current one are
+    /// exhausted.
     pub next_producer_id: i64,
     pub producer_epoch: i16,
     /// Epoch before the last increment that the producer requested; not persisted.
@@ -64,9 +68,11 @@ impl Transaction {
         is_exhausted(self.producer_epoch)
     }
 
-    /// Returns whether the transaction has timed out. Two-phase commit transactions have no timeout.
+    /// Returns whether the transaction has timed out. Two-phase commit transactions have no
+    /// timeout.
     pub fn has_timed_out(&self, now_ms: i64) -> bool {
-        self.deadline_ms().is_some_and(|deadline_ms| deadline_ms < now_ms)
+        self.deadline_ms()
+            .is_some_and(|deadline_ms| deadline_ms < now_ms)
     }
 
     /// Returns the time at which the transaction times out.
@@ -88,8 +94,8 @@ impl Transaction {
         }
     }
 
-    /// Returns the state for a new producer session with a new producer id, because the epochs of the old one are
-    /// exhausted.
+    /// Returns the state for a new producer session with a new producer id, because the epochs of
+    /// the old one are exhausted.
     pub fn rotated(&self, producer_id: i64, last_epoch: i16, timeout_ms: i32, now_ms: i64) -> Self {
         Self {
             producer_id,
@@ -103,7 +109,8 @@ impl Transaction {
         for (topic, indexes) in added {
             all.entry(topic.clone()).or_default().extend(indexes);
         }
-        // No marker would ever remove a topic without partitions, so the transaction could not complete.
+        // No marker would ever remove a topic without partitions, so the transaction could not
+        // complete.
         all.retain(|_, indexes| !indexes.is_empty());
         Self {
             partitions,
@@ -117,8 +124,8 @@ impl Transaction {
         }
     }
 
-    /// Returns the prepared state with `transaction.version` 0 and 1: the epoch is unchanged, unless the coordinator
-    /// has fenced the producer.
+    /// Returns the prepared state with `transaction.version` 0 and 1: the epoch is unchanged,
+    /// unless the coordinator has fenced the producer.
     pub fn prepared(&self, committed: bool, now_ms: i64) -> Self {
         Self {
             last_update_ms: now_ms,
@@ -128,7 +135,8 @@ impl Transaction {
         }
     }
 
-    /// Returns the prepared state with the next epoch (KIP-890). If no partition was added, the start time is set now.
+    /// Returns the prepared state with the next epoch (KIP-890). If no partition was added, the
+    /// start time is set now.
     pub fn prepared_with_bump(
         &self,
         committed: bool,
@@ -152,7 +160,8 @@ impl Transaction {
 
     /// Returns the completed state, after all partitions have received the marker.
     pub fn completed(&self, now_ms: i64) -> Self {
-        let takes_over = self.client_version >= EPOCH_BUMP_VERSION && self.next_producer_id != NO_PRODUCER_ID;
+        let takes_over =
+            self.client_version >= EPOCH_BUMP_VERSION && self.next_producer_id != NO_PRODUCER_ID;
         let (producer_id, producer_epoch) = if takes_over {
             (self.next_producer_id, 0)
         } else {
@@ -180,7 +189,8 @@ impl Transaction {
         })
     }
 
-    /// Returns whether the transition to `next` is valid. A transaction completes only after all its markers are written.
+    /// Returns whether the transition to `next` is valid. A transaction completes only after all
+    /// its markers are written.
     pub(super) fn may_change_to(&self, next: State) -> bool {
         match self.state {
             State::PrepareCommit => next == State::CompleteCommit && self.partitions.is_empty(),

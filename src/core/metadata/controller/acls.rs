@@ -14,11 +14,13 @@ use crate::records::{Record, RemoveAccessControlEntryRecord};
 
 /// Maximum number of records per request, as in Kafka.
 const RECORDS_MAX: usize = 10_000;
-/// Maximum number of ACLs in a DeleteAcls response, which lists an ACL for each filter that matches it.
+/// Maximum number of ACLs in a DeleteAcls response, which lists an ACL for each filter that matches
+/// it.
 const MATCHES_MAX: usize = 100_000;
 /// An ACL with long names counts as one more match for each multiple of this size.
 const MATCH_BYTES: usize = 512;
-/// Maximum number of comparisons between filters and ACLs per request. They take about 250 ms of the controller thread.
+/// Maximum number of comparisons between filters and ACLs per request. They take about 250 ms of
+/// the controller thread.
 const COMPARISONS_MAX: usize = 20_000_000;
 
 const CLUSTER_TYPE: i8 = 4;
@@ -34,11 +36,18 @@ type FilterResult = Result<Vec<Arc<Acl>>, Problem>;
 
 impl Controller {
     /// Creating an ACL that already exists succeeds without a new record.
-    pub fn create_acls(&mut self, image: &Image, acls: &[Acl]) -> Outcome<Vec<Result<(), Problem>>> {
+    pub fn create_acls(
+        &mut self,
+        image: &Image,
+        acls: &[Acl],
+    ) -> Outcome<Vec<Result<(), Problem>>> {
         let version = image.features.metadata_version();
         let validate = |acl: &Acl| check(acl).and_then(|()| check_host(&acl.host, version));
         let response: Vec<Result<(), Problem>> = acls.iter().map(validate).collect();
-        let valid = acls.iter().zip(&response).filter(|(_, checked)| checked.is_ok());
+        let valid = acls
+            .iter()
+            .zip(&response)
+            .filter(|(_, checked)| checked.is_ok());
         let mut missing: HashSet<&Acl> = valid.map(|(acl, _)| acl).collect();
         for acl in image.acls.values() {
             missing.remove(&**acl);
@@ -57,7 +66,8 @@ impl Controller {
         }
     }
 
-    /// Deletes the ACLs that match any of the filters. The response lists the matches of each filter.
+    /// Deletes the ACLs that match any of the filters. The response lists the matches of each
+    /// filter.
     pub fn delete_acls(&self, image: &Image, filters: &[AclFilter]) -> Outcome<Vec<FilterResult>> {
         delete_matching(&image.acls, filters).unwrap_or_else(|message| {
             let refused = Err(Problem::new(ErrorCode::PolicyViolation, message));
@@ -66,9 +76,13 @@ impl Controller {
     }
 }
 
-/// Reads each ACL once, and compares it with the filters that can match its resource name and its principal. The ACLs are scattered in
-/// memory, so a pass for each filter would miss the cache in each comparison. The error names the exceeded limit.
-fn delete_matching(acls: &Acls, filters: &[AclFilter]) -> Result<Outcome<Vec<FilterResult>>, String> {
+/// Reads each ACL once, and compares it with the filters that can match its resource name and its
+/// principal. The ACLs are scattered in memory, so a pass for each filter would miss the cache in
+/// each comparison. The error names the exceeded limit.
+fn delete_matching(
+    acls: &Acls,
+    filters: &[AclFilter],
+) -> Result<Outcome<Vec<FilterResult>>, String> {
     let mut response = Vec::from_iter(
         filters
             .iter()
@@ -88,13 +102,19 @@ fn delete_matching(acls: &Acls, filters: &[AclFilter]) -> Result<Outcome<Vec<Fil
     for (&id, acl) in acls {
         let (name, principal) = (Some(&*acl.resource_name), Some(&*acl.principal));
         let earlier_matches = matches;
-        for key in [(name, principal), (name, None), (None, principal), (None, None)] {
+        for key in [
+            (name, principal),
+            (name, None),
+            (None, principal),
+            (None, None),
+        ] {
             for (filter, deleted) in by_name_and_principal.get_mut(&key).into_iter().flatten() {
                 comparisons += 1;
                 if filter.matches(acl) {
                     deleted.push(Arc::clone(acl));
-                    matches +=
-                        1 + (acl.resource_name.len() + acl.principal.len() + acl.host.len()) / MATCH_BYTES;
+                    matches += 1
+                        + (acl.resource_name.len() + acl.principal.len() + acl.host.len())
+                            / MATCH_BYTES;
                 }
             }
         }
@@ -109,7 +129,9 @@ fn delete_matching(acls: &Acls, filters: &[AclFilter]) -> Result<Outcome<Vec<Fil
             ));
         }
         if records.len() > RECORDS_MAX {
-            return Err(format!("One request can delete at most {RECORDS_MAX} ACLs."));
+            return Err(format!(
+                "One request can delete at most {RECORDS_MAX} ACLs."
+            ));
         }
         if matches > MATCHES_MAX {
             return Err(format!(
@@ -148,7 +170,8 @@ fn check(acl: &Acl) -> Result<(), Problem> {
     Ok(())
 }
 
-/// A host with a slash is an address range (KIP-1276). Any other text is accepted, even if it is not an address.
+/// A host with a slash is an address range (KIP-1276). Any other text is accepted, even if it is
+/// not an address.
 fn check_host(host: &str, version: MetadataVersion) -> Result<(), Problem> {
     if host.is_empty() {
         return Err(invalid("Host pattern cannot be null or empty".to_owned()));
@@ -169,12 +192,16 @@ fn check_host(host: &str, version: MetadataVersion) -> Result<(), Problem> {
 fn check_filter(filter: &AclFilter) -> Result<(), Problem> {
     // The codes of each kind start with ANY; pattern types also have MATCH.
     let is_known = |code: i8, codes: RangeInclusive<i8>| (1..=*codes.end()).contains(&code);
-    if !is_known(filter.resource_type, RESOURCE_TYPES) || !is_known(filter.pattern_type, PATTERN_TYPES) {
+    if !is_known(filter.resource_type, RESOURCE_TYPES)
+        || !is_known(filter.pattern_type, PATTERN_TYPES)
+    {
         return Err(invalid(
             "Unknown resource type or pattern type in the filter.".to_owned(),
         ));
     }
-    if !is_known(filter.operation, OPERATIONS) || !is_known(filter.permission_type, PERMISSION_TYPES) {
+    if !is_known(filter.operation, OPERATIONS)
+        || !is_known(filter.permission_type, PERMISSION_TYPES)
+    {
         return Err(invalid(
             "Unknown operation or permission type in the filter.".to_owned(),
         ));
@@ -220,7 +247,13 @@ mod tests {
     #[test]
     fn acls_are_created_once_and_deleted_by_filters() {
         let mut harness = TestController::started();
-        let requested = [acl("t", 3), acl("t", 4), acl("t", 3), acl("", 3), acl("u", 3)];
+        let requested = [
+            acl("t", 3),
+            acl("t", 4),
+            acl("t", 3),
+            acl("", 3),
+            acl("u", 3),
+        ];
         let created = harness.controller.create_acls(&harness.image(), &requested);
         assert_eq!(created.records.len(), 3);
         let codes = created
@@ -253,13 +286,18 @@ mod tests {
     #[test]
     fn many_filters_cost_no_more_than_the_acls_that_they_name() {
         let mut harness = TestController::started();
-        let requested: Vec<Acl> = (0..5000).map(|number| acl(&format!("t{number}"), 3)).collect();
+        let requested: Vec<Acl> = (0..5000)
+            .map(|number| acl(&format!("t{number}"), 3))
+            .collect();
         let created = harness.controller.create_acls(&harness.image(), &requested);
         harness.done(created);
         let image = harness.image();
         let delete = |filters: Vec<AclFilter>| {
             let deleted = harness.controller.delete_acls(&image, &filters);
-            let refused = deleted.response.iter().filter_map(|result| result.as_ref().err());
+            let refused = deleted
+                .response
+                .iter()
+                .filter_map(|result| result.as_ref().err());
             let codes: BTreeSet<_> = refused.map(|problem| problem.code.name()).collect();
             (deleted.records.len(), codes.into_iter().collect::<Vec<_>>())
         };
@@ -325,7 +363,9 @@ mod tests {
         });
         let create = |level| {
             let image = image_of(&[], &[("metadata.version", level)]);
-            let outcome = TestController::started().controller.create_acls(&image, &acls);
+            let outcome = TestController::started()
+                .controller
+                .create_acls(&image, &acls);
             let results = outcome.response.into_iter();
             let codes: Vec<_> = results
                 .map(|result| result.err().map(|problem| problem.code))

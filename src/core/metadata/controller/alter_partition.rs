@@ -1,4 +1,5 @@
-//! AlterPartition: the leader proposes a new ISR. This is the only way an ISR grows, and the usual way it shrinks.
+//! AlterPartition: the leader proposes a new ISR. This is the only way an ISR grows, and the usual
+//! way it shrinks.
 
 use ottla_base::{ErrorCode, Uuid};
 
@@ -67,7 +68,8 @@ impl Controller {
             .ok_or(ErrorCode::UnknownTopicOrPartition)?;
         check_epochs(partition, broker_id, request)?;
         check_isr(image, partition, request)?;
-        // Do not add a suspected broker to the ISR. The leader may have received its last fetch just before it exited.
+        // Do not add a suspected broker to the ISR. The leader may have received its last fetch
+        // just before it exited.
         let mut members = request.isr.iter().map(|member| member.broker_id);
         if members.any(|id| self.is_suspected(id) && !partition.isr.contains(&id)) {
             return Err(ErrorCode::IneligibleReplica);
@@ -82,8 +84,8 @@ impl Controller {
         let mut after = partition.as_ref().clone();
         after.change(&record);
         draft.push(record).map_err(|problem| problem.code)?;
-        // The change may complete a reassignment that moves the leadership to another broker. The record is still
-        // written, but the old leader gets an error.
+        // The change may complete a reassignment that moves the leadership to another broker. The
+        // record is still written, but the old leader gets an error.
         if after.leader != broker_id {
             return Err(ErrorCode::NewLeaderElected);
         }
@@ -92,9 +94,13 @@ impl Controller {
 }
 
 /// A higher epoch than this controller's means that another controller has become active.
-fn check_epochs(partition: &Partition, broker_id: i32, request: &AlterPartition) -> Result<(), ErrorCode> {
-    let is_ahead =
-        request.leader_epoch > partition.leader_epoch || request.partition_epoch > partition.partition_epoch;
+fn check_epochs(
+    partition: &Partition,
+    broker_id: i32,
+    request: &AlterPartition,
+) -> Result<(), ErrorCode> {
+    let is_ahead = request.leader_epoch > partition.leader_epoch
+        || request.partition_epoch > partition.partition_epoch;
     let checks = [
         (is_ahead, ErrorCode::NotController),
         (
@@ -113,7 +119,11 @@ fn check_epochs(partition: &Partition, broker_id: i32, request: &AlterPartition)
     }
 }
 
-fn check_isr(image: &Image, partition: &Partition, request: &AlterPartition) -> Result<(), ErrorCode> {
+fn check_isr(
+    image: &Image,
+    partition: &Partition,
+    request: &AlterPartition,
+) -> Result<(), ErrorCode> {
     let mut ids: Vec<i32> = request.isr.iter().map(|member| member.broker_id).collect();
     ids.sort_unstable();
     let has_twice = ids.windows(2).any(|pair| pair.first() == pair.last());

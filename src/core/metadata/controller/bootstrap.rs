@@ -10,8 +10,9 @@ use crate::records::{
 };
 
 impl Controller {
-    /// Returns the first records of a cluster, from `bootstrap.checkpoint`. They form a metadata transaction, so that a
-    /// controller that fails midway does not leave a partly initialized cluster.
+    /// Returns the first records of a cluster, from `bootstrap.checkpoint`. They form a metadata
+    /// transaction, so that a controller that fails midway does not leave a partly initialized
+    /// cluster.
     pub fn bootstrap(&self, image: &Image, bootstrap: Vec<Record>) -> Result<Outcome<()>, Problem> {
         let mut draft = Draft::new(image);
         draft.extend(bootstrap)?;
@@ -32,9 +33,16 @@ impl Controller {
     }
 
     /// Registers this controller, unless the log already contains the same registration.
-    pub fn register_controller(&self, image: &Image, registration: RegisterControllerRecord) -> Outcome<()> {
+    pub fn register_controller(
+        &self,
+        image: &Image,
+        registration: RegisterControllerRecord,
+    ) -> Outcome<()> {
         if image.has_registration(&registration)
-            || !image.features.metadata_version().has_controller_registration()
+            || !image
+                .features
+                .metadata_version()
+                .has_controller_registration()
         {
             return Outcome::nothing(());
         }
@@ -44,14 +52,22 @@ impl Controller {
         }
     }
 
-    /// Removes the registration of another controller (KIP-1312). The voter set is not affected, and a controller that is
-    /// still running registers again.
-    pub fn unregister_controller(&self, image: &Image, controller_id: i32) -> Result<Outcome<()>, Problem> {
+    /// Removes the registration of another controller (KIP-1312). The voter set is not affected,
+    /// and a controller that is still running registers again.
+    pub fn unregister_controller(
+        &self,
+        image: &Image,
+        controller_id: i32,
+    ) -> Result<Outcome<()>, Problem> {
         if controller_id == self.config.node_id {
             let message = "Controller cannot unregister itself while it is active.";
             return Err(Problem::new(ErrorCode::InvalidRequest, message));
         }
-        if !image.features.metadata_version().has_controller_unregistration() {
+        if !image
+            .features
+            .metadata_version()
+            .has_controller_unregistration()
+        {
             let message = "Unregistering a controller requires metadata.version 4.4-IV2.";
             return Err(Problem::new(ErrorCode::UnsupportedVersion, message));
         }
@@ -76,7 +92,9 @@ mod tests {
     fn only_other_registered_controllers_can_be_unregistered() {
         let mut harness = TestController::started();
         let unregister = |harness: &TestController, id| {
-            let outcome = harness.controller.unregister_controller(&harness.image(), id);
+            let outcome = harness
+                .controller
+                .unregister_controller(&harness.image(), id);
             outcome
                 .map(|outcome| outcome.records)
                 .map_err(|problem| problem.code)
@@ -90,8 +108,14 @@ mod tests {
         harness.write(vec![registration(8), registration(9)]);
         assert_eq!(unregister(&harness, 9), Err(ErrorCode::InvalidRequest));
         harness.write(unregister(&harness, 8).unwrap());
-        assert_eq!(Vec::from_iter(harness.image().controllers.keys().copied()), [9]);
-        assert_eq!(unregister(&harness, 8), Err(ErrorCode::ControllerIdNotRegistered));
+        assert_eq!(
+            Vec::from_iter(harness.image().controllers.keys().copied()),
+            [9]
+        );
+        assert_eq!(
+            unregister(&harness, 8),
+            Err(ErrorCode::ControllerIdNotRegistered)
+        );
         let older = FeatureLevelRecord {
             name: "metadata.version".into(),
             feature_level: 32,

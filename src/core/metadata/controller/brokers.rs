@@ -9,8 +9,8 @@ use super::{Controller, Draft, Outcome, Problem, ReplicaReport};
 use crate::image::{Broker, Image, Partition, Topic};
 use crate::records::{BrokerRegistrationChangeRecord, Record};
 
-/// Time that a broker needs to reach a new controller besides the request timeout: the wait of a fetch (500 ms), a request to another
-/// voter, and new connections.
+/// Time that a broker needs to reach a new controller besides the request timeout: the wait of a
+/// fetch (500 ms), a request to another voter, and new connections.
 const CONTROLLER_DISCOVERY_MS: i64 = 2_000;
 
 /// Broker state that is not stored in the metadata log.
@@ -19,7 +19,8 @@ pub(super) struct Session {
     last_contact_ms: i64,
     /// Offset up to which the broker has applied the metadata log.
     metadata_offset: i64,
-    /// The controlled shutdown completes when every active broker has applied the log up to this offset.
+    /// The controlled shutdown completes when every active broker has applied the log up to this
+    /// offset.
     shutdown_offset: Option<i64>,
     /// The broker has refused a connection since its last heartbeat.
     pub(super) is_suspected: bool,
@@ -83,12 +84,17 @@ pub(super) enum State {
 }
 
 /// Rejects a broker epoch that is not the one of the latest registration.
-pub(super) fn check_epoch(image: &Image, broker_id: i32, broker_epoch: i64) -> Result<&Broker, Problem> {
+pub(super) fn check_epoch(
+    image: &Image,
+    broker_id: i32,
+    broker_epoch: i64,
+) -> Result<&Broker, Problem> {
     let refuse = |message: String| Problem::new(ErrorCode::StaleBrokerEpoch, message);
-    let broker = image
-        .brokers
-        .get(&broker_id)
-        .ok_or_else(|| refuse(format!("No broker registration found for broker id {broker_id}")))?;
+    let broker = image.brokers.get(&broker_id).ok_or_else(|| {
+        refuse(format!(
+            "No broker registration found for broker id {broker_id}"
+        ))
+    })?;
     if broker.epoch != broker_epoch {
         return Err(refuse(format!(
             "Expected broker epoch {}, but got broker epoch {broker_epoch}",
@@ -113,13 +119,15 @@ impl Controller {
             .entry(broker.id)
             .or_insert_with(|| Session::new(SessionEvent::Heartbeat, now_ms));
         if before == State::ControlledShutdown {
-            // The records that elect other leaders for the partitions of this broker are not after this offset.
+            // The records that elect other leaders for the partitions of this broker are not after
+            // this offset.
             session.shutdown_offset.get_or_insert(image.offset);
         }
         let elapsed_ms = now_ms - session.last_contact_ms;
         let was_suspected = std::mem::take(&mut session.is_suspected);
         // A broker that stops or starts sends no report, but its replica limit still applies.
-        let keeps_report = request.report.is_none() && (request.want_shut_down || request.want_fence);
+        let keeps_report =
+            request.report.is_none() && (request.want_shut_down || request.want_fence);
         let may_end_waits =
             !keeps_report && self.record_report(image, broker, request.report.as_ref(), elapsed_ms);
         let next = self.next_state(image, broker, before, request);
@@ -135,7 +143,8 @@ impl Controller {
             draft.extend(self.partitions_without_leader(&draft.image))?;
         }
         if next == State::ShutdownNow {
-            // End the session now, so that the restarted broker can register without waiting for the session timeout.
+            // End the session now, so that the restarted broker can register without waiting for
+            // the session timeout.
             self.sessions.remove(&broker.id);
         } else if let Some(session) = self.sessions.get_mut(&broker.id) {
             session.last_contact_ms = now_ms;
@@ -155,9 +164,14 @@ impl Controller {
 
     /// Fences one broker whose session has expired. Call it again until the response is `None`.
     ///
-    /// The broker of this process is fenced too: it may need minutes to recover its logs, and other brokers can lead
-    /// its partitions meanwhile. If it is the only broker, it is not fenced, because no other broker could take over.
-    pub fn fence_stale(&mut self, image: &Image, now_ms: i64) -> Result<Outcome<Option<i32>>, Problem> {
+    /// The broker of this process is fenced too: it may need minutes to recover its logs, and other
+    /// brokers can lead its partitions meanwhile. If it is the only broker, it is not fenced,
+    /// because no other broker could take over.
+    pub fn fence_stale(
+        &mut self,
+        image: &Image,
+        now_ms: i64,
+    ) -> Result<Outcome<Option<i32>>, Problem> {
         let spared = self.local_broker().filter(|_| image.brokers.len() == 1);
         let stale = image.brokers.values().find(|broker| {
             let session = self.sessions.get(&broker.id);
@@ -171,15 +185,17 @@ impl Controller {
         Ok(self.fence(image, broker)?.map(|()| Some(broker.id)))
     }
 
-    /// Returns the time without a heartbeat after which the broker is fenced. It can be longer after an election: if the previous
-    /// controller hangs, a broker finds this one only after a request has timed out (decision 40).
+    /// Returns the time without a heartbeat after which the broker is fenced. It can be longer
+    /// after an election: if the previous controller hangs, a broker finds this one only after a
+    /// request has timed out (decision 40).
     fn fencing_timeout_ms(&self, session: &Session) -> i64 {
         let timeout_ms = i64::from(self.config.get(keys::BROKER_SESSION_TIMEOUT_MS));
         if session.last_event != SessionEvent::Election {
             return timeout_ms;
         }
         timeout_ms.max(
-            i64::from(self.config.get(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS)) + CONTROLLER_DISCOVERY_MS,
+            i64::from(self.config.get(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS))
+                + CONTROLLER_DISCOVERY_MS,
         )
     }
 
@@ -194,21 +210,30 @@ impl Controller {
         })
     }
 
-    /// Adjusts the sessions after the clock was set forward or back by this amount, so that their remaining time stays
-    /// the same.
+    /// Adjusts the sessions after the clock was set forward or back by this amount, so that their
+    /// remaining time stays the same.
     pub fn shift_sessions(&mut self, set_by_ms: i64) {
         for session in self.sessions.values_mut() {
             session.last_contact_ms += set_by_ms;
         }
     }
 
-    fn next_state(&self, image: &Image, broker: &Broker, before: State, request: &Heartbeat) -> State {
+    fn next_state(
+        &self,
+        image: &Image,
+        broker: &Broker,
+        before: State,
+        request: &Heartbeat,
+    ) -> State {
         match before {
             State::Fenced | State::ShutdownNow => match request {
                 Heartbeat {
-                    want_shut_down: true, ..
+                    want_shut_down: true,
+                    ..
                 } => State::ShutdownNow,
-                Heartbeat { want_fence: true, .. } => State::Fenced,
+                Heartbeat {
+                    want_fence: true, ..
+                } => State::Fenced,
                 _ if request.current_metadata_offset >= broker.epoch => State::Unfenced,
                 _ => State::Fenced,
             },
@@ -218,18 +243,24 @@ impl Controller {
                     want_shut_down: true,
                     ..
                 } => State::ShutdownNow,
-                Heartbeat { want_fence: true, .. } => State::Fenced,
                 Heartbeat {
-                    want_shut_down: true, ..
+                    want_fence: true, ..
+                } => State::Fenced,
+                Heartbeat {
+                    want_shut_down: true,
+                    ..
                 } if leads_anything(image, broker.id) => State::ControlledShutdown,
                 Heartbeat {
-                    want_shut_down: true, ..
+                    want_shut_down: true,
+                    ..
                 } => State::ShutdownNow,
                 _ => State::Unfenced,
             },
-            // The search for its partitions comes last, because the broker repeats its heartbeat at short intervals.
+            // The search for its partitions comes last, because the broker repeats its heartbeat at
+            // short intervals.
             State::ControlledShutdown
-                if self.others_applied_shutdown(image, broker.id) && !leads_anything(image, broker.id) =>
+                if self.others_applied_shutdown(image, broker.id)
+                    && !leads_anything(image, broker.id) =>
             {
                 State::ShutdownNow
             }
@@ -237,9 +268,14 @@ impl Controller {
         }
     }
 
-    /// A broker may stop only after all other active brokers have applied the new leaders of its partitions.
+    /// A broker may stop only after all other active brokers have applied the new leaders of its
+    /// partitions.
     fn others_applied_shutdown(&self, image: &Image, broker_id: i32) -> bool {
-        let offset_of = |id: i32| self.sessions.get(&id).map(|session| session.metadata_offset);
+        let offset_of = |id: i32| {
+            self.sessions
+                .get(&id)
+                .map(|session| session.metadata_offset)
+        };
         let own = self.sessions.get(&broker_id);
         let Some(shutdown_offset) = own.and_then(|session| session.shutdown_offset) else {
             return false;
@@ -253,7 +289,12 @@ impl Controller {
     }
 
     /// Adds the records for a state change of a broker and of its partitions.
-    pub(super) fn enter(&self, draft: &mut Draft, broker: &Broker, state: State) -> Result<(), Problem> {
+    pub(super) fn enter(
+        &self,
+        draft: &mut Draft,
+        broker: &Broker,
+        state: State,
+    ) -> Result<(), Problem> {
         let mut change = BrokerRegistrationChangeRecord {
             broker_id: broker.id,
             broker_epoch: broker.epoch,
@@ -281,7 +322,8 @@ impl Controller {
         }
     }
 
-    /// Removes replicas in failed log directories from the ISRs and records the cordoned directories.
+    /// Removes replicas in failed log directories from the ISRs and records the cordoned
+    /// directories.
     fn apply_directories(&self, draft: &mut Draft, request: &Heartbeat) -> Result<(), Problem> {
         let version = draft.image.features.metadata_version();
         let Some(broker) = draft.image.brokers.get(&request.broker_id).cloned() else {
@@ -307,7 +349,10 @@ impl Controller {
         }
         let mut cordoned = request.cordoned_log_dirs.clone();
         cordoned.iter_mut().for_each(|dirs| dirs.sort());
-        if version.has_cordoned_dirs() && cordoned.is_some() && cordoned != broker.cordoned_directories {
+        if version.has_cordoned_dirs()
+            && cordoned.is_some()
+            && cordoned != broker.cordoned_directories
+        {
             change.cordoned_log_dirs = cordoned;
             draft.push(change)?;
         }
@@ -328,10 +373,16 @@ impl Controller {
         })
     }
 
-    /// Like [`Self::partitions_without`], and also removes the broker from all ELRs, because it may have lost data.
-    pub(super) fn partitions_after_unclean_shutdown(&self, image: &Image, broker_id: i32) -> Vec<Record> {
-        let concerns =
-            |partition: &Partition| partition.isr.contains(&broker_id) || partition.elr.contains(&broker_id);
+    /// Like [`Self::partitions_without`], and also removes the broker from all ELRs, because it may
+    /// have lost data.
+    pub(super) fn partitions_after_unclean_shutdown(
+        &self,
+        image: &Image,
+        broker_id: i32,
+    ) -> Vec<Record> {
+        let concerns = |partition: &Partition| {
+            partition.isr.contains(&broker_id) || partition.elr.contains(&broker_id)
+        };
         self.changes_on(image, broker_id, concerns, |change| {
             change.leaving = Some(broker_id);
             change.unclean_shutdown = Some(broker_id);
@@ -356,7 +407,8 @@ impl Controller {
         })
     }
 
-    /// Returns the records that apply `change` to those partitions of a broker that `concerns` selects.
+    /// Returns the records that apply `change` to those partitions of a broker that `concerns`
+    /// selects.
     pub(super) fn changes_on(
         &self,
         image: &Image,
@@ -371,8 +423,8 @@ impl Controller {
         self.changes_in(image, topics, concerns, change)
     }
 
-    /// Returns the elections and completed reassignments that are possible now. `concerns` selects among the partitions that are offline
-    /// or being reassigned.
+    /// Returns the elections and completed reassignments that are possible now. `concerns` selects
+    /// among the partitions that are offline or being reassigned.
     pub(super) fn pending_changes(
         &self,
         image: &Image,
@@ -443,7 +495,10 @@ mod tests {
     fn config(session_timeout_ms: i32) -> Arc<BrokerConfig> {
         let source = Source {
             file: None,
-            overrides: &[("broker.session.timeout.ms".into(), session_timeout_ms.to_string())],
+            overrides: &[(
+                "broker.session.timeout.ms".into(),
+                session_timeout_ms.to_string(),
+            )],
             environment: &|_| None,
         };
         Arc::new(BrokerConfig::load(&source).expect("a configuration"))
@@ -461,14 +516,20 @@ mod tests {
         };
         controller.heartbeat(&image, &heartbeat, 2_500).unwrap();
         for (now_ms, fenced) in [(3_499, None), (3_500, Some(3)), (4_000, Some(2))] {
-            assert_eq!(controller.fence_stale(&image, now_ms).unwrap().response, fenced);
+            assert_eq!(
+                controller.fence_stale(&image, now_ms).unwrap().response,
+                fenced
+            );
         }
     }
 
     #[test]
     fn the_broker_of_this_process_is_fenced_where_others_can_lead() {
         let config = config(9_000);
-        for (brokers, fenced) in [(&[(1, false)][..], None), (&[(1, false), (2, false)], Some(1))] {
+        for (brokers, fenced) in [
+            (&[(1, false)][..], None),
+            (&[(1, false), (2, false)], Some(1)),
+        ] {
             let image = cluster(brokers);
             let mut controller = Controller::new(config.clone(), 1);
             controller.activate(&image, 0);

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use ottla_base::{ErrorCode, quote, topic_name};
-use ottla_config::alter::{Change, Op, apply, validate_client_metrics, validate_group, validate_topic};
+use ottla_config::alter::{
+    Change, Op, apply, validate_client_metrics, validate_group, validate_topic,
+};
 use ottla_config::{BrokerConfig, ConfigError, EffectiveConfig, balancer};
 
 use super::{Controller, Outcome, Problem, Voters, limited, pairs};
@@ -51,7 +53,8 @@ impl Controller {
 
     /// Replaces all configs of each resource. Keys that the request does not contain are removed.
     ///
-    /// The keys of the balancer stay as they are, because the request may be based on a partial or stale copy (decision 42).
+    /// The keys of the balancer stay as they are, because the request may be based on a partial or
+    /// stale copy (decision 42).
     pub fn alter_configs(
         &mut self,
         image: &Image,
@@ -59,7 +62,8 @@ impl Controller {
         options: &AlterOptions,
     ) -> Outcome<AlterConfigsResult> {
         self.alter(image, resources, options, |resource, values| {
-            let is_replaced = |key: &String| resource.kind != ConfigKind::Broker || !balancer::is_key(key);
+            let is_replaced =
+                |key: &String| resource.kind != ConfigKind::Broker || !balancer::is_key(key);
             let mut after = Vec::new();
             for (key, value) in values.iter().filter(|(key, _)| is_replaced(key)) {
                 let change = Change {
@@ -108,8 +112,8 @@ impl Controller {
     }
 }
 
-/// Rejects changes of the balancer's keys if the client lacks the permission. Drops those that change nothing, because Apache
-/// Kafka's brokers log their whole configuration for each record.
+/// Rejects changes of the balancer's keys if the client lacks the permission. Drops those that
+/// change nothing, because Apache Kafka's brokers log their whole configuration for each record.
 fn authorized(
     image: &Image,
     resource: &ConfigResource,
@@ -137,11 +141,15 @@ fn alter_resource(
 ) -> Result<Vec<Record>, Problem> {
     refuse_name(resource)?;
     refuse_unsupported_cordon(image, resource, &changes)?;
-    if !image.features.has_configs_of(resource.kind) && changes.iter().any(|(_, value)| value.is_some()) {
+    if !image.features.has_configs_of(resource.kind)
+        && changes.iter().any(|(_, value)| value.is_some())
+    {
         let version = image.features.metadata_version();
         return Err(Problem::new(
             ErrorCode::UnsupportedVersion,
-            format!("Configs of this resource type require a later metadata.version than {version}."),
+            format!(
+                "Configs of this resource type require a later metadata.version than {version}."
+            ),
         ));
     }
     let before: BTreeMap<&str, &str> = pairs(image, resource).collect();
@@ -162,8 +170,8 @@ fn alter_resource(
     }
     let mut records = Vec::new();
     for (key, value) in changes {
-        // An unchanged value of a broker is written again: this makes the node reload the files that the value refers
-        // to.
+        // An unchanged value of a broker is written again: this makes the node reload the files
+        // that the value refers to.
         let is_same = before.get(key.as_str()).copied() == value.as_deref();
         if is_same && resource.kind != ConfigKind::Broker {
             continue;
@@ -182,10 +190,12 @@ fn refuse_unsupported_cordon(
     changes: &[(String, Option<String>)],
 ) -> Result<(), Problem> {
     const KEY: &str = "cordoned.log.dirs";
-    let is_cordon = resource.kind == ConfigKind::Broker && changes.iter().any(|(key, _)| key == KEY);
+    let is_cordon =
+        resource.kind == ConfigKind::Broker && changes.iter().any(|(key, _)| key == KEY);
     if is_cordon && !image.features.metadata_version().has_cordoned_dirs() {
         let message = format!(
-            "The {KEY} configuration value cannot be set because it requires metadata.version >= 4.3-IV0"
+            "The {KEY} configuration value cannot be set because it requires metadata.version >= \
+             4.3-IV0"
         );
         return Err(Problem::new(ErrorCode::InvalidConfig, message));
     }
@@ -202,7 +212,8 @@ fn validate(
         ConfigKind::Topic => validate_topic(own, before, defaults)?,
         ConfigKind::Group => validate_group(own, defaults)?,
         ConfigKind::ClientMetrics => validate_client_metrics(&resource.name, own)?,
-        // Only the broker itself can validate its configs. It ignores invalid values that were sent to the controller directly.
+        // Only the broker itself can validate its configs. It ignores invalid values that were sent
+        // to the controller directly.
         ConfigKind::Broker => {}
     }
     Ok(())
@@ -214,7 +225,8 @@ impl From<ConfigError> for Problem {
     }
 }
 
-/// Kafka validates the resource name first, then the values, and checks last whether the resource exists.
+/// Kafka validates the resource name first, then the values, and checks last whether the resource
+/// exists.
 fn refuse_name(resource: &ConfigResource) -> Result<(), Problem> {
     let problem = match resource.kind {
         ConfigKind::Topic if resource.name.is_empty() => {
@@ -244,7 +256,11 @@ pub(super) fn is_node(image: &Image, config: &BrokerConfig, id: i32) -> bool {
         || config.voters.iter().any(|voter| voter.id == id)
 }
 
-fn refuse_unknown(image: &Image, config: &BrokerConfig, resource: &ConfigResource) -> Result<(), Problem> {
+fn refuse_unknown(
+    image: &Image,
+    config: &BrokerConfig,
+    resource: &ConfigResource,
+) -> Result<(), Problem> {
     let name = &resource.name;
     match resource.kind {
         ConfigKind::Topic if image.topics.by_name(name).is_none() => Err(Problem::new(
@@ -266,8 +282,8 @@ fn refuse_unknown(image: &Image, config: &BrokerConfig, resource: &ConfigResourc
     }
 }
 
-/// With ELR, all controllers must use the same `min.insync.replicas`. It can therefore be set only for the cluster or
-/// for a topic, and the cluster's value cannot be removed.
+/// With ELR, all controllers must use the same `min.insync.replicas`. It can therefore be set only
+/// for the cluster or for a topic, and the cluster's value cannot be removed.
 fn refuse_min_isr(resource: &ConfigResource, own: &BTreeMap<&str, &str>) -> Result<(), Problem> {
     let refuse = |message: &str| Err(Problem::new(ErrorCode::InvalidConfig, message));
     match (resource.kind, resource.name.is_empty()) {
@@ -290,7 +306,11 @@ fn clear_elr(resource: &ConfigResource) -> Record {
     ClearElrRecord { topic_name }.into()
 }
 
-pub(super) fn config_record(resource: &ConfigResource, name: String, value: Option<String>) -> Record {
+pub(super) fn config_record(
+    resource: &ConfigResource,
+    name: String,
+    value: Option<String>,
+) -> Record {
     let record = ConfigRecord {
         resource_type: resource.kind.code(),
         resource_name: resource.name.clone(),
@@ -305,7 +325,8 @@ mod tests {
     use super::*;
     use crate::controller::tests::{TestController, topic};
 
-    /// Changes one config in a running cluster with topic `t`, and compares the new value (`-` for none) or the error.
+    /// Changes one config in a running cluster with topic `t`, and compares the new value (`-` for
+    /// none) or the error.
     #[track_caller]
     fn check(
         harness: &mut TestController,
@@ -322,10 +343,11 @@ mod tests {
         };
         let changes = [(resource.clone(), vec![change])];
         let image = harness.image();
-        let outcome =
-            harness
-                .controller
-                .incremental_alter_configs(&image, &changes, &AlterOptions::default());
+        let outcome = harness.controller.incremental_alter_configs(
+            &image,
+            &changes,
+            &AlterOptions::default(),
+        );
         let (_, result) = harness.done(outcome).pop().unwrap();
         let image = harness.image();
         let shown = match &result {
@@ -339,11 +361,14 @@ mod tests {
     fn removed_keys_in_the_log_are_dropped_except_for_brokers() {
         let mut harness = TestController::started();
         harness.create(topic("t", 1)).unwrap();
-        let (t, all) = (ConfigResource::topic("t"), ConfigResource::cluster_default());
+        let (t, all) = (
+            ConfigResource::topic("t"),
+            ConfigResource::cluster_default(),
+        );
         let group = ConfigResource::new(ConfigKind::Group, "g");
         let old = "message.format.version";
-        let records =
-            [&t, &group, &all].map(|resource| config_record(resource, old.into(), Some("1.0".into())));
+        let records = [&t, &group, &all]
+            .map(|resource| config_record(resource, old.into(), Some("1.0".into())));
         harness.done(Outcome {
             records: records.into(),
             response: (),
@@ -351,7 +376,14 @@ mod tests {
         let image = harness.image();
         let values = [&t, &group, &all].map(|resource| image.configs.value(resource, old));
         assert_eq!(values, [None, None, Some("1.0")]);
-        check(&mut harness, t.clone(), "retention.ms", Op::Set, Some("5"), "5");
+        check(
+            &mut harness,
+            t.clone(),
+            "retention.ms",
+            Op::Set,
+            Some("5"),
+            "5",
+        );
         check(&mut harness, t.clone(), old, Op::Delete, None, "-");
         check(&mut harness, t, old, Op::Set, Some("2.8"), "INVALID_CONFIG");
     }
@@ -376,7 +408,14 @@ mod tests {
             Some("compact"),
             "delete,compact",
         );
-        check(h, t(), "cleanup.policy", Subtract, Some("delete"), "compact");
+        check(
+            h,
+            t(),
+            "cleanup.policy",
+            Subtract,
+            Some("delete"),
+            "compact",
+        );
         check(h, t(), "nonsense", Set, Some("7"), "INVALID_CONFIG");
         check(
             h,
@@ -402,9 +441,17 @@ mod tests {
             Some("2"),
             "BROKER_ID_NOT_REGISTERED",
         );
-        // With ELR, `min.insync.replicas` of the cluster is always in the log, and brokers cannot override it.
+        // With ELR, `min.insync.replicas` of the cluster is always in the log, and brokers cannot
+        // override it.
         check(h, all(), "min.insync.replicas", Set, Some("2"), "2");
-        check(h, all(), "min.insync.replicas", Delete, None, "INVALID_CONFIG");
+        check(
+            h,
+            all(),
+            "min.insync.replicas",
+            Delete,
+            None,
+            "INVALID_CONFIG",
+        );
         check(
             h,
             ConfigResource::broker(1),
@@ -419,8 +466,8 @@ mod tests {
     fn one_request_makes_a_limited_number_of_changes() {
         let mut harness = TestController::started();
         let image = harness.image();
-        // Broker configs are written even if they do not change, so that the broker reloads the files that they refer
-        // to.
+        // Broker configs are written even if they do not change, so that the broker reloads the
+        // files that they refer to.
         let change = Change {
             key: "log.cleaner.threads".into(),
             op: Op::Set,
@@ -428,10 +475,11 @@ mod tests {
         };
         let mut alter = |count: usize| {
             let resources = vec![(ConfigResource::broker(1), vec![change.clone()]); count];
-            let outcome =
-                harness
-                    .controller
-                    .incremental_alter_configs(&image, &resources, &AlterOptions::default());
+            let outcome = harness.controller.incremental_alter_configs(
+                &image,
+                &resources,
+                &AlterOptions::default(),
+            );
             let refused = outcome
                 .response
                 .iter()

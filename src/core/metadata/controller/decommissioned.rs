@@ -1,7 +1,7 @@
 //! Keeps a drained broker decommissioned if it starts again after its unregistration (decision 42).
 //!
-//! A service manager may restart the broker before the operator removes it. The ids of its log directories distinguish it from a
-//! new broker with the same id.
+//! A service manager may restart the broker before the operator removes it. The ids of its log
+//! directories distinguish it from a new broker with the same id.
 
 use ottla_base::ids::uuid_to_string;
 use ottla_base::{ErrorCode, Uuid};
@@ -14,10 +14,11 @@ use crate::image::{Broker, ConfigResource, Image};
 use crate::records::Record;
 
 impl Controller {
-    /// Returns the records that accompany the unregistration of a broker with a [`Directive::Drain`].
+    /// Returns the records that accompany the unregistration of a broker with a
+    /// [`Directive::Drain`].
     ///
-    /// Fails with POLICY_VIOLATION if that broker is running. It is fenced while it starts, so the balancer cannot distinguish it
-    /// from one that has stopped.
+    /// Fails with POLICY_VIOLATION if that broker is running. It is fenced while it starts, so the
+    /// balancer cannot distinguish it from one that has stopped.
     pub(super) fn finish_decommission(
         &self,
         image: &Image,
@@ -31,14 +32,20 @@ impl Controller {
         let timeout_ms = self.config.get(keys::BROKER_SESSION_TIMEOUT_MS).into();
         let session = self.sessions.get(&id);
         if session.is_some_and(|session| session.is_valid(now_ms, timeout_ms)) {
-            let message =
-                format!("Broker {id} is being decommissioned, and is still running. Stop it first.");
+            let message = format!(
+                "Broker {id} is being decommissioned, and is still running. Stop it first."
+            );
             return Err(Problem::new(ErrorCode::PolicyViolation, message));
         }
         let mut records = Vec::new();
         // Registrations have no log directories before `metadata.version` 3.7-IV2.
         if !broker.directories.is_empty() {
-            let ids: Vec<String> = broker.directories.iter().copied().map(uuid_to_string).collect();
+            let ids: Vec<String> = broker
+                .directories
+                .iter()
+                .copied()
+                .map(uuid_to_string)
+                .collect();
             records.push(directive_record(
                 &Directive::Decommissioned(id),
                 Some(ids.join(",")),
@@ -52,7 +59,8 @@ impl Controller {
     }
 }
 
-/// Returns the records that accompany a registration: they resume the decommission of a returning broker, or free its id for a new one.
+/// Returns the records that accompany a registration: they resume the decommission of a returning
+/// broker, or free its id for a new one.
 pub(super) fn resume_decommission(image: &Image, request: &RegisterBroker) -> Vec<Record> {
     let (id, defaults) = (request.broker_id, ConfigResource::cluster_default());
     let directive = Directive::Decommissioned(id);
@@ -71,5 +79,9 @@ pub(super) fn resume_decommission(image: &Image, request: &RegisterBroker) -> Ve
 }
 
 fn directive_record(directive: &Directive, value: Option<String>) -> Record {
-    config_record(&ConfigResource::cluster_default(), directive.to_string(), value)
+    config_record(
+        &ConfigResource::cluster_default(),
+        directive.to_string(),
+        value,
+    )
 }

@@ -8,9 +8,9 @@ use crate::image::Image;
 use crate::records::Record;
 
 impl Controller {
-    /// Records the log directory of each of these replicas of a broker. The response has an error code for each
-    /// replica. Replicas that are no longer assigned to the broker get an error, because the broker is about to delete
-    /// them.
+    /// Records the log directory of each of these replicas of a broker. The response has an error
+    /// code for each replica. Replicas that are no longer assigned to the broker get an error,
+    /// because the broker is about to delete them.
     pub fn assign_replicas_to_dirs(
         &self,
         image: &Image,
@@ -25,16 +25,15 @@ impl Controller {
         super::brokers::check_epoch(image, broker_id, broker_epoch)?;
         let rules = self.rules(image);
         let mut records = Vec::new();
-        let response =
-            replicas.iter().map(
-                |(id, directory)| match assigned(image, &rules, broker_id, id, *directory) {
-                    Ok(record) => {
-                        records.extend(record);
-                        ErrorCode::None
-                    }
-                    Err(error) => error,
-                },
-            );
+        let response = replicas.iter().map(|(id, directory)| {
+            match assigned(image, &rules, broker_id, id, *directory) {
+                Ok(record) => {
+                    records.extend(record);
+                    ErrorCode::None
+                }
+                Err(error) => error,
+            }
+        });
         let response = response.collect();
         Ok(Outcome { records, response })
     }
@@ -55,8 +54,8 @@ fn assigned(
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     if directory == DIRECTORY_LOST && partition.isr == [broker_id] {
-        // The broker is the last in-sync replica, but does not know it yet. Keep it, because an empty ISR could cause an
-        // unclean election (decision 19).
+        // The broker is the last in-sync replica, but does not know it yet. Keep it, because an
+        // empty ISR could cause an unclean election (decision 19).
         return Ok(None);
     }
     let rules = rules.of(image, topic);
@@ -64,8 +63,8 @@ fn assigned(
     change.set_directory(broker_id, directory);
     let broker = image.brokers.get(&broker_id);
     if broker.is_some_and(|broker| !broker.has_online_directory(directory)) {
-        // The log directory failed before the broker could report that it contains the replica, so remove the replica
-        // from the ISR now.
+        // The log directory failed before the broker could report that it contains the replica, so
+        // remove the replica from the ISR now.
         change.leaving = Some(broker_id);
         change.isr.retain(|id| *id != broker_id);
     }
@@ -83,7 +82,10 @@ mod tests {
         let mut harness = TestController::started();
         harness.create(topic("t", 1)).unwrap();
         let image = harness.image();
-        let (epoch, topic_id) = (image.brokers[&1].epoch, image.topics.by_name("t").unwrap().id);
+        let (epoch, topic_id) = (
+            image.brokers[&1].epoch,
+            image.topics.by_name("t").unwrap().id,
+        );
         let assignments = [(
             TopicIdPartition {
                 topic_id,
@@ -102,7 +104,10 @@ mod tests {
         let mut harness = TestController::started();
         harness.create(topic("t", 1)).unwrap();
         let image = harness.image();
-        let (epoch, topic_id) = (image.brokers[&1].epoch, image.topics.by_name("t").unwrap().id);
+        let (epoch, topic_id) = (
+            image.brokers[&1].epoch,
+            image.topics.by_name("t").unwrap().id,
+        );
         let replica = TopicIdPartition {
             topic_id,
             partition: 0,
@@ -117,8 +122,8 @@ mod tests {
         assert_eq!((p.leader, &p.isr), (-1, &vec![]));
     }
 
-    /// The log directory fails between the upgrade to a `metadata.version` with log directories and the registration that
-    /// contains them.
+    /// The log directory fails between the upgrade to a `metadata.version` with log directories and
+    /// the registration that contains them.
     #[test]
     fn a_replica_in_a_dir_that_fails_during_an_upgrade_does_not_lead() {
         let mut harness = TestController::started();
@@ -139,9 +144,10 @@ mod tests {
         };
         let assignments = [(replica, Uuid::from_u128(5001))];
         let image = harness.image();
-        let outcome = harness
-            .controller
-            .assign_replicas_to_dirs(&image, 1, own.epoch, &assignments);
+        let outcome =
+            harness
+                .controller
+                .assign_replicas_to_dirs(&image, 1, own.epoch, &assignments);
         harness.done(outcome.unwrap());
         assert_eq!(harness.image().partition("t", 0).unwrap().leader, 1);
         harness.register(own.incarnation_id, -1).unwrap();

@@ -20,8 +20,8 @@ pub enum ElectionKind {
 pub type ElectionResult = (TopicPartition, Result<(), Problem>);
 
 impl Controller {
-    /// Elects leaders for the given partitions, or for all if there is no list. In that case the response omits
-    /// partitions that need no election.
+    /// Elects leaders for the given partitions, or for all if there is no list. In that case the
+    /// response omits partitions that need no election.
     pub fn elect_leaders(
         &self,
         image: &Image,
@@ -41,7 +41,8 @@ impl Controller {
             None => {
                 for partition in all_partitions(image) {
                     let result = elect(image, &rules, kind, &partition, &mut records);
-                    if !matches!(&result, Err(problem) if problem.code == ErrorCode::ElectionNotNeeded) {
+                    if !matches!(&result, Err(problem) if problem.code == ErrorCode::ElectionNotNeeded)
+                    {
                         response.push((partition, result));
                     }
                 }
@@ -50,8 +51,9 @@ impl Controller {
         limited(Outcome { records, response })
     }
 
-    /// Elects the preferred replicas that can lead, except on brokers whose leaders return gradually after maintenance. The
-    /// response is true if more partitions may remain. The next call then continues with them.
+    /// Elects the preferred replicas that can lead, except on brokers whose leaders return
+    /// gradually after maintenance. The response is true if more partitions may remain. The next
+    /// call then continues with them.
     pub fn balance_leaders(&mut self, image: &Image) -> Outcome<bool> {
         let first = self.next_balanced_topic.take().unwrap_or_default();
         let outcome = self.sweep(
@@ -80,7 +82,8 @@ impl Controller {
         .map(|unfinished| unfinished.is_some())
     }
 
-    /// Runs a limited number of elections. The response is the topic in which the limit was reached.
+    /// Runs a limited number of elections. The response is the topic in which the limit was
+    /// reached.
     fn sweep<'a>(
         &self,
         image: &Image,

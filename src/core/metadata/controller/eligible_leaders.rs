@@ -1,16 +1,21 @@
 //! Eligible leaders of offline partitions during a change of `min.insync.replicas` (decision 31).
 //!
-//! The change clears the ELRs, because a lower minimum commits records without their members. It also clears the last known leaders,
-//! so in Kafka, an offline partition stays offline when its brokers return. Such a partition commits nothing, so its ELR is still valid.
+//! The change clears the ELRs, because a lower minimum commits records without their members. It
+//! also clears the last known leaders, so in Kafka, an offline partition stays offline when its
+//! brokers return. Such a partition commits nothing, so its ELR is still valid.
 
 use super::{Controller, Draft};
 use crate::image::Image;
 use crate::records::{PartitionChangeRecord, Record};
 
 impl Controller {
-    /// Adds the records that restore the ELR and the last known leader of each offline partition after a ClearElrRecord in `records`.
+    /// Adds the records that restore the ELR and the last known leader of each offline partition
+    /// after a ClearElrRecord in `records`.
     pub(super) fn keep_eligible_leaders(&self, before: &Image, records: &mut Vec<Record>) {
-        if !records.iter().any(|record| matches!(record, Record::ClearElr(_))) {
+        if !records
+            .iter()
+            .any(|record| matches!(record, Record::ClearElr(_)))
+        {
             return;
         }
         let mut draft = Draft::new(before);
@@ -22,14 +27,16 @@ impl Controller {
             let min_isr = rules.of(after, topic).min_isr;
             for (index, partition) in &topic.partitions {
                 let is_cleared = after.partition(&topic.name, *index).is_some_and(|cleared| {
-                    cleared.elr != partition.elr || cleared.last_known_elr != partition.last_known_elr
+                    cleared.elr != partition.elr
+                        || cleared.last_known_elr != partition.last_known_elr
                 });
                 if partition.has_leader() || !is_cleared {
                     continue;
                 }
                 let mut elr = partition.elr.clone();
                 if min_isr <= 1 {
-                    // The next leader commits alone, and an election, also by Apache Kafka, leaves the other members in the ELR.
+                    // The next leader commits alone, and an election, also by Apache Kafka, leaves
+                    // the other members in the ELR.
                     elr.sort_by_key(|id| !partition.last_known_elr.contains(id));
                     elr.truncate(1);
                 }
@@ -58,12 +65,15 @@ mod tests {
     use crate::image::ConfigResource;
     use crate::records::{PartitionRecord, TopicRecord};
 
-    /// Returns the ELRs and last known leaders of an offline and an online partition after the change.
+    /// Returns the ELRs and last known leaders of an offline and an online partition after the
+    /// change.
     fn change_min_isr(resource: ConfigResource, min_isr: &str) -> Vec<(Vec<i32>, Vec<i32>)> {
         let mut draft = Draft::new(&elr_cluster(&[(1, true), (2, true), (3, false)]));
         let (name, topic_id) = ("t".to_owned(), Uuid::from_u128(1000));
         draft.push(TopicRecord { name, topic_id }).unwrap();
-        for (partition_id, leader, isr, last_leader) in [(0, -1, vec![], vec![2]), (1, 3, vec![3], vec![])] {
+        for (partition_id, leader, isr, last_leader) in
+            [(0, -1, vec![], vec![2]), (1, 3, vec![3], vec![])]
+        {
             let partition = PartitionRecord {
                 partition_id,
                 topic_id,
@@ -82,8 +92,11 @@ mod tests {
             value: Some(min_isr.into()),
         };
         let (changes, options) = ([(resource, vec![change])], AlterOptions::default());
-        let outcome =
-            Controller::new(config(), 1).incremental_alter_configs(&draft.image, &changes, &options);
+        let outcome = Controller::new(config(), 1).incremental_alter_configs(
+            &draft.image,
+            &changes,
+            &options,
+        );
         draft.extend(outcome.records).unwrap();
         let partitions = draft.image.topics.by_name("t").unwrap().partitions.values();
         partitions
@@ -93,7 +106,10 @@ mod tests {
 
     #[test]
     fn offline_partitions_keep_their_eligible_leaders() {
-        for resource in [ConfigResource::cluster_default(), ConfigResource::topic("t")] {
+        for resource in [
+            ConfigResource::cluster_default(),
+            ConfigResource::topic("t"),
+        ] {
             let online = (vec![], vec![]);
             assert_eq!(
                 change_min_isr(resource.clone(), "2"),

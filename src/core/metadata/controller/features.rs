@@ -27,8 +27,8 @@ pub struct FeatureUpdate {
 }
 
 impl Controller {
-    /// Checks the updates against all registered nodes and writes them. Returns the requested `kraft.version` if it
-    /// differs from the current one, because the quorum has to raise it.
+    /// Checks the updates against all registered nodes and writes them. Returns the requested
+    /// `kraft.version` if it differs from the current one, because the quorum has to raise it.
     pub fn update_features(
         &self,
         image: &Image,
@@ -65,13 +65,15 @@ impl Controller {
         })
     }
 
-    /// Returns the records that give all nodes the same `min.insync.replicas`: the value of the cluster is written to the
-    /// log, and the values of single brokers are removed. A leader with a lower value than the controller would commit
-    /// records that the eligible replicas do not have.
+    /// Returns the records that give all nodes the same `min.insync.replicas`: the value of the
+    /// cluster is written to the log, and the values of single brokers are removed. A leader with a
+    /// lower value than the controller would commit records that the eligible replicas do not have.
     pub(super) fn min_isr_for_elr(&self, image: &Image) -> Vec<Record> {
         let cluster = ConfigResource::cluster_default();
         let brokers = image.configs.iter().filter(|(resource, configs)| {
-            resource.kind == ConfigKind::Broker && **resource != cluster && configs.contains_key(MIN_ISR)
+            resource.kind == ConfigKind::Broker
+                && **resource != cluster
+                && configs.contains_key(MIN_ISR)
         });
         let mut records: Vec<Record> = brokers
             .map(|(broker, _)| config_record(broker, MIN_ISR.into(), None))
@@ -83,10 +85,15 @@ impl Controller {
         records
     }
 
-    /// Checks that the features of all static voters are known. A voter that has never registered may run an older
-    /// release.
+    /// Checks that the features of all static voters are known. A voter that has never registered
+    /// may run an older release.
     fn check_voters(&self, image: &Image, update: &FeatureUpdate) -> Result<(), Problem> {
-        if !image.voters.is_empty() || !image.features.metadata_version().has_controller_registration() {
+        if !image.voters.is_empty()
+            || !image
+                .features
+                .metadata_version()
+                .has_controller_registration()
+        {
             return Ok(());
         }
         let mut ids = self.config.voters.iter().map(|voter| voter.id);
@@ -100,9 +107,9 @@ impl Controller {
     }
 }
 
-/// Returns the records that clear stale ELRs. While ELR was disabled, a leader may have committed records with a lower
-/// `min.insync.replicas`. A ClearElrRecord applies to a whole topic, so a topic is skipped if one of its partitions needs
-/// its ELR to elect a leader.
+/// Returns the records that clear stale ELRs. While ELR was disabled, a leader may have committed
+/// records with a lower `min.insync.replicas`. A ClearElrRecord applies to a whole topic, so a
+/// topic is skipped if one of its partitions needs its ELR to elect a leader.
 fn clear_outdated_elrs(image: &Image) -> impl Iterator<Item = Record> {
     let outdated = image.topics.iter().filter(|topic| {
         let partitions = || topic.partitions.values();
@@ -154,9 +161,11 @@ fn check(image: &Image, controller_id: i32, update: &FeatureUpdate) -> Result<()
     }
     let now = image.features.level(name);
     match update.upgrade_type {
-        UpgradeType::Upgrade if *level < now => {
-            refuse("Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe downgrade.".into())
-        }
+        UpgradeType::Upgrade if *level < now => refuse(
+            "Can't downgrade the version of this feature without setting the upgrade type to \
+             either safe or unsafe downgrade."
+                .into(),
+        ),
         UpgradeType::SafeDowngrade | UpgradeType::UnsafeDowngrade if *level > now => {
             refuse("Can't downgrade to a newer version.".into())
         }
@@ -170,8 +179,13 @@ fn check(image: &Image, controller_id: i32, update: &FeatureUpdate) -> Result<()
     }
 }
 
-/// Checks that `metadata.version` supports ELR: older versions have no record fields for eligible leader replicas.
-fn check_elr(image: &Image, updates: &[FeatureUpdate], update: &FeatureUpdate) -> Result<(), Problem> {
+/// Checks that `metadata.version` supports ELR: older versions have no record fields for eligible
+/// leader replicas.
+fn check_elr(
+    image: &Image,
+    updates: &[FeatureUpdate],
+    update: &FeatureUpdate,
+) -> Result<(), Problem> {
     let requested = updates.iter().find(|other| other.name == METADATA_VERSION);
     let version = requested.map_or(image.features.metadata_version(), |requested| {
         MetadataVersion(requested.level)
@@ -198,13 +212,21 @@ fn not_supported(node_name: &str, range: &RangeInclusive<i16>, level: i16) -> Op
 }
 
 fn check_metadata_version(image: &Image, update: &FeatureUpdate) -> Result<(), Problem> {
-    let (now, to) = (image.features.metadata_version(), MetadataVersion(update.level));
+    let (now, to) = (
+        image.features.metadata_version(),
+        MetadataVersion(update.level),
+    );
     if to >= now || !now.downgrade_loses_metadata(to) {
         return Ok(());
     }
     let why = match update.upgrade_type {
-        UpgradeType::UnsafeDowngrade => "Unsafe metadata downgrade is not supported in this version.",
-        _ => "Refusing to perform the requested downgrade because it might delete metadata information.",
+        UpgradeType::UnsafeDowngrade => {
+            "Unsafe metadata downgrade is not supported in this version."
+        }
+        _ => {
+            "Refusing to perform the requested downgrade because it might delete metadata \
+             information."
+        }
     };
     let message = format!(
         "Unsupported metadata.version downgrade from {} to {}. {why}",
@@ -294,7 +316,8 @@ mod tests {
             level: 0,
             upgrade_type: UpgradeType::SafeDowngrade,
         };
-        let outcome = Controller::new(config(), 1).update_features(&image_of(&[], &[]), &[update], false);
+        let outcome =
+            Controller::new(config(), 1).update_features(&image_of(&[], &[]), &[update], false);
         let problem = outcome.map(|_| ()).expect_err("refused");
         assert!(
             problem.message.ends_with("Feature nonsense not found."),

@@ -1,8 +1,9 @@
 //! Maintenance of nodes (decision 32).
 //!
-//! The directive `ottla.balancer.maintenance.<node>` is a lock: the controller accepts it only if the cluster stays available
-//! without all nodes that have one. The leaders move off these nodes, and return gradually after the directive has been deleted or
-//! has expired. The order of the replicas does not change.
+//! The directive `ottla.balancer.maintenance.<node>` is a lock: the controller accepts it only if
+//! the cluster stays available without all nodes that have one. The leaders move off these nodes,
+//! and return gradually after the directive has been deleted or has expired. The order of the
+//! replicas does not change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,8 @@ const DIRECTIVE_PREFIX: &str = "ottla.balancer.maintenance.";
 /// Maximum number of leaders that return to a broker in one pass.
 const RETURNED_PER_PASS_MAX: usize = 50;
 /// After this many passes in which a running broker is missing from an ISR, its leaders are left to
-/// `auto.leader.rebalance.enable`. One replica that never catches up must not keep all of them away.
+/// `auto.leader.rebalance.enable`. One replica that never catches up must not keep all of them
+/// away.
 const WAITING_PASSES_MAX: u32 = 600;
 
 pub(super) fn is_in_maintenance(image: &Image, id: i32) -> bool {
@@ -49,7 +51,8 @@ fn directive(name: &str, value: &str) -> Option<(i32, Option<Maintenance>)> {
 fn written(records: &[Record]) -> Vec<(i32, Option<Maintenance>)> {
     let directives = records.iter().filter_map(|record| match record {
         Record::Config(config)
-            if config.resource_type == ConfigKind::Broker.code() && config.resource_name.is_empty() =>
+            if config.resource_type == ConfigKind::Broker.code()
+                && config.resource_name.is_empty() =>
         {
             directive(&config.name, config.value.as_deref()?)
         }
@@ -59,7 +62,8 @@ fn written(records: &[Record]) -> Vec<(i32, Option<Maintenance>)> {
 }
 
 impl Controller {
-    /// Returns POLICY_VIOLATION if the config records begin or renew the maintenance of nodes that cannot be stopped now.
+    /// Returns POLICY_VIOLATION if the config records begin or renew the maintenance of nodes that
+    /// cannot be stopped now.
     pub(super) fn check_maintenance(
         &self,
         image: &Image,
@@ -95,7 +99,9 @@ impl Controller {
         let (image, rules) = (&draft.image, self.rules(&draft.image));
         check.in_maintenance = nodes(image).collect();
         let brokers = image.brokers.keys().copied();
-        check.fenced = brokers.filter(|id| image.active_broker(*id).is_none()).collect();
+        check.fenced = brokers
+            .filter(|id| image.active_broker(*id).is_none())
+            .collect();
         let states = self.replica_states();
         let impairment = |partition: &PartitionState<'_>, broker_id| {
             let topic = image.topics.by_name(partition.topic)?;
@@ -125,7 +131,8 @@ impl Controller {
         checked.map_err(|obstacle| Problem::new(ErrorCode::PolicyViolation, obstacle.reason))
     }
 
-    /// If the records set maintenance directives, adds the records that move the leaders off these nodes.
+    /// If the records set maintenance directives, adds the records that move the leaders off these
+    /// nodes.
     pub(super) fn begin_maintenance(&mut self, image: &Image, records: &mut Vec<Record>) {
         let begun = written(records);
         if begun.is_empty() {
@@ -139,10 +146,12 @@ impl Controller {
         }
     }
 
-    /// Deletes expired directives, and moves leaders off the nodes in maintenance. After a maintenance, completes the reassignments that
-    /// have waited for it, and returns some leaders. Call it once per second. The response lists the nodes whose directive has expired.
+    /// Deletes expired directives, and moves leaders off the nodes in maintenance. After a
+    /// maintenance, completes the reassignments that have waited for it, and returns some leaders.
+    /// Call it once per second. The response lists the nodes whose directive has expired.
     pub fn run_maintenance(&mut self, image: &Image, now_ms: i64) -> Outcome<Vec<i32>> {
-        let has_expired = |value: &Option<Maintenance>| value.is_none_or(|value| value.expiry_ms <= now_ms);
+        let has_expired =
+            |value: &Option<Maintenance>| value.is_none_or(|value| value.expiry_ms <= now_ms);
         let expired = directives(image).filter(|(_, value)| has_expired(value));
         let expired: Vec<i32> = expired.map(|(id, _)| id).collect();
         let delete = |id: &i32| {
@@ -153,11 +162,17 @@ impl Controller {
             )
         };
         let mut records: Vec<Record> = expired.iter().map(delete).collect();
-        // All records of a pass are built from the same image, so a partition must not get two of them.
+        // All records of a pass are built from the same image, so a partition must not get two of
+        // them.
         if records.is_empty() {
             records = self.move_leaders_away(image);
         }
-        if records.is_empty() && self.displaced.keys().any(|id| !is_in_maintenance(image, *id)) {
+        if records.is_empty()
+            && self
+                .displaced
+                .keys()
+                .any(|id| !is_in_maintenance(image, *id))
+        {
             records = self.delayed_changes(image);
         }
         if records.is_empty() {
@@ -169,7 +184,8 @@ impl Controller {
         }
     }
 
-    /// Elects another in-sync replica wherever the leader is in maintenance. The ISR stays the same.
+    /// Elects another in-sync replica wherever the leader is in maintenance. The ISR stays the
+    /// same.
     fn move_leaders_away(&self, image: &Image) -> Vec<Record> {
         let moves = nodes(image).flat_map(|id| {
             let is_led = |partition: &Partition| partition.leader == id;
@@ -200,7 +216,9 @@ impl Controller {
                 else {
                     continue;
                 };
-                let mut change = rules.of(image, topic).change(image, topic, *index, partition);
+                let mut change = rules
+                    .of(image, topic)
+                    .change(image, topic, *index, partition);
                 change.election = Election::Preferred;
                 if let Some(record) = change.build().filter(|record| record.leader == id) {
                     records.push(record.into());
@@ -208,13 +226,16 @@ impl Controller {
                 }
             }
         }
-        self.displaced
-            .retain(|id, _| counts.get(id).is_none_or(|count| *count == RETURNED_PER_PASS_MAX));
+        self.displaced.retain(|id, _| {
+            counts
+                .get(id)
+                .is_none_or(|count| *count == RETURNED_PER_PASS_MAX)
+        });
         records
     }
 
-    /// Returns the displaced brokers whose maintenance has ended and that are in all their ISRs. Counts a waiting pass for those
-    /// that are still catching up.
+    /// Returns the displaced brokers whose maintenance has ended and that are in all their ISRs.
+    /// Counts a waiting pass for those that are still catching up.
     fn recovered_brokers(&mut self, image: &Image) -> BTreeSet<i32> {
         let is_running = |id: &i32| image.active_broker(*id).is_some() && !self.is_suspected(*id);
         let ended = self
@@ -223,12 +244,16 @@ impl Controller {
             .copied()
             .filter(|id| !is_in_maintenance(image, *id));
         let mut recovered: BTreeSet<i32> = ended.filter(is_running).collect();
-        let partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
+        let partitions = image
+            .topics
+            .iter()
+            .flat_map(|topic| topic.partitions.values());
         for partition in partitions.filter(|partition| partition.has_leader()) {
             if recovered.is_empty() {
                 break;
             }
-            let is_behind = |id: &&i32| !partition.isr.contains(id) && !partition.adding.contains(id);
+            let is_behind =
+                |id: &&i32| !partition.isr.contains(id) && !partition.adding.contains(id);
             for id in partition
                 .replicas
                 .iter()
@@ -285,7 +310,11 @@ mod tests {
                 image,
                 options,
             };
-            cluster.store(&ConfigResource::cluster_default(), "min.insync.replicas", "2");
+            cluster.store(
+                &ConfigResource::cluster_default(),
+                "min.insync.replicas",
+                "2",
+            );
             cluster
         }
 
@@ -388,12 +417,16 @@ mod tests {
                 .topics
                 .iter()
                 .flat_map(|topic| topic.partitions.values());
-            partitions.filter(|partition| partition.leader == id).count()
+            partitions
+                .filter(|partition| partition.leader == id)
+                .count()
         }
 
         fn configs(&self, resource: &ConfigResource) -> Vec<String> {
             let configs = self.image.configs.get(resource).iter();
-            configs.map(|(name, value)| format!("{name}={value}")).collect()
+            configs
+                .map(|(name, value)| format!("{name}={value}"))
+                .collect()
         }
     }
 
@@ -456,7 +489,12 @@ mod tests {
     fn a_suspected_broker_does_not_count_as_in_sync() {
         let mut cluster = Cluster::new();
         cluster.create("t", 1, &[1, 2, 3], &[1, 2, 3]);
-        cluster.controller.sessions.get_mut(&3).unwrap().is_suspected = true;
+        cluster
+            .controller
+            .sessions
+            .get_mut(&3)
+            .unwrap()
+            .is_suspected = true;
         cluster.refusal(&[1], UNTIL_100);
     }
 
@@ -492,7 +530,11 @@ mod tests {
         cluster.options.voters = voters(&[1, 2, 3], &[1, 2, 3]);
         cluster.refusal(&[1], UNTIL_100);
         cluster.options.voters = voters(&[1], &[1]);
-        assert!(cluster.refusal(&[1], UNTIL_100).contains("fewer than 3 voters"));
+        assert!(
+            cluster
+                .refusal(&[1], UNTIL_100)
+                .contains("fewer than 3 voters")
+        );
         cluster.alter(&[1], Some(UNAVAILABLE)).unwrap();
     }
 
@@ -515,13 +557,21 @@ mod tests {
         cluster.begin(&[1]);
         let partition = cluster.image.partition("t", 0).unwrap();
         assert_eq!(
-            (partition.leader, &partition.replicas[..], &partition.isr[..]),
+            (
+                partition.leader,
+                &partition.replicas[..],
+                &partition.isr[..]
+            ),
             (2, &[1, 2, 3][..], &[1, 2, 3][..])
         );
-        assert_eq!(cluster.controller.balance_leaders(&cluster.image).records, []);
-        let election = cluster
-            .controller
-            .elect_leaders(&cluster.image, ElectionKind::Preferred, None);
+        assert_eq!(
+            cluster.controller.balance_leaders(&cluster.image).records,
+            []
+        );
+        let election =
+            cluster
+                .controller
+                .elect_leaders(&cluster.image, ElectionKind::Preferred, None);
         assert_eq!(
             election.response[0].1.as_ref().unwrap_err().code,
             ErrorCode::PreferredLeaderNotAvailable
@@ -531,9 +581,10 @@ mod tests {
             replication_factor: -1,
             ..topic("new", -1)
         };
-        let created = cluster
-            .controller
-            .create_topics(&cluster.image, &[new], false, &mut unlimited);
+        let created =
+            cluster
+                .controller
+                .create_topics(&cluster.image, &[new], false, &mut unlimited);
         cluster.apply(created.records);
         assert_eq!(cluster.leader("new"), 4);
         cluster.fence(2);
@@ -567,7 +618,10 @@ mod tests {
         assert_eq!(cluster.pass(99), [0; 0]);
         assert_eq!(cluster.pass(100), [1]);
         cluster.pass(101);
-        assert_eq!(cluster.controller.balance_leaders(&cluster.image).records, []);
+        assert_eq!(
+            cluster.controller.balance_leaders(&cluster.image).records,
+            []
+        );
         assert_eq!((cluster.led_by(1), nodes(&cluster.image).count()), (0, 0));
         cluster.set_isr("behind", &[2, 3, 1]);
         for expected in [50, 100, 120] {
@@ -585,11 +639,18 @@ mod tests {
         cluster.begin(&[1]);
         cluster.alter(&[1], None).unwrap();
         for _ in 0..WAITING_PASSES_MAX {
-            assert_eq!(cluster.controller.balance_leaders(&cluster.image).records, []);
+            assert_eq!(
+                cluster.controller.balance_leaders(&cluster.image).records,
+                []
+            );
             cluster.pass(0);
         }
         assert_eq!(
-            cluster.controller.balance_leaders(&cluster.image).records.len(),
+            cluster
+                .controller
+                .balance_leaders(&cluster.image)
+                .records
+                .len(),
             1
         );
     }
@@ -608,7 +669,10 @@ mod tests {
     #[test]
     fn keys_of_the_balancer_reconfigure_nothing_and_need_the_permission() {
         let mut cluster = Cluster::new();
-        let (all, paused) = (ConfigResource::cluster_default(), Directive::Paused.to_string());
+        let (all, paused) = (
+            ConfigResource::cluster_default(),
+            Directive::Paused.to_string(),
+        );
         let delta = cluster.store(&all, &paused, "true");
         assert!(delta.is_empty());
         cluster.store(&all, "unclean.leader.election.enable", "true");
@@ -638,9 +702,10 @@ mod tests {
             (all.clone(), stale_copy.into()),
             (broker.clone(), BTreeMap::new()),
         ];
-        let outcome = cluster
-            .controller
-            .alter_configs(&cluster.image, &resources, &AlterOptions::default());
+        let outcome =
+            cluster
+                .controller
+                .alter_configs(&cluster.image, &resources, &AlterOptions::default());
         assert!(outcome.response.iter().all(|(_, result)| result.is_ok()));
         cluster.apply(outcome.records);
         let kept = [
@@ -649,13 +714,22 @@ mod tests {
             "ottla.balancer.maintenance.1=100",
         ];
         assert_eq!(cluster.configs(&all), kept);
-        assert_eq!(cluster.configs(&broker), ["ottla.balancer.owns.cordon.2a=true"]);
+        assert_eq!(
+            cluster.configs(&broker),
+            ["ottla.balancer.owns.cordon.2a=true"]
+        );
     }
 
     #[test]
     fn new_partitions_avoid_draining_brokers_without_cordoning() {
         let mut cluster = Cluster::of(image_of(&BROKERS, &[("metadata.version", 29)]));
-        assert!(!cluster.image.features.metadata_version().has_cordoned_dirs());
+        assert!(
+            !cluster
+                .image
+                .features
+                .metadata_version()
+                .has_cordoned_dirs()
+        );
         cluster.store(
             &ConfigResource::cluster_default(),
             &Directive::Drain(2).to_string(),
@@ -682,10 +756,17 @@ mod tests {
         ] {
             let broker = ConfigResource::broker(id);
             let rates = [LEADER, FOLLOWER].map(|key| Directive::OwnsRate(key.to_owned(), 5));
-            for directive in rates.into_iter().chain([Directive::OwnsCordon(owned.to_owned())]) {
+            for directive in rates
+                .into_iter()
+                .chain([Directive::OwnsCordon(owned.to_owned())])
+            {
                 cluster.store(&broker, &directive.to_string(), "true");
             }
-            for (name, value) in [(LEADER, "5"), (FOLLOWER, "6"), ("cordoned.log.dirs", cordoned)] {
+            for (name, value) in [
+                (LEADER, "5"),
+                (FOLLOWER, "6"),
+                ("cordoned.log.dirs", cordoned),
+            ] {
                 cluster.store(&broker, name, value);
             }
             let outcome = cluster.controller.unregister_broker(&cluster.image, id, 0);
@@ -708,11 +789,17 @@ mod tests {
                 replicas: target.map(<[i32]>::to_vec),
                 expected: Some(expected.to_vec()),
             };
-            let mut outcome = cluster
-                .controller
-                .alter_reassignments(&cluster.image, &[request], true);
+            let mut outcome =
+                cluster
+                    .controller
+                    .alter_reassignments(&cluster.image, &[request], true);
             cluster.apply(outcome.records);
-            outcome.response.pop().unwrap().1.map_err(|problem| problem.code)
+            outcome
+                .response
+                .pop()
+                .unwrap()
+                .1
+                .map_err(|problem| problem.code)
         };
         assert_eq!(
             reassign(&[2, 1], Some(&[1, 3])),
@@ -723,7 +810,10 @@ mod tests {
             reassign(&[1, 3, 2], Some(&[1, 4])),
             Err(ErrorCode::ReassignmentInProgress)
         );
-        assert_eq!(reassign(&[1, 2], None), Err(ErrorCode::InvalidUpdateVersion));
+        assert_eq!(
+            reassign(&[1, 2], None),
+            Err(ErrorCode::InvalidUpdateVersion)
+        );
         assert_eq!(reassign(&[1, 3, 2], None), Ok(()));
     }
 

@@ -1,10 +1,12 @@
-//! State machine of the active controller. Its inputs are a request, the metadata image and the time; its outputs are
-//! records and a response.
+//! State machine of the active controller. Its inputs are a request, the metadata image and the
+//! time; its outputs are records and a response.
 //!
-//! Each operation reads an image that includes all records proposed so far, and returns an [`Outcome`]. The records of
-//! an outcome form one atomic batch. State that is not in the log is kept in [`Controller`]: the last heartbeat of each
-//! broker with its report, the brokers whose leaders return after maintenance, and the random number generator. Losing this state delays the
-//! fencing of a broker by at most one session timeout, and leaves these leaders to `auto.leader.rebalance.enable`.
+//! Each operation reads an image that includes all records proposed so far, and returns an
+//! [`Outcome`]. The records of an outcome form one atomic batch. State that is not in the log is
+//! kept in [`Controller`]: the last heartbeat of each broker with its report, the brokers whose
+//! leaders return after maintenance, and the random number generator. Losing this state delays the
+//! fencing of a broker by at most one session timeout, and leaves these leaders to
+//! `auto.leader.rebalance.enable`.
 
 mod acls;
 mod alter_partition;
@@ -116,12 +118,14 @@ impl Problem {
     }
 }
 
-/// Maximum number of records that one request writes, as in Kafka. Requests that create partitions are limited by the
-/// number of partitions instead.
+/// Maximum number of records that one request writes, as in Kafka. Requests that create partitions
+/// are limited by the number of partitions instead.
 const RECORDS_PER_REQUEST_MAX: usize = 10_000;
 
 /// Rejects the whole request if it would write too many records.
-fn limited<K, T>(outcome: Outcome<Vec<(K, Result<T, Problem>)>>) -> Outcome<Vec<(K, Result<T, Problem>)>> {
+fn limited<K, T>(
+    outcome: Outcome<Vec<(K, Result<T, Problem>)>>,
+) -> Outcome<Vec<(K, Result<T, Problem>)>> {
     if outcome.records.len() <= RECORDS_PER_REQUEST_MAX {
         return outcome;
     }
@@ -131,8 +135,8 @@ fn limited<K, T>(outcome: Outcome<Vec<(K, Result<T, Problem>)>>) -> Outcome<Vec<
     Outcome::nothing(keys.map(|key| (key, Err(problem.clone()))).collect())
 }
 
-/// Called with the number of partitions before they are created or deleted. It returns an error if the client has
-/// exceeded its quota (KIP-599).
+/// Called with the number of partitions before they are created or deleted. It returns an error if
+/// the client has exceeded its quota (KIP-599).
 pub type Permit<'a> = &'a mut dyn FnMut(usize) -> Result<(), Problem>;
 
 /// A [`Permit`] for clients without a quota.
@@ -146,8 +150,8 @@ pub struct Controller {
     config: Arc<BrokerConfig>,
     random: Random,
     sessions: BTreeMap<i32, brokers::Session>,
-    /// Nodes that are in maintenance, or whose leaders have not returned since. The value counts the passes of
-    /// [`Self::run_maintenance`] that have waited for the ISRs.
+    /// Nodes that are in maintenance, or whose leaders have not returned since. The value counts
+    /// the passes of [`Self::run_maintenance`] that have waited for the ISRs.
     displaced: BTreeMap<i32, u32>,
     reports: Arc<ReplicaReports>,
     /// Topic with which [`Self::balance_leaders`] continues.
@@ -167,8 +171,8 @@ impl Controller {
         }
     }
 
-    /// Starts a session for each unfenced broker. A new active controller has not received heartbeats yet, so each
-    /// broker gets a full session timeout.
+    /// Starts a session for each unfenced broker. A new active controller has not received
+    /// heartbeats yet, so each broker gets a full session timeout.
     pub fn activate(&mut self, image: &Image, now_ms: i64) {
         let session = brokers::Session::new(brokers::SessionEvent::Election, now_ms);
         self.sessions = image
@@ -186,10 +190,11 @@ impl Controller {
         self.config.is_broker.then_some(self.config.node_id)
     }
 
-    /// Returns the effective configs of this node: its properties file, overridden by the dynamic values of the cluster
-    /// and of the node.
+    /// Returns the effective configs of this node: its properties file, overridden by the dynamic
+    /// values of the cluster and of the node.
     pub fn effective(&self, image: &Image) -> EffectiveConfig {
-        // Skip the keys of the balancer without reading them: there may be thousands, and this runs for each ISR change.
+        // Skip the keys of the balancer without reading them: there may be thousands, and this runs
+        // for each ISR change.
         let defaults = image.configs.get(&ConfigResource::cluster_default());
         let (before, after) = (..PREFIX.to_owned(), format!("{PREFIX}{}", char::MAX)..);
         let cluster = defaults.range(before).chain(defaults.range(after));
@@ -208,8 +213,8 @@ struct Rules(EffectiveConfig, Arc<ReplicaStates>);
 
 /// Election settings of a topic.
 struct TopicRules {
-    /// `min.insync.replicas`. Nothing can be committed with a smaller ISR, so replicas that leave it then remain
-    /// eligible leaders.
+    /// `min.insync.replicas`. Nothing can be committed with a smaller ISR, so replicas that leave
+    /// it then remain eligible leaders.
     min_isr: usize,
     allows_unclean_election: bool,
     states: Arc<ReplicaStates>,
@@ -217,7 +222,9 @@ struct TopicRules {
 
 impl Rules {
     fn of(&self, image: &Image, topic: &Topic) -> TopicRules {
-        let settings = self.0.topic(pairs(image, &ConfigResource::topic(&*topic.name)));
+        let settings = self
+            .0
+            .topic(pairs(image, &ConfigResource::topic(&*topic.name)));
         TopicRules {
             min_isr: usize::try_from(settings.get(keys::topic::MIN_INSYNC_REPLICAS)).unwrap_or(1),
             allows_unclean_election: settings.get(keys::topic::UNCLEAN_LEADER_ELECTION_ENABLE),
@@ -246,7 +253,8 @@ impl TopicRules {
     }
 }
 
-/// Records that depend on each other. Each is applied to a copy of the image before the next one is created.
+/// Records that depend on each other. Each is applied to a copy of the image before the next one is
+/// created.
 struct Draft {
     image: Image,
     records: Vec<Record>,
@@ -280,5 +288,7 @@ fn pairs<'a>(
     resource: &ConfigResource,
 ) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
     let values = image.configs.get(resource);
-    values.iter().map(|(key, value)| (key.as_str(), value.as_str()))
+    values
+        .iter()
+        .map(|(key, value)| (key.as_str(), value.as_str()))
 }

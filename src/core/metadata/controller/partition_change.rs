@@ -1,7 +1,8 @@
 //! Builds all changes of a partition's replicas, ISR, ELR and leader.
 //!
-//! The order of the steps matters (KIP-455, KIP-841, KIP-966): complete a reassignment if possible, update the ELR,
-//! elect a leader, start a new leader epoch if needed, then write the fields that differ from the current state.
+//! The order of the steps matters (KIP-455, KIP-841, KIP-966): complete a reassignment if possible,
+//! update the ELR, elect a leader, start a new leader epoch if needed, then write the fields that
+//! differ from the current state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,7 +41,8 @@ pub struct PartitionChange<'a> {
     pub removing: Vec<i32>,
     pub adding: Vec<i32>,
     pub leader_recovery: i8,
-    /// Broker that shut down uncleanly. Its data cannot be trusted, so it is removed from the ELR too.
+    /// Broker that shut down uncleanly. Its data cannot be trusted, so it is removed from the ELR
+    /// too.
     pub unclean_shutdown: Option<i32>,
     /// Broker that must not lead, although the image still lists it as active.
     pub leaving: Option<i32>,
@@ -56,7 +58,12 @@ struct Elected {
 }
 
 impl<'a> PartitionChange<'a> {
-    pub fn new(image: &'a Image, topic_id: Uuid, partition_id: i32, partition: &'a Partition) -> Self {
+    pub fn new(
+        image: &'a Image,
+        topic_id: Uuid,
+        partition_id: i32,
+        partition: &'a Partition,
+    ) -> Self {
         let directories = partition
             .replicas
             .iter()
@@ -86,9 +93,11 @@ impl<'a> PartitionChange<'a> {
         self.directories.insert(broker_id, directory);
     }
 
-    /// Elects another in-sync replica if one is a better leader than a broker in maintenance. The ISR stays the same.
+    /// Elects another in-sync replica if one is a better leader than a broker in maintenance. The
+    /// ISR stays the same.
     pub(super) fn replace_leader(&mut self) {
-        let is_better = |id: &i32| self.may_lead(*id) && self.impairment(*id) < Some(Impairment::Maintenance);
+        let is_better =
+            |id: &i32| self.may_lead(*id) && self.impairment(*id) < Some(Impairment::Maintenance);
         if self.isr.iter().any(is_better) {
             self.leaving = Some(self.partition.leader);
         }
@@ -130,9 +139,9 @@ impl<'a> PartitionChange<'a> {
         (record != untouched).then_some(record)
     }
 
-    /// Completes a reassignment when all new replicas are in sync. If it reduces the number of replicas, all remaining
-    /// replicas must be in sync, so that the partition does not end up with fewer in-sync replicas than its replication
-    /// factor.
+    /// Completes a reassignment when all new replicas are in sync. If it reduces the number of
+    /// replicas, all remaining replicas must be in sync, so that the partition does not end up with
+    /// fewer in-sync replicas than its replication factor.
     fn complete_reassignment(&mut self) {
         if self.adding.is_empty() && self.removing.is_empty() {
             return;
@@ -154,10 +163,14 @@ impl<'a> PartitionChange<'a> {
         self.adding.clear();
     }
 
-    /// Returns whether one of the `remaining` replicas may need the removed ones for its repair. The state of an offline replica is
-    /// unknown. Unregistering the brokers of all removed replicas ends the wait.
+    /// Returns whether one of the `remaining` replicas may need the removed ones for its repair.
+    /// The state of an offline replica is unknown. Unregistering the brokers of all removed
+    /// replicas ends the wait.
     fn awaits_repair(&self, remaining: &[i32]) -> bool {
-        let has_sources = self.removing.iter().any(|id| self.image.brokers.contains_key(id));
+        let has_sources = self
+            .removing
+            .iter()
+            .any(|id| self.image.brokers.contains_key(id));
         let states = self.states.as_ref().filter(|_| has_sources);
         states.is_some_and(|states| {
             let may_be_damaged =
@@ -166,8 +179,8 @@ impl<'a> PartitionChange<'a> {
         })
     }
 
-    /// Returns whether the partition needs the removed replicas while `remaining` ones are in maintenance. The controller has
-    /// counted the removed replicas when it granted these locks.
+    /// Returns whether the partition needs the removed replicas while `remaining` ones are in
+    /// maintenance. The controller has counted the removed replicas when it granted these locks.
     fn awaits_maintenance(&self, remaining: &[i32]) -> bool {
         let staying = |isr: &[i32]| {
             isr.iter()
@@ -192,13 +205,14 @@ impl<'a> PartitionChange<'a> {
         }
     }
 
-    /// A partition whose ISR was empty when ELR was disabled keeps its ELR until it has a leader again.
+    /// A partition whose ISR was empty when ELR was disabled keeps its ELR until it has a leader
+    /// again.
     fn tracks_elr(&self) -> bool {
         self.image.features.is_elr_enabled() || self.partition.isr.is_empty()
     }
 
-    /// Replicas that leave the ISR when it falls below `min_isr` remain eligible leaders: without the minimum nothing
-    /// can be committed, so they have all committed records.
+    /// Replicas that leave the ISR when it falls below `min_isr` remain eligible leaders: without
+    /// the minimum nothing can be committed, so they have all committed records.
     fn update_elr(&mut self) {
         if !self.tracks_elr() || self.isr.len() >= self.min_isr {
             self.elr.clear();
@@ -209,7 +223,9 @@ impl<'a> PartitionChange<'a> {
         elr.sort_unstable();
         elr.dedup();
         elr.retain(|id| {
-            !self.isr.contains(id) && self.replicas.contains(id) && Some(*id) != self.unclean_shutdown
+            !self.isr.contains(id)
+                && self.replicas.contains(id)
+                && Some(*id) != self.unclean_shutdown
         });
         self.elr = elr;
     }
@@ -226,7 +242,8 @@ impl<'a> PartitionChange<'a> {
         if self.elr.contains(&elected.leader) {
             self.isr = vec![elected.leader];
             let is_elr_enabled = self.image.features.is_elr_enabled();
-            self.elr.retain(|id| is_elr_enabled && *id != elected.leader);
+            self.elr
+                .retain(|id| is_elr_enabled && *id != elected.leader);
         }
         if elected.unclean {
             self.isr = vec![elected.leader];
@@ -256,7 +273,9 @@ impl<'a> PartitionChange<'a> {
         }
         let unclean = || {
             let alive = self.first_choice(|id| self.is_reachable(id));
-            alive.filter(|_| self.election == Election::Unclean).map(unclean)
+            alive
+                .filter(|_| self.election == Election::Unclean)
+                .map(unclean)
         };
         self.first_in_sync()
             .or_else(|| self.last_known_leader())
@@ -274,12 +293,13 @@ impl<'a> PartitionChange<'a> {
         candidates.min_by_key(|id| self.impairment(*id))
     }
 
-    /// Returns the last known leader if the ISR and the ELR are empty. It can be elected uncleanly, because it has most
-    /// of the data. If another replica has more, that one is returned instead.
+    /// Returns the last known leader if the ISR and the ELR are empty. It can be elected uncleanly,
+    /// because it has most of the data. If another replica has more, that one is returned instead.
     fn last_known_leader(&self) -> Option<Elected> {
         match self.partition.last_known_elr.as_slice() {
             [last] if self.tracks_elr() && self.elr.is_empty() && self.isr.is_empty() => {
-                // The last known leader may belong to a cancelled reassignment and no longer be a replica.
+                // The last known leader may belong to a cancelled reassignment and no longer be a
+                // replica.
                 let may_return = self.replicas.contains(last) && self.is_alive(*last);
                 may_return
                     .then(|| self.most_complete_replica(*last))?
@@ -311,14 +331,15 @@ impl<'a> PartitionChange<'a> {
         is_eligible && self.is_alive(id)
     }
 
-    /// Returns whether the broker is registered, unfenced and not shutting down, and the directory of the replica is
-    /// online.
+    /// Returns whether the broker is registered, unfenced and not shutting down, and the directory
+    /// of the replica is online.
     fn is_alive(&self, id: i32) -> bool {
         if self.leaving == Some(id) {
             return false;
         }
         let directory = self.directories.get(&id).copied();
-        let has_directory = |broker: &Broker| directory.is_none_or(|dir| broker.has_online_directory(dir));
+        let has_directory =
+            |broker: &Broker| directory.is_none_or(|dir| broker.has_online_directory(dir));
         self.image
             .active_broker(id)
             .is_some_and(|broker| has_directory(broker))
@@ -328,7 +349,8 @@ impl<'a> PartitionChange<'a> {
         self.is_alive(id) && self.impairment(id) != Some(Impairment::Suspected)
     }
 
-    /// Starts a new leader epoch if a replica is removed, so that its broker stops leading or following.
+    /// Starts a new leader epoch if a replica is removed, so that its broker stops leading or
+    /// following.
     fn bump_epoch_if_replica_left(&self, record: &mut PartitionChangeRecord) {
         let left = self
             .partition
@@ -358,7 +380,8 @@ impl<'a> PartitionChange<'a> {
         }
     }
 
-    /// Without ELR, the ISR never becomes empty: its last member is the only replica that can become leader again.
+    /// Without ELR, the ISR never becomes empty: its last member is the only replica that can
+    /// become leader again.
     fn set_isr(&self, record: &mut PartitionChangeRecord) {
         let may_be_set = !self.isr.is_empty() || self.image.features.is_elr_enabled();
         if may_be_set && self.isr != self.partition.isr {
@@ -387,7 +410,11 @@ impl<'a> PartitionChange<'a> {
 
     fn set_assignment(&self, record: &mut PartitionChangeRecord) {
         if self.image.features.metadata_version().has_directories() {
-            let directories: Vec<Uuid> = self.replicas.iter().map(|id| self.directory_of(*id)).collect();
+            let directories: Vec<Uuid> = self
+                .replicas
+                .iter()
+                .map(|id| self.directory_of(*id))
+                .collect();
             if directories != self.partition.directories {
                 record.directories = Some(directories);
             }
@@ -430,7 +457,8 @@ mod tests {
     /// `replicas/isr/elr/last known/leader`, as in `1,2,3/1,2/-/-/1`.
     fn partition(text: &str) -> Partition {
         let fields: Vec<&str> = text.split('/').collect();
-        let ids = |text: &str| -> Vec<i32> { text.split(',').filter_map(|id| id.parse().ok()).collect() };
+        let ids =
+            |text: &str| -> Vec<i32> { text.split(',').filter_map(|id| id.parse().ok()).collect() };
         let replicas = ids(fields[0]);
         Partition {
             directories: vec![ottla_base::ids::DIRECTORY_UNASSIGNED; replicas.len()],
@@ -552,7 +580,8 @@ mod tests {
         let elr = elr_cluster(&[(1, false), (2, false), (3, true)]);
         check(&elr, "1/-/1/1/-1", |_| {}, "1/1/-/-/1", 1);
         check(&elr, "3,2/-/2,3/3/-1", |_| {}, "3,2/2/3/-/2", 1);
-        // If the ISR and the ELR are empty, the last known leader is elected and becomes the only member of the ISR.
+        // If the ISR and the ELR are empty, the last known leader is elected and becomes the only
+        // member of the ISR.
         check(&elr, "1,2/-/-/1/-1", |_| {}, "1,2/1/-/-/1", 1);
         check(&elr, "3,2/-/-/3/-1", |_| {}, "3,2/-/-/3/-1", 0);
     }
@@ -600,8 +629,20 @@ mod tests {
             "1,2/1,2/-/-/2",
             0,
         );
-        check(&alive, "3,2/3/-/-/-1", elect(Election::Online), "3,2/3/-/-/-1", 0);
-        check(&alive, "3,2/3/-/-/-1", elect(Election::Unclean), "3,2/2/-/-/2", 1);
+        check(
+            &alive,
+            "3,2/3/-/-/-1",
+            elect(Election::Online),
+            "3,2/3/-/-/-1",
+            0,
+        );
+        check(
+            &alive,
+            "3,2/3/-/-/-1",
+            elect(Election::Unclean),
+            "3,2/2/-/-/2",
+            1,
+        );
     }
 
     #[test]

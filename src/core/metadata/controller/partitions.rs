@@ -18,7 +18,8 @@ pub struct CreatePartitions {
 }
 
 impl Controller {
-    /// Adds partitions. Each topic succeeds or fails independently, unless the request as a whole adds too many.
+    /// Adds partitions. Each topic succeeds or fails independently, unless the request as a whole
+    /// adds too many.
     pub fn create_partitions(
         &mut self,
         image: &Image,
@@ -26,9 +27,9 @@ impl Controller {
         validate_only: bool,
         permit: Permit<'_>,
     ) -> Outcome<Vec<(String, Result<(), Problem>)>> {
-        let additional = requests
-            .iter()
-            .filter_map(|request| additional_partitions(image.topics.by_name(&request.topic)?, request).ok());
+        let additional = requests.iter().filter_map(|request| {
+            additional_partitions(image.topics.by_name(&request.topic)?, request).ok()
+        });
         if additional.fold(0, usize::saturating_add) > PARTITIONS_PER_REQUEST_MAX {
             let message = "Excessively large number of additional partitions per request.";
             let refusal = Problem::new(ErrorCode::PolicyViolation, message);
@@ -43,7 +44,11 @@ impl Controller {
                 .and_then(|records| draft.extend(records));
             response.push((request.topic.clone(), result));
         }
-        let records = if validate_only { Vec::new() } else { draft.records };
+        let records = if validate_only {
+            Vec::new()
+        } else {
+            draft.records
+        };
         Outcome { records, response }
     }
 
@@ -78,9 +83,9 @@ impl Controller {
         self.check_replica_limits(image, &placed)?;
         permit(additional)?;
         let states = self.replica_states();
-        let records = (first..)
-            .zip(placed)
-            .map(|(index, replicas)| new_partition(image, &states, topic.id, index, replicas).into());
+        let records = (first..).zip(placed).map(|(index, replicas)| {
+            new_partition(image, &states, topic.id, index, replicas).into()
+        });
         Ok(records.collect())
     }
 }
@@ -106,7 +111,8 @@ fn check_count(additional: usize, assignments: &[Vec<i32>]) -> Result<(), Proble
     Err(Problem::new(
         ErrorCode::InvalidReplicaAssignment,
         format!(
-            "Attempted to add {additional} additional partition(s), but only {assignments} assignment(s) were specified."
+            "Attempted to add {additional} additional partition(s), but only {assignments} \
+             assignment(s) were specified."
         ),
     ))
 }
@@ -117,9 +123,9 @@ fn check_assignments(
     replication_factor: usize,
     assignments: &[Vec<i32>],
 ) -> Result<(), Problem> {
-    (first..)
-        .zip(assignments)
-        .try_for_each(|(id, replicas)| check_assignment(image, id, replicas, Some(replication_factor)))
+    (first..).zip(assignments).try_for_each(|(id, replicas)| {
+        check_assignment(image, id, replicas, Some(replication_factor))
+    })
 }
 
 #[cfg(test)]
@@ -143,9 +149,10 @@ mod tests {
                 assignments: None,
             });
             let requests: Vec<_> = requests.collect();
-            let outcome = harness
-                .controller
-                .create_partitions(&image, &requests, false, &mut unlimited);
+            let outcome =
+                harness
+                    .controller
+                    .create_partitions(&image, &requests, false, &mut unlimited);
             let results = outcome.response.into_iter();
             let codes: Vec<_> = results
                 .map(|(_, result)| result.err().map(|problem| problem.code))
@@ -153,7 +160,10 @@ mod tests {
             (outcome.records.len(), codes)
         };
         let unknown = Some(ErrorCode::UnknownTopicOrPartition);
-        assert_eq!(create([2, 10_000, 50_000]), (10_000, vec![None, None, unknown]));
+        assert_eq!(
+            create([2, 10_000, 50_000]),
+            (10_000, vec![None, None, unknown])
+        );
         assert_eq!(
             create([2, 10_001, 1]),
             (0, vec![Some(ErrorCode::PolicyViolation); 3])

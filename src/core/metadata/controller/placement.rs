@@ -1,14 +1,18 @@
-//! Replica placement: round robin over the racks and over the brokers of each rack, from a random start.
+//! Replica placement: round robin over the racks and over the brokers of each rack, from a random
+//! start.
 //!
-//! Brokers that are shutting down or being decommissioned, or whose log directories are all cordoned, are excluded. Each
-//! partition starts one broker later than the previous one, so that leaders are distributed evenly. Fenced brokers come last
-//! in their rack and are never the first replica.
+//! Brokers that are shutting down or being decommissioned, or whose log directories are all
+//! cordoned, are excluded. Each partition starts one broker later than the previous one, so that
+//! leaders are distributed evenly. Fenced brokers come last in their rack and are never the first
+//! replica.
 //!
-//! Brokers with an [`Impairment`], and those that would exceed their replica limit, get replicas only if the replication factor or
-//! the racks need them. They are then treated like fenced brokers.
+//! Brokers with an [`Impairment`], and those that would exceed their replica limit, get replicas
+//! only if the replication factor or the racks need them. They are then treated like fenced
+//! brokers.
 //!
-//! The order is shuffled again after as many partitions as there are unfenced brokers. With a fixed order, all partitions
-//! of a leader would have the same followers, and with several racks only some brokers would lead.
+//! The order is shuffled again after as many partitions as there are unfenced brokers. With a fixed
+//! order, all partitions of a leader would have the same followers, and with several racks only
+//! some brokers would lead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,15 +31,18 @@ pub fn directory_for(image: &Image, broker_id: i32) -> Uuid {
     image
         .brokers
         .get(&broker_id)
-        .map_or(DIRECTORY_MIGRATING, |broker| broker.directory_for_new_replica())
+        .map_or(DIRECTORY_MIGRATING, |broker| {
+            broker.directory_for_new_replica()
+        })
 }
 
-/// Whether a broker would exceed its replica limit, and the impairment of a new replica on it. Lower is better.
+/// Whether a broker would exceed its replica limit, and the impairment of a new replica on it.
+/// Lower is better.
 type Rank = (bool, Option<Impairment>);
 
 impl Controller {
-    /// Returns the replicas of `count` new partitions, with the preferred leader first. A broker gets an even share or, if that
-    /// exceeds its limit and enough other brokers remain, none.
+    /// Returns the replicas of `count` new partitions, with the preferred leader first. A broker
+    /// gets an even share or, if that exceeds its limit and enough other brokers remain, none.
     pub(super) fn place(
         &mut self,
         image: &Image,
@@ -70,7 +77,8 @@ fn place(
         .configs
         .with_prefix(&ConfigResource::cluster_default(), DRAIN_DIRECTIVE_PREFIX);
     let directives = Vec::from_iter(directives.filter_map(|(name, _)| Directive::parse(name)));
-    // A broker is fenced when its controlled shutdown ends, but keeps the flag until it registers again.
+    // A broker is fenced when its controlled shutdown ends, but keeps the flag until it registers
+    // again.
     let (draining, usable): (Vec<_>, Vec<_>) = image
         .brokers
         .values()
@@ -84,9 +92,9 @@ fn place(
     };
     if usable.len() < replication_factor {
         return Err(refuse(format!(
-            "Unable to replicate the partition {replication_factor} time(s): The target replication factor of \
-             {replication_factor} cannot be reached because only {} broker(s) are registered or some brokers have all \
-             their log directories cordoned.",
+            "Unable to replicate the partition {replication_factor} time(s): The target \
+             replication factor of {replication_factor} cannot be reached because only {} \
+             broker(s) are registered or some brokers have all their log directories cordoned.",
             usable.len()
         )));
     }
@@ -94,8 +102,8 @@ fn place(
     let unfenced = usable.iter().filter(|(_, broker)| !broker.fenced);
     let Some(best) = unfenced.map(|(rank, _)| *rank).min() else {
         return Err(refuse(format!(
-            "Unable to replicate the partition {replication_factor} time(s): All brokers are currently fenced or in \
-             controlled shutdown."
+            "Unable to replicate the partition {replication_factor} time(s): All brokers are \
+             currently fenced or in controlled shutdown."
         )));
     };
     let worst = worst_needed(&usable, replication_factor).max(best);
@@ -124,8 +132,8 @@ fn place(
     Ok(placed.collect())
 }
 
-/// If any broker is to be avoided, fenced ones rank like those with a full disk. They may never return, so they must not replace a
-/// broker in maintenance.
+/// If any broker is to be avoided, fenced ones rank like those with a full disk. They may never
+/// return, so they must not replace a broker in maintenance.
 fn ranked(brokers: Vec<&Arc<Broker>>, rank: impl Fn(i32) -> Rank) -> Vec<(Rank, &Arc<Broker>)> {
     let mut ranked: Vec<_> = brokers
         .into_iter()
@@ -139,7 +147,8 @@ fn ranked(brokers: Vec<&Arc<Broker>>, rank: impl Fn(i32) -> Rank) -> Vec<(Rank, 
     ranked
 }
 
-/// Returns the rank up to which brokers are needed for the replication factor, and for as many racks as all brokers would offer.
+/// Returns the rank up to which brokers are needed for the replication factor, and for as many
+/// racks as all brokers would offer.
 fn worst_needed(brokers: &[(Rank, &Arc<Broker>)], replication_factor: usize) -> Rank {
     let mut best_of_rack = BTreeMap::new();
     for (rank, broker) in brokers {
@@ -180,7 +189,8 @@ impl Placer {
     fn next(&mut self, replication_factor: usize) -> Vec<i32> {
         let mut replicas = Vec::with_capacity(replication_factor);
         let first = self.next_leader_rack();
-        // The n-th replica in a rack is n positions after the rack's start, so that no broker is chosen twice.
+        // The n-th replica in a rack is n positions after the rack's start, so that no broker is
+        // chosen twice.
         let mut taken = vec![0usize; self.racks.len()];
         let mut at = first;
         while replicas.len() < replication_factor {
@@ -203,7 +213,11 @@ impl Placer {
     fn next_leader_rack(&self) -> usize {
         (0..self.racks.len())
             .map(|step| (self.next_rack + step) % self.racks.len())
-            .find(|at| self.racks.get(*at).is_some_and(|rack| !rack.unfenced.is_empty()))
+            .find(|at| {
+                self.racks
+                    .get(*at)
+                    .is_some_and(|rack| !rack.unfenced.is_empty())
+            })
             .unwrap_or(0)
     }
 }
@@ -211,10 +225,14 @@ impl Placer {
 impl Rack {
     fn nth(&self, n: usize) -> Option<i32> {
         match n.checked_sub(self.unfenced.len()) {
-            None => self.unfenced.get((self.start + n) % self.unfenced.len()).copied(),
-            Some(n) if n < self.fenced.len() => {
-                self.fenced.get((self.start + n) % self.fenced.len()).copied()
-            }
+            None => self
+                .unfenced
+                .get((self.start + n) % self.unfenced.len())
+                .copied(),
+            Some(n) if n < self.fenced.len() => self
+                .fenced
+                .get((self.start + n) % self.fenced.len())
+                .copied(),
             Some(_) => None,
         }
     }
@@ -276,14 +294,14 @@ mod tests {
 
     #[test]
     fn an_impaired_broker_gets_followers_only_if_its_rack_is_needed() {
-        let image = registered([(1, "a"), (2, "a"), (3, "b"), (4, "c")].map(|(broker_id, rack)| {
-            RegisterBrokerRecord {
+        let image = registered([(1, "a"), (2, "a"), (3, "b"), (4, "c")].map(
+            |(broker_id, rack)| RegisterBrokerRecord {
                 broker_id,
                 rack: Some(rack.to_owned()),
                 fenced: false,
                 ..RegisterBrokerRecord::default()
-            }
-        }));
+            },
+        ));
         let rank = |id| (false, (id == 4).then_some(Impairment::DiskFull));
         let placed = |factor| super::place(&image, 12, factor, rank, &mut Random::new(7)).unwrap();
         assert!(!placed(2).concat().contains(&4));
@@ -293,15 +311,14 @@ mod tests {
     #[test]
     fn a_broker_gets_replicas_again_after_its_controlled_shutdown_has_ended() {
         let states = [(1, false, false), (2, true, true), (3, false, true)];
-        let image =
-            registered(states.map(
-                |(broker_id, fenced, in_controlled_shutdown)| RegisterBrokerRecord {
-                    broker_id,
-                    fenced,
-                    in_controlled_shutdown,
-                    ..RegisterBrokerRecord::default()
-                },
-            ));
+        let image = registered(states.map(|(broker_id, fenced, in_controlled_shutdown)| {
+            RegisterBrokerRecord {
+                broker_id,
+                fenced,
+                in_controlled_shutdown,
+                ..RegisterBrokerRecord::default()
+            }
+        }));
         assert_eq!(placed(&image, 3, 2), vec![vec![1, 2]; 3]);
         assert!(place(&image, 1, 3, &mut Random::new(1)).is_err());
     }

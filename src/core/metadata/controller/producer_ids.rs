@@ -24,9 +24,9 @@ impl Controller {
     ) -> Result<Outcome<ProducerIdBlock>, Problem> {
         super::brokers::check_epoch(image, broker_id, broker_epoch)?;
         let first = image.next_producer_id.unwrap_or(0);
-        let next_producer_id = first
-            .checked_add(BLOCK_IDS)
-            .ok_or_else(|| Problem::new(ErrorCode::UnknownServerError, "Exhausted all producer ids."))?;
+        let next_producer_id = first.checked_add(BLOCK_IDS).ok_or_else(|| {
+            Problem::new(ErrorCode::UnknownServerError, "Exhausted all producer ids.")
+        })?;
         let record = ProducerIdsRecord {
             broker_id,
             broker_epoch,

@@ -20,10 +20,11 @@ pub struct QuotaChange {
 }
 
 impl Controller {
-    /// Changes the quotas of each entity or returns an error. `is_host` returns whether a host name can be resolved.
+    /// Changes the quotas of each entity or returns an error. `is_host` returns whether a host name
+    /// can be resolved.
     ///
-    /// As in Kafka, if an entity occurs twice, the first occurrence is applied and the response has the error of the
-    /// last.
+    /// As in Kafka, if an entity occurs twice, the first occurrence is applied and the response has
+    /// the error of the last.
     pub fn alter_client_quotas(
         &self,
         image: &Image,
@@ -94,7 +95,8 @@ fn check_entity(entity: &QuotaEntity, is_host: impl Fn(&str) -> bool) -> Result<
     };
     if parts.len() > 1 {
         return invalid(
-            "Invalid quota entity combination, IP entity should not be combined with User or ClientId"
+            "Invalid quota entity combination, IP entity should not be combined with User or \
+             ClientId"
                 .to_owned(),
         );
     }
@@ -120,7 +122,9 @@ fn check_quota(is_by_ip: bool, key: &str, value: f64) -> Result<(), Problem> {
     }
     match whole_max {
         Some(max) if value > max => invalid(format!("Proposed value for {key} is too large.")),
-        Some(_) if (value % 1.0).abs() > 1e-6 => invalid(format!("{key} cannot be a fractional value.")),
+        Some(_) if (value % 1.0).abs() > 1e-6 => {
+            invalid(format!("{key} cannot be a fractional value."))
+        }
         _ => Ok(()),
     }
 }
@@ -152,8 +156,13 @@ mod tests {
         }
     }
 
-    /// Applies the changes. Returns the number of records, and the error messages in the order of the entities.
-    fn alter(harness: &TestController, image: &mut Image, changes: Vec<QuotaChange>) -> (usize, Vec<String>) {
+    /// Applies the changes. Returns the number of records, and the error messages in the order of
+    /// the entities.
+    fn alter(
+        harness: &TestController,
+        image: &mut Image,
+        changes: Vec<QuotaChange>,
+    ) -> (usize, Vec<String>) {
         let is_host = |name: &str| name != "nowhere";
         let outcome = harness
             .controller
@@ -186,7 +195,11 @@ mod tests {
             (2, vec![])
         );
         // Values that are already set produce no records.
-        let again = [quotas[0], ("consumer_byte_rate", None), ("no_such_key", None)];
+        let again = [
+            quotas[0],
+            ("consumer_byte_rate", None),
+            ("no_such_key", None),
+        ];
         assert_eq!(
             alter(&harness, &mut image, vec![set(&alice, &again)]),
             (0, vec![])
@@ -207,7 +220,10 @@ mod tests {
         let ip = |name| entity(&[("ip", name)]);
         let rate = [("connection_creation_rate", Some(5.0))];
         for (change, why) in [
-            (set(&entity(&[]), &rate), "Invalid empty client quota entity"),
+            (
+                set(&entity(&[]), &rate),
+                "Invalid empty client quota entity",
+            ),
             (
                 set(&entity(&[("group", None)]), &rate),
                 "Unhandled client quota entity type: group",
@@ -220,7 +236,10 @@ mod tests {
                 set(&entity(&[("ip", None), ("user", None)]), &rate),
                 "Invalid quota entity combination",
             ),
-            (set(&ip(Some("nowhere")), &rate), "nowhere is not a valid IP"),
+            (
+                set(&ip(Some("nowhere")), &rate),
+                "nowhere is not a valid IP",
+            ),
             (
                 set(&ip(None), &[("producer_byte_rate", Some(1.0))]),
                 "Invalid configuration key",
@@ -256,7 +275,11 @@ mod tests {
             );
         }
         assert_eq!(
-            alter(&harness, &mut image, vec![set(&ip(Some("10.0.0.1")), &rate)]),
+            alter(
+                &harness,
+                &mut image,
+                vec![set(&ip(Some("10.0.0.1")), &rate)]
+            ),
             (1, vec![])
         );
     }
@@ -277,7 +300,10 @@ mod tests {
     fn quotas_must_be_finite() {
         let harness = TestController::started();
         for value in [f64::NAN, f64::INFINITY, f64::NEG_INFINITY] {
-            let change = set(&entity(&[("user", None)]), &[("request_percentage", Some(value))]);
+            let change = set(
+                &entity(&[("user", None)]),
+                &[("request_percentage", Some(value))],
+            );
             let refusal = "Quota request_percentage must be a finite number".to_owned();
             assert_eq!(
                 alter(&harness, &mut harness.image(), vec![change]),

@@ -1,4 +1,5 @@
-//! Small seeded random number generator, so that ids and replica placement can be reproduced in tests.
+//! Small seeded random number generator, so that ids and replica placement can be reproduced in
+//! tests.
 
 use ottla_base::Uuid;
 use ottla_base::ids::id_without_dash;

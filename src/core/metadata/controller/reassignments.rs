@@ -15,8 +15,8 @@ use crate::records::Record;
 pub struct Reassignment {
     pub partition: TopicPartition,
     pub replicas: Option<Vec<i32>>,
-    /// If set, the partition must have exactly these replicas, in this order, and a target must not replace a running
-    /// reassignment.
+    /// If set, the partition must have exactly these replicas, in this order, and a target must not
+    /// replace a running reassignment.
     pub expected: Option<Vec<i32>>,
 }
 
@@ -61,10 +61,12 @@ fn reassign(
             quote::name(&id.topic)
         ))
     })?;
-    let partition = topic
-        .partitions
-        .get(&id.partition)
-        .ok_or_else(|| unknown(format!("Unable to find partition {}:{}.", id.topic, id.partition)))?;
+    let partition = topic.partitions.get(&id.partition).ok_or_else(|| {
+        unknown(format!(
+            "Unable to find partition {}:{}.",
+            id.topic, id.partition
+        ))
+    })?;
     check_expected(partition, request)?;
     match &request.replicas {
         None => cancel(image, rules, topic, id.partition, partition),
@@ -99,8 +101,8 @@ fn check_expected(partition: &Partition, request: &Reassignment) -> Result<(), P
     }
 }
 
-/// Starts a reassignment. The replica list contains the new replicas first, then the replicas to remove, which stay
-/// until the new ones are in sync.
+/// Starts a reassignment. The replica list contains the new replicas first, then the replicas to
+/// remove, which stay until the new ones are in sync.
 fn start(
     image: &Image,
     rules: &Rules,
@@ -145,18 +147,22 @@ fn cancel(
             return Err(Problem::new(
                 ErrorCode::InvalidReplicaAssignment,
                 format!(
-                    "Unable to revert partition assignment for {}:{index} because it would require an unclean leader \
-                     election.",
+                    "Unable to revert partition assignment for {}:{index} because it would \
+                     require an unclean leader election.",
                     topic.name
                 ),
             ));
         }
         change.election = Election::Unclean;
-        // The reassignment removes all in-sync replicas. Without ELR, the ISR must not be empty, so one of the new
-        // replicas is added, although it may lack records.
+        // The reassignment removes all in-sync replicas. Without ELR, the ISR must not be empty, so
+        // one of the new replicas is added, although it may lack records.
         if !image.features.is_elr_enabled() {
             let alive = |id: &&i32| image.active_broker(**id).is_some();
-            let chosen = change.replicas.iter().find(alive).or(change.replicas.first());
+            let chosen = change
+                .replicas
+                .iter()
+                .find(alive)
+                .or(change.replicas.first());
             change.isr = chosen.copied().into_iter().collect();
             change.leader_recovery = RECOVERING;
         }

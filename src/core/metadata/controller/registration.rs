@@ -30,8 +30,8 @@ pub struct RegisterBroker {
 }
 
 impl Controller {
-    /// Registers the broker as fenced. The response is its broker epoch, which is the offset of the record. The records
-    /// must therefore be appended directly after the last offset of the image.
+    /// Registers the broker as fenced. The response is its broker epoch, which is the offset of the
+    /// record. The records must therefore be appended directly after the last offset of the image.
     pub fn register_broker(
         &mut self,
         image: &Image,
@@ -50,8 +50,8 @@ impl Controller {
             if is_same_incarnation {
                 broker_epoch = Some(broker.epoch);
             } else {
-                // A new process has replaced the old one. Unless the old process shut down cleanly, its unflushed
-                // records are lost.
+                // A new process has replaced the old one. Unless the old process shut down cleanly,
+                // its unflushed records are lost.
                 let is_unclean = request.previous_broker_epoch != broker.epoch;
                 records = if is_unclean {
                     self.partitions_after_unclean_shutdown(image, broker.id)
@@ -65,11 +65,15 @@ impl Controller {
         if let Some(broker) = existing.filter(|_| is_same_incarnation) {
             record.fenced = broker.fenced;
             record.in_controlled_shutdown = broker.in_controlled_shutdown;
-            record.cordoned_log_dirs.clone_from(&broker.cordoned_directories);
-            // The broker registers again after an upgrade that adds log directories to registrations. A directory that
-            // failed before this is missing, but its replicas may have been assigned to it.
+            record
+                .cordoned_log_dirs
+                .clone_from(&broker.cordoned_directories);
+            // The broker registers again after an upgrade that adds log directories to
+            // registrations. A directory that failed before this is missing, but its replicas may
+            // have been assigned to it.
             if !record.log_dirs.is_empty() {
-                let is_missing = |id: &Uuid| id.as_u128() >= RESERVED_IDS && !record.log_dirs.contains(id);
+                let is_missing =
+                    |id: &Uuid| id.as_u128() >= RESERVED_IDS && !record.log_dirs.contains(id);
                 records = self.partitions_in_directories(image, broker.id, is_missing);
             }
         }
@@ -85,8 +89,9 @@ impl Controller {
         })
     }
 
-    /// Unregisters a stopped broker, after removing it from all ISRs and ELRs, and deleting the configs that the balancer
-    /// has set for it. Refuses a broker that is being decommissioned and still runs.
+    /// Unregisters a stopped broker, after removing it from all ISRs and ELRs, and deleting the
+    /// configs that the balancer has set for it. Refuses a broker that is being decommissioned and
+    /// still runs.
     pub fn unregister_broker(
         &mut self,
         image: &Image,
@@ -134,8 +139,8 @@ impl Controller {
             SessionEvent::Heartbeat => true,
             // As in Kafka, a registration can be replaced until its first heartbeat.
             SessionEvent::Registration => false,
-            // If the broker runs in this process, its previous process has ended, because this one holds the lock of the log
-            // directories.
+            // If the broker runs in this process, its previous process has ended, because this one
+            // holds the lock of the log directories.
             SessionEvent::Election => Some(broker.id) != self.local_broker(),
         });
         if !is_alive || broker.in_controlled_shutdown || self.is_suspected(broker.id) {
@@ -143,13 +148,17 @@ impl Controller {
         }
         Err(Problem::new(
             ErrorCode::DuplicateBrokerRegistration,
-            format!("Another broker is registered with that broker id: {}.", broker.id),
+            format!(
+                "Another broker is registered with that broker id: {}.",
+                broker.id
+            ),
         ))
     }
 }
 
-/// Deletes the `Owns…` directives of a broker, and the throttles and cordons that they own. After the unregistration, no request
-/// can change them, and a new broker with the same id would inherit them.
+/// Deletes the `Owns…` directives of a broker, and the throttles and cordons that they own. After
+/// the unregistration, no request can change them, and a new broker with the same id would inherit
+/// them.
 fn delete_balancer_configs(image: &Image, broker_id: i32) -> Vec<Record> {
     let resource = ConfigResource::broker(broker_id);
     let value = |key: &str| image.configs.value(&resource, key);
@@ -178,7 +187,11 @@ fn delete_balancer_configs(image: &Image, broker_id: i32) -> Vec<Record> {
     records
 }
 
-fn registration_record(image: &Image, request: &RegisterBroker, broker_epoch: i64) -> RegisterBrokerRecord {
+fn registration_record(
+    image: &Image,
+    request: &RegisterBroker,
+    broker_epoch: i64,
+) -> RegisterBrokerRecord {
     let has_directories = image.features.metadata_version().has_directories();
     RegisterBrokerRecord {
         broker_id: request.broker_id,
@@ -220,8 +233,8 @@ fn check_features(image: &Image, request: &RegisterBroker) -> Result<(), Problem
             return Err(Problem::new(
                 ErrorCode::UnsupportedVersion,
                 format!(
-                    "Unable to register because the broker does not support finalized version {level} of {name}. The \
-                     broker wants a version between {} and {}, inclusive.",
+                    "Unable to register because the broker does not support finalized version \
+                     {level} of {name}. The broker wants a version between {} and {}, inclusive.",
                     range.map_or(0, |f| f.min_supported_version),
                     range.map_or(0, |f| f.max_supported_version)
                 ),

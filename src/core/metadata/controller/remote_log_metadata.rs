@@ -1,4 +1,5 @@
-//! Refuses the changes of `__remote_log_metadata` that would make remote segments unreadable (decision 43).
+//! Refuses the changes of `__remote_log_metadata` that would make remote segments unreadable
+//! (decision 43).
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,8 @@ pub(super) fn check_new_partitions(topic: &str) -> Result<(), Problem> {
         return Ok(());
     }
     let message = format!(
-        "Partitions cannot be added to {TOPIC}, because the brokers would no longer find the metadata of the remote segments."
+        "Partitions cannot be added to {TOPIC}, because the brokers would no longer find the \
+         metadata of the remote segments."
     );
     Err(Problem::new(ErrorCode::InvalidPartitions, message))
 }
@@ -32,19 +34,22 @@ pub(super) fn check_deletion(image: &Image, topic: &str) -> Result<(), Problem> 
         return Ok(());
     }
     let mut topics = image.configs.of_kind(ConfigKind::Topic);
-    let tiered = topics
-        .find(|(name, configs)| *name != TOPIC && configs.get(ENABLE).is_some_and(|value| is_true(value)));
+    let tiered = topics.find(|(name, configs)| {
+        *name != TOPIC && configs.get(ENABLE).is_some_and(|value| is_true(value))
+    });
     // The message names no topic, because the client may not be allowed to describe it.
     tiered.map_or(Ok(()), |_| {
         let message = format!(
-            "{TOPIC} cannot be deleted while topics have {ENABLE}=true, because their remote records would be lost. After deleting \
-             these topics, wait until 'ottla tier check' lists no objects that are not yet deleted, or they stay in the store."
+            "{TOPIC} cannot be deleted while topics have {ENABLE}=true, because their remote \
+             records would be lost. After deleting these topics, wait until 'ottla tier check' \
+             lists no objects that are not yet deleted, or they stay in the store."
         );
         Err(Problem::new(ErrorCode::PolicyViolation, message))
     })
 }
 
-/// Refuses compaction and a lower retention. These settings cannot be removed either, because the defaults of the brokers would apply.
+/// Refuses compaction and a lower retention. These settings cannot be removed either, because the
+/// defaults of the brokers would apply.
 pub(super) fn check_configs(
     resource: &ConfigResource,
     before: &BTreeMap<&str, &str>,
@@ -64,12 +69,17 @@ pub(super) fn check_configs(
         (_, Some(policy)) if *key == POLICY => policy.contains("compact"),
         (old, new) => limit(new) < limit(old),
     };
-    RETENTION.into_iter().chain([POLICY]).find(loses_records).map_or(Ok(()), |key| {
-        let message = format!(
-            "This change of {key} could delete records of {TOPIC}, without which the remote records of tiered topics cannot be read."
-        );
-        Err(Problem::new(ErrorCode::InvalidConfig, message))
-    })
+    RETENTION
+        .into_iter()
+        .chain([POLICY])
+        .find(loses_records)
+        .map_or(Ok(()), |key| {
+            let message = format!(
+                "This change of {key} could delete records of {TOPIC}, without which the remote \
+                 records of tiered topics cannot be read."
+            );
+            Err(Problem::new(ErrorCode::InvalidConfig, message))
+        })
 }
 
 fn is_true(value: &str) -> bool {
@@ -116,9 +126,10 @@ mod tests {
             assignments: None,
         });
         let image = harness.image();
-        let outcome = harness
-            .controller
-            .create_partitions(&image, &requests, false, &mut unlimited);
+        let outcome =
+            harness
+                .controller
+                .create_partitions(&image, &requests, false, &mut unlimited);
         let codes: Vec<_> = outcome
             .response
             .into_iter()
@@ -137,9 +148,10 @@ mod tests {
                 ENABLE.to_owned(),
                 Some(is_tiered.to_string()),
             )]);
-            let mut outcome = harness
-                .controller
-                .delete_topics(&harness.image(), &[id], &mut unlimited);
+            let mut outcome =
+                harness
+                    .controller
+                    .delete_topics(&harness.image(), &[id], &mut unlimited);
             assert_eq!(
                 outcome.response.remove(0).1.map_err(|problem| problem.code),
                 expected
@@ -166,11 +178,13 @@ mod tests {
             let values: BTreeMap<_, _> = values
                 .map(|(key, value)| (key.to_owned(), value.to_owned()))
                 .collect();
-            let resources = [TOPIC, "t"].map(|topic| (ConfigResource::topic(topic), values.clone()));
+            let resources =
+                [TOPIC, "t"].map(|topic| (ConfigResource::topic(topic), values.clone()));
             let image = harness.image();
-            let outcome = harness
-                .controller
-                .alter_configs(&image, &resources, &AlterOptions::default());
+            let outcome =
+                harness
+                    .controller
+                    .alter_configs(&image, &resources, &AlterOptions::default());
             let accepted: Vec<_> = outcome
                 .response
                 .iter()

@@ -1,6 +1,7 @@
 //! Refuses new partitions that would exceed `ottla.broker.max.replicas` of a broker (decision 39).
 //!
-//! A broker cannot refuse a replica that is in the metadata log. If it lacks the memory for it, it fails again at each start.
+//! A broker cannot refuse a replica that is in the metadata log. If it lacks the memory for it, it
+//! fails again at each start.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +19,13 @@ pub(super) struct ExceededLimit {
 }
 
 impl Controller {
-    /// Returns POLICY_VIOLATION if the replicas of these new partitions exceed the limit of a broker.
-    pub(super) fn check_replica_limits(&self, image: &Image, partitions: &[Vec<i32>]) -> Result<(), Problem> {
+    /// Returns POLICY_VIOLATION if the replicas of these new partitions exceed the limit of a
+    /// broker.
+    pub(super) fn check_replica_limits(
+        &self,
+        image: &Image,
+        partitions: &[Vec<i32>],
+    ) -> Result<(), Problem> {
         let Some(ExceededLimit {
             broker_id,
             count,
@@ -29,8 +35,9 @@ impl Controller {
             return Ok(());
         };
         let message = format!(
-            "Broker {broker_id} would have {count} replicas, but its limit is {max}. Delete topics, move replicas to other \
-             brokers, or raise {} on that broker. The default depends on the broker's memory.",
+            "Broker {broker_id} would have {count} replicas, but its limit is {max}. Delete \
+             topics, move replicas to other brokers, or raise {} on that broker. The default \
+             depends on the broker's memory.",
             keys::OTTLA_BROKER_MAX_REPLICAS.name()
         );
         Err(Problem::new(ErrorCode::PolicyViolation, message))
@@ -94,7 +101,10 @@ mod tests {
     #[test]
     fn earlier_topics_of_a_request_count_towards_the_limit() {
         let mut harness = limited_to(10);
-        let (image, topics) = (harness.image(), [topic("a", 4), topic("b", 7), topic("c", 2)]);
+        let (image, topics) = (
+            harness.image(),
+            [topic("a", 4), topic("b", 7), topic("c", 2)],
+        );
         let created = harness
             .controller
             .create_topics(&image, &topics, false, &mut unlimited);
@@ -115,7 +125,9 @@ mod tests {
 
     #[test]
     fn internal_topics_and_brokers_without_a_limit_are_exempt() {
-        limited_to(10).create(topic(CONSUMER_OFFSETS_TOPIC, 50)).unwrap();
+        limited_to(10)
+            .create(topic(CONSUMER_OFFSETS_TOPIC, 50))
+            .unwrap();
         limited_to(0).create(topic("a", 50)).unwrap();
     }
 }

@@ -1,10 +1,12 @@
-//! Reports of the brokers about their logs, with which the controller avoids discarding the last copy of a record (decision 31).
+//! Reports of the brokers about their logs, with which the controller avoids discarding the last
+//! copy of a record (decision 31).
 //!
-//! If the ISR and the ELR of a partition are empty, the last known leader may have lost the end of its log. The controller then elects a
-//! replica that has more records. It also delays the end of a reassignment while a remaining replica is damaged.
+//! If the ISR and the ELR of a partition are empty, the last known leader may have lost the end of
+//! its log. The controller then elects a replica that has more records. It also delays the end of a
+//! reassignment while a remaining replica is damaged.
 //!
-//! Each heartbeat of an Ottla broker contains a complete report, so a new active controller needs no state. Brokers of Apache Kafka
-//! send none.
+//! Each heartbeat of an Ottla broker contains a complete report, so a new active controller needs
+//! no state. Brokers of Apache Kafka send none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,14 +38,16 @@ record_schema! {
     pub struct ReportedLog {
         topic_id: Uuid;
         partition: i32;
-        /// Leader epoch of the partition. It has no leader in this epoch, so the end of the log cannot change.
+        /// Leader epoch of the partition. It has no leader in this epoch, so the end of the log
+        /// cannot change.
         leader_epoch: i32;
         start_offset: i64;
         end_offset: i64;
-        /// The latest leader epochs that have records, oldest first. An empty log has the epoch in which it ends, if that is known.
+        /// The latest leader epochs that have records, oldest first. An empty log has the epoch in
+        /// which it ends, if that is known.
         epochs: Vec<ReportedEpoch>;
-        /// Whether the replica was eligible until its broker crashed, and appears to have lost nothing. If it is the last leader, the
-        /// election does not wait for the other replicas.
+        /// Whether the replica was eligible until its broker crashed, and appears to have lost
+        /// nothing. If it is the last leader, the election does not wait for the other replicas.
         appears_intact: bool, tag 0;
     }
 
@@ -59,7 +63,8 @@ record_schema! {
 }
 
 impl ReplicaReport {
-    /// Returns the value of the tagged field in a BrokerHeartbeat request, or `None` if the report is too large.
+    /// Returns the value of the tagged field in a BrokerHeartbeat request, or `None` if the report
+    /// is too large.
     pub fn to_bytes(&self) -> Option<Bytes> {
         let mut writer = Writer::new();
         self.encode(&mut writer, Self::VERSION_MAX).ok()?;
@@ -75,14 +80,18 @@ impl ReplicaReport {
 impl ReportedLog {
     /// Returns the leader epoch of the last record before `offset`.
     fn epoch_before(&self, offset: i64) -> Option<i32> {
-        let entry = self.epochs.iter().rfind(|entry| entry.start_offset < offset);
+        let entry = self
+            .epochs
+            .iter()
+            .rfind(|entry| entry.start_offset < offset);
         entry.map(|entry| entry.epoch)
     }
 
-    /// Returns whether this log has all records of `other` that it has not deleted, and later ones. Two logs with the same leader epoch
-    /// at an offset are equal up to that offset (KIP-101).
+    /// Returns whether this log has all records of `other` that it has not deleted, and later ones.
+    /// Two logs with the same leader epoch at an offset are equal up to that offset (KIP-101).
     ///
-    /// A later epoch alone proves nothing: its records may be uncommitted, and may replace records that were committed afterwards.
+    /// A later epoch alone proves nothing: its records may be uncommitted, and may replace records
+    /// that were committed afterwards.
     fn extends(&self, other: &Self) -> bool {
         let end = other.end_offset;
         let is_continued = match other.last_epoch() {
@@ -91,7 +100,8 @@ impl ReportedLog {
                 self.last_epoch() >= other.epochs.last().map(|entry| entry.epoch)
             }
             None => false,
-            // This log has deleted these offsets. With an earlier epoch, it has missed an unclean election of the shorter log.
+            // This log has deleted these offsets. With an earlier epoch, it has missed an unclean
+            // election of the shorter log.
             Some(epoch) if self.start_offset >= end => self.last_epoch() >= Some(epoch),
             Some(epoch) => self.epoch_before(end) == Some(epoch),
         };
@@ -121,7 +131,8 @@ struct BrokerReport {
 #[derive(Clone, Debug)]
 struct ReceivedLog {
     log: ReportedLog,
-    /// Remaining time for which the election waits for the other replicas. It runs only while this replica could be elected.
+    /// Remaining time for which the election waits for the other replicas. It runs only while this
+    /// replica could be elected.
     wait_ms: i64,
 }
 
@@ -143,17 +154,23 @@ impl BrokerReport {
 }
 
 impl ReplicaReports {
-    /// Returns the state of a new active controller. Fenced brokers send a report before they are unfenced.
+    /// Returns the state of a new active controller. Fenced brokers send a report before they are
+    /// unfenced.
     pub fn pending(image: &Image) -> Self {
         let pending = BrokerReport {
             is_pending: true,
             ..BrokerReport::default()
         };
         let unfenced = image.brokers.values().filter(|broker| !broker.fenced);
-        Self(unfenced.map(|broker| (broker.id, pending.clone())).collect())
+        Self(
+            unfenced
+                .map(|broker| (broker.id, pending.clone()))
+                .collect(),
+        )
     }
 
-    /// Returns whether the replica of an active broker is damaged, or may be because its first report is missing.
+    /// Returns whether the replica of an active broker is damaged, or may be because its first
+    /// report is missing.
     pub fn may_be_damaged(&self, broker_id: i32, id: TopicIdPartition) -> bool {
         let report = self.0.get(&broker_id);
         report.is_some_and(|report| report.is_pending || report.damaged.contains(&id))
@@ -165,7 +182,9 @@ impl ReplicaReports {
     }
 
     pub fn full_dirs(&self, broker_id: i32) -> &[Uuid] {
-        self.0.get(&broker_id).map_or(&[], |report| &report.full_dirs)
+        self.0
+            .get(&broker_id)
+            .map_or(&[], |report| &report.full_dirs)
     }
 
     pub fn has_hanging_dir(&self, broker_id: i32) -> bool {
@@ -186,7 +205,11 @@ impl ReplicaReports {
         if !broker.is_active() {
             return LogState::Awaited;
         }
-        let Some(report) = self.0.get(&broker_id).filter(|_| (partition.is_alive)(broker_id)) else {
+        let Some(report) = self
+            .0
+            .get(&broker_id)
+            .filter(|_| (partition.is_alive)(broker_id))
+        else {
             return LogState::Unavailable;
         };
         let received = report.logs.get(&partition.id);
@@ -197,14 +220,16 @@ impl ReplicaReports {
         }
     }
 
-    /// Returns the replica to elect: the last known leader, unless another log extends its log. Returns `None` if the election must wait
-    /// for reports.
+    /// Returns the replica to elect: the last known leader, unless another log extends its log.
+    /// Returns `None` if the election must wait for reports.
     pub fn most_complete_replica(&self, partition: &Leaderless<'_>) -> Option<i32> {
         let others = partition
             .replicas
             .iter()
             .filter(|id| **id != partition.last_leader);
-        let others: Vec<_> = others.map(|id| (*id, self.log_state(partition, *id))).collect();
+        let others: Vec<_> = others
+            .map(|id| (*id, self.log_state(partition, *id)))
+            .collect();
         if others
             .iter()
             .all(|(_, state)| matches!(state, LogState::Unavailable))
@@ -216,13 +241,18 @@ impl ReplicaReports {
             LogState::Awaited if partition.may_wait => return None,
             LogState::Awaited | LogState::Unavailable => return Some(partition.last_leader),
         };
-        let is_incomplete = others.iter().any(|(_, state)| matches!(state, LogState::Awaited));
+        let is_incomplete = others
+            .iter()
+            .any(|(_, state)| matches!(state, LogState::Awaited));
         if is_incomplete && partition.may_wait && last.wait_ms > 0 && !last.log.appears_intact {
             return None;
         }
-        // Of equal logs, `max_by_key` returns the last one, which is then the most preferred replica.
+        // Of equal logs, `max_by_key` returns the last one, which is then the most preferred
+        // replica.
         let longer = others.iter().rev().filter_map(|(id, state)| match state {
-            LogState::Reported(ReceivedLog { log, .. }) if log.extends(&last.log) => Some((*id, log)),
+            LogState::Reported(ReceivedLog { log, .. }) if log.extends(&last.log) => {
+                Some((*id, log))
+            }
             _ => None,
         });
         let longest = longer.max_by_key(|(_, log)| (log.last_epoch(), log.end_offset));
@@ -244,8 +274,8 @@ pub(super) struct Leaderless<'a> {
 }
 
 impl Controller {
-    /// Replaces the report of a broker whose previous heartbeat was `elapsed_ms` ago. Returns whether the change may end the wait of a
-    /// partition.
+    /// Replaces the report of a broker whose previous heartbeat was `elapsed_ms` ago. Returns
+    /// whether the change may end the wait of a partition.
     pub(super) fn record_report(
         &mut self,
         image: &Image,
@@ -263,16 +293,21 @@ impl Controller {
             let id = id_of(log.topic_id, log.partition);
             let topic = image.topics.by_id(id.topic_id);
             let state = topic.and_then(|topic| topic.partitions.get(&id.partition));
-            let is_waiting = broker.is_active() && state.is_some_and(|state| state.lacks_eligible_replicas());
+            let is_waiting =
+                broker.is_active() && state.is_some_and(|state| state.lacks_eligible_replicas());
             let earlier = previous.logs.get(&id).filter(|_| is_waiting);
-            let wait_ms = earlier.map_or(timeout_ms, |earlier| earlier.wait_ms.saturating_sub(elapsed_ms));
+            let wait_ms = earlier.map_or(timeout_ms, |earlier| {
+                earlier.wait_ms.saturating_sub(elapsed_ms)
+            });
             let log = log.clone();
             (id, ReceivedLog { log, wait_ms })
         });
         let damaged = report.damaged.iter();
         let current = BrokerReport {
             is_pending: false,
-            replicas_max: usize::try_from(report.replicas_max).ok().filter(|max| *max > 0),
+            replicas_max: usize::try_from(report.replicas_max)
+                .ok()
+                .filter(|max| *max > 0),
             full_dirs: report.full_dirs.clone(),
             has_hanging_dir: !report.hanging_dirs.is_empty(),
             logs: logs.collect(),
@@ -285,17 +320,22 @@ impl Controller {
         may_delay
     }
 
-    /// Runs the elections and completes the reassignments that no longer wait for a report or for the end of a maintenance.
+    /// Runs the elections and completes the reassignments that no longer wait for a report or for
+    /// the end of a maintenance.
     pub(super) fn delayed_changes(&self, image: &Image) -> Vec<Record> {
         let concerns = |partition: &Partition| {
-            partition.lacks_eligible_replicas() || (partition.has_leader() && !partition.removing.is_empty())
+            partition.lacks_eligible_replicas()
+                || (partition.has_leader() && !partition.removing.is_empty())
         };
         self.pending_changes(image, concerns)
     }
 }
 
 fn id_of(topic_id: Uuid, partition: i32) -> TopicIdPartition {
-    TopicIdPartition { topic_id, partition }
+    TopicIdPartition {
+        topic_id,
+        partition,
+    }
 }
 
 #[cfg(test)]
@@ -337,7 +377,10 @@ mod tests {
                 leader_epoch: LEADER_EPOCH,
                 ..partition
             };
-            cluster.apply(vec![TopicRecord { name, topic_id }.into(), partition.into()]);
+            cluster.apply(vec![
+                TopicRecord { name, topic_id }.into(),
+                partition.into(),
+            ]);
             cluster
         }
 
@@ -369,7 +412,9 @@ mod tests {
         fn apply(&mut self, records: Vec<Record>) {
             for record in records {
                 let offset = self.image.offset + 1;
-                self.image.apply(&record, offset, &mut Delta::default()).unwrap();
+                self.image
+                    .apply(&record, offset, &mut Delta::default())
+                    .unwrap();
             }
         }
 
@@ -383,10 +428,13 @@ mod tests {
                 broker_id,
                 broker_epoch: self.image.brokers[&broker_id].epoch,
                 current_metadata_offset: self.image.offset,
-                report: report.map(|report| ReplicaReport::from_bytes(&report.to_bytes().unwrap()).unwrap()),
+                report: report
+                    .map(|report| ReplicaReport::from_bytes(&report.to_bytes().unwrap()).unwrap()),
                 ..Heartbeat::default()
             };
-            let outcome = self.controller.heartbeat(&self.image, &request, self.now_ms);
+            let outcome = self
+                .controller
+                .heartbeat(&self.image, &request, self.now_ms);
             self.apply(outcome.unwrap().records);
             self.partition().leader
         }
@@ -436,7 +484,9 @@ mod tests {
                 replicas: Some(replicas.to_vec()),
                 expected: None,
             };
-            let outcome = self.controller.alter_reassignments(&self.image, &[request], true);
+            let outcome = self
+                .controller
+                .alter_reassignments(&self.image, &[request], true);
             self.apply(outcome.records);
         }
 
@@ -446,12 +496,18 @@ mod tests {
         }
     }
 
-    /// Returns a log with a record for each digit, which is its leader epoch. `-` is a deleted record, and `?` one without a reported epoch.
+    /// Returns a log with a record for each digit, which is its leader epoch. `-` is a deleted
+    /// record, and `?` one without a reported epoch.
     fn log(records: &str) -> ReportedLog {
-        let epochs = (0..).zip(records.chars()).filter_map(|(start_offset, digit)| {
-            let epoch = digit.to_digit(10)? as i32;
-            Some(ReportedEpoch { epoch, start_offset })
-        });
+        let epochs = (0..)
+            .zip(records.chars())
+            .filter_map(|(start_offset, digit)| {
+                let epoch = digit.to_digit(10)? as i32;
+                Some(ReportedEpoch {
+                    epoch,
+                    start_offset,
+                })
+            });
         let mut epochs: Vec<_> = epochs.collect();
         epochs.dedup_by_key(|entry| entry.epoch);
         ReportedLog {
@@ -477,7 +533,8 @@ mod tests {
             // Broker 2 has diverged from broker 3 after the end of the last leader's log.
             (["1", "11111", "122"], 3),
             (["122", "11111", "12"], 1),
-            // Broker 2 has led epoch 2 without committing a record. Broker 1 has then committed its second record.
+            // Broker 2 has led epoch 2 without committing a record. Broker 1 has then committed its
+            // second record.
             (["11", "1222", "11"], 1),
             (["33", "--11", "3"], 1),
             (["11", "??22", "11"], 1),
@@ -489,7 +546,10 @@ mod tests {
                 let leaders = order.map(|id| cluster.report(id, log(logs[id as usize - 1])));
                 assert_eq!(leaders, [NO_LEADER, NO_LEADER, leader], "{logs:?}");
                 let state = cluster.partition();
-                assert_eq!((&state.isr, state.leader_recovery), (&vec![leader], RECOVERING));
+                assert_eq!(
+                    (&state.isr, state.leader_recovery),
+                    (&vec![leader], RECOVERING)
+                );
                 assert!(state.last_known_elr.is_empty());
             }
         }
@@ -532,7 +592,10 @@ mod tests {
 
     #[test]
     fn a_change_of_the_minimum_isr_does_not_prevent_the_election() {
-        for resource in [ConfigResource::topic("t"), ConfigResource::cluster_default()] {
+        for resource in [
+            ConfigResource::topic("t"),
+            ConfigResource::cluster_default(),
+        ] {
             let mut cluster = Cluster::crashed(&[1, 2], &[]);
             cluster.report(1, log("1"));
             let configs = BTreeMap::from([("min.insync.replicas".to_owned(), "2".to_owned())]);
@@ -550,7 +613,12 @@ mod tests {
     fn the_election_waits_while_the_broker_with_the_longest_log_is_suspected() {
         let mut cluster = Cluster::crashed(&[1, 2], &[]);
         cluster.report(2, log("11"));
-        cluster.controller.sessions.get_mut(&2).unwrap().is_suspected = true;
+        cluster
+            .controller
+            .sessions
+            .get_mut(&2)
+            .unwrap()
+            .is_suspected = true;
         assert_eq!(cluster.report(1, log("1")), NO_LEADER);
         assert_eq!(cluster.report(2, log("11")), 2);
     }
@@ -649,7 +717,10 @@ mod tests {
     fn a_last_leader_that_cannot_open_its_log_is_not_elected() {
         let mut cluster = Cluster::crashed(&[1, 2], &[]);
         cluster.report(2, log("11"));
-        assert_eq!(cluster.heartbeat(1, Some(ReplicaReport::default())), NO_LEADER);
+        assert_eq!(
+            cluster.heartbeat(1, Some(ReplicaReport::default())),
+            NO_LEADER
+        );
         assert_eq!(cluster.report(1, log("1")), 2);
     }
 
@@ -661,7 +732,13 @@ mod tests {
                 epoch: 2,
                 start_offset: 3,
             }];
-            cluster.report(1, ReportedLog { epochs, ..log("---") });
+            cluster.report(
+                1,
+                ReportedLog {
+                    epochs,
+                    ..log("---")
+                },
+            );
             assert_eq!(cluster.report(2, log(other)), leader);
         }
     }

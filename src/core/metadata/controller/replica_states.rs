@@ -1,7 +1,7 @@
 //! The one function that says whether a replica can serve, and why not (decision 42).
 //!
-//! Elections, placement, reassignments and the maintenance lock derive their choices from it. `docs/operating/replica-states.md` has the
-//! resulting table.
+//! Elections, placement, reassignments and the maintenance lock derive their choices from it.
+//! `docs/operating/replica-states.md` has the resulting table.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use super::maintenance::is_in_maintenance;
 use super::replica_reports::ReplicaReports;
 use crate::image::Image;
 
-/// Reason to prefer other replicas, although Apache Kafka's rules would accept this one. The variants are in ascending order of
-/// severity, and `None` is less than all of them.
+/// Reason to prefer other replicas, although Apache Kafka's rules would accept this one. The
+/// variants are in ascending order of severity, and `None` is less than all of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Impairment {
     Decommissioning,
@@ -25,8 +25,8 @@ pub enum Impairment {
     Damaged,
     /// The log directory of the replica rejects writes.
     DiskFull,
-    /// A write to any log directory of the broker does not return. Metadata changes may be waiting behind it, so this affects all
-    /// replicas of the broker.
+    /// A write to any log directory of the broker does not return. Metadata changes may be waiting
+    /// behind it, so this affects all replicas of the broker.
     DiskHanging,
     /// The broker refuses connections (decision 13), or does not respond to a command.
     Suspected,
@@ -74,8 +74,14 @@ impl Controller {
 }
 
 impl ReplicaStates {
-    /// Returns the most severe impairment of a replica on a broker. Without `replica`, returns that of a new one.
-    pub fn impairment(&self, image: &Image, broker_id: i32, replica: Option<Replica>) -> Option<Impairment> {
+    /// Returns the most severe impairment of a replica on a broker. Without `replica`, returns that
+    /// of a new one.
+    pub fn impairment(
+        &self,
+        image: &Image,
+        broker_id: i32,
+        replica: Option<Replica>,
+    ) -> Option<Impairment> {
         let directory = replica.and_then(|(_, directory)| directory);
         if self.suspected.contains(&broker_id) {
             Some(Impairment::Suspected)
@@ -94,7 +100,8 @@ impl ReplicaStates {
         }
     }
 
-    /// If the directory is not known yet, returns whether all directories that the broker could choose are full.
+    /// If the directory is not known yet, returns whether all directories that the broker could
+    /// choose are full.
     fn is_full(&self, image: &Image, broker_id: i32, directory: Option<Uuid>) -> bool {
         let full = self.reports.full_dirs(broker_id);
         let Some(broker) = image.brokers.get(&broker_id).filter(|_| !full.is_empty()) else {
@@ -119,8 +126,8 @@ mod tests {
     use super::*;
     use crate::controller::tests::{config, elr_cluster, topic};
     use crate::controller::{
-        AlterOptions, AlterPartition, CreateTopic, DamagedReplica, ElectionKind, Heartbeat, IsrMember,
-        Outcome, Problem, Reassignment, RegisterBroker, ReplicaReport, unlimited,
+        AlterOptions, AlterPartition, CreateTopic, DamagedReplica, ElectionKind, Heartbeat,
+        IsrMember, Outcome, Problem, Reassignment, RegisterBroker, ReplicaReport, unlimited,
     };
     use crate::delta::Delta;
     use crate::image::{ConfigResource, FeatureRange, Partition};
@@ -150,7 +157,9 @@ mod tests {
         fn done<T>(&mut self, outcome: Outcome<T>) -> T {
             for record in outcome.records {
                 let offset = self.image.offset + 1;
-                self.image.apply(&record, offset, &mut Delta::default()).unwrap();
+                self.image
+                    .apply(&record, offset, &mut Delta::default())
+                    .unwrap();
             }
             outcome.response
         }
@@ -240,9 +249,9 @@ mod tests {
                 ..AlterOptions::default()
             };
             let resources = [(ConfigResource::cluster_default(), vec![change])];
-            let outcome = self
-                .controller
-                .incremental_alter_configs(&self.image, &resources, &options);
+            let outcome =
+                self.controller
+                    .incremental_alter_configs(&self.image, &resources, &options);
             self.done(outcome).remove(0).1
         }
 
@@ -252,9 +261,9 @@ mod tests {
         }
 
         fn try_create(&mut self, topic: CreateTopic) -> Result<(), ErrorCode> {
-            let outcome = self
-                .controller
-                .create_topics(&self.image, &[topic], false, &mut unlimited);
+            let outcome =
+                self.controller
+                    .create_topics(&self.image, &[topic], false, &mut unlimited);
             self.done(outcome)
                 .remove(0)
                 .1
@@ -292,7 +301,9 @@ mod tests {
                 replicas: Some(replicas.to_vec()),
                 expected: None,
             };
-            let outcome = self.controller.alter_reassignments(&self.image, &[request], true);
+            let outcome = self
+                .controller
+                .alter_reassignments(&self.image, &[request], true);
             self.done(outcome).remove(0).1.unwrap();
         }
 
@@ -311,24 +322,29 @@ mod tests {
                 partition_epoch: partition.partition_epoch,
             };
             let leader = &self.image.brokers[&partition.leader];
-            let outcome = self
-                .controller
-                .alter_partition(&self.image, leader.id, leader.epoch, &[change]);
+            let outcome =
+                self.controller
+                    .alter_partition(&self.image, leader.id, leader.epoch, &[change]);
             self.done(outcome.unwrap());
         }
     }
 
-    /// Checks that broker 2 is the last choice in elections after `impair`, but is elected if no other replica is left.
+    /// Checks that broker 2 is the last choice in elections after `impair`, but is elected if no
+    /// other replica is left.
     fn check_elections(impair: impl Fn(&mut Cluster)) {
         let mut cluster = Cluster::new();
         cluster.create("failover", &[1, 2, 3]);
         cluster.create("preferred", &[3, 2]);
         cluster.reassign("preferred", &[2, 3]);
         impair(&mut cluster);
-        assert_eq!(cluster.controller.balance_leaders(&cluster.image).records, []);
-        let requested = cluster
-            .controller
-            .elect_leaders(&cluster.image, ElectionKind::Preferred, None);
+        assert_eq!(
+            cluster.controller.balance_leaders(&cluster.image).records,
+            []
+        );
+        let requested =
+            cluster
+                .controller
+                .elect_leaders(&cluster.image, ElectionKind::Preferred, None);
         let refusal = cluster.done(requested).remove(0).1.unwrap_err();
         assert_eq!(refusal.code, ErrorCode::PreferredLeaderNotAvailable);
         cluster.stop(1);
@@ -337,7 +353,8 @@ mod tests {
         assert_eq!(cluster.partition("failover").leader, 2);
     }
 
-    /// Checks that broker 2 gets new replicas after `impair` only if they need it, and leads none of them.
+    /// Checks that broker 2 gets new replicas after `impair` only if they need it, and leads none
+    /// of them.
     fn check_placement(impair: impl Fn(&mut Cluster)) {
         let mut cluster = Cluster::new();
         impair(&mut cluster);
@@ -347,13 +364,17 @@ mod tests {
         assert_eq!(cluster.partition("assigned").leader, 3);
     }
 
-    /// Checks that the replica on broker 2 cannot replace that on broker 1 after `impair`, neither for a lock nor after a hint.
+    /// Checks that the replica on broker 2 cannot replace that on broker 1 after `impair`, neither
+    /// for a lock nor after a hint.
     fn check_fault(impair: impl Fn(&mut Cluster), reason: &str) {
         let mut cluster = Cluster::new();
         cluster.create("t", &[1, 2]);
         impair(&mut cluster);
         let refusal = cluster.lock(1).unwrap_err();
-        assert!(refusal.ends_with(&format!("t-0; broker 2 {reason}")), "{refusal}");
+        assert!(
+            refusal.ends_with(&format!("t-0; broker 2 {reason}")),
+            "{refusal}"
+        );
         cluster.lock(2).unwrap();
         let epoch = cluster.image.brokers[&1].epoch;
         let hint = cluster.controller.suspect_broker(&cluster.image, 1, epoch);
@@ -378,10 +399,12 @@ mod tests {
             partition: 0,
         };
         let epoch = cluster.image.brokers[&2].epoch;
-        let assigned =
-            cluster
-                .controller
-                .assign_replicas_to_dirs(&cluster.image, 2, epoch, &[(id, dirs(2)[0])]);
+        let assigned = cluster.controller.assign_replicas_to_dirs(
+            &cluster.image,
+            2,
+            epoch,
+            &[(id, dirs(2)[0])],
+        );
         cluster.done(assigned.unwrap());
         cluster.report_full(2, vec![dirs(2)[0]]);
         assert_eq!(cluster.placed(1)[0], [1, 2, 3, 4]);
@@ -419,7 +442,13 @@ mod tests {
         cluster.mark(&Directive::Maintenance(1), None).unwrap();
         cluster.report_damage(1);
         assert_eq!(cluster.placed(1)[0], [1, 2, 3, 4]);
-        assert_eq!(cluster.controller.run_maintenance(&cluster.image, 0).records, []);
+        assert_eq!(
+            cluster
+                .controller
+                .run_maintenance(&cluster.image, 0)
+                .records,
+            []
+        );
         cluster.lock(2).unwrap_err();
         cluster.report(1, ReplicaReport::default());
         cluster.lock(2).unwrap();
@@ -443,8 +472,14 @@ mod tests {
 
     #[test]
     fn a_suspected_broker_is_avoided() {
-        let impair =
-            |cluster: &mut Cluster| cluster.controller.sessions.get_mut(&2).unwrap().is_suspected = true;
+        let impair = |cluster: &mut Cluster| {
+            cluster
+                .controller
+                .sessions
+                .get_mut(&2)
+                .unwrap()
+                .is_suspected = true
+        };
         check_elections(impair);
         check_placement(impair);
         check_fault(impair, "does not respond");
@@ -481,7 +516,8 @@ mod tests {
 
     #[test]
     fn a_broker_that_is_being_decommissioned_is_avoided() {
-        let impair = |cluster: &mut Cluster| cluster.mark(&Directive::Drain(2), Some("true")).unwrap();
+        let impair =
+            |cluster: &mut Cluster| cluster.mark(&Directive::Drain(2), Some("true")).unwrap();
         check_elections(impair);
         let mut cluster = Cluster::new();
         cluster.create("t", &[1, 2]);
@@ -550,7 +586,8 @@ mod tests {
         );
     }
 
-    /// The controller sees a new replica that waits for the object store only as one that has not joined the ISR.
+    /// The controller sees a new replica that waits for the object store only as one that has not
+    /// joined the ISR.
     #[test]
     fn a_replica_that_waits_for_the_object_store_replaces_no_other() {
         let mut cluster = Cluster::new();

@@ -1,18 +1,21 @@
 //! Epochs and ids after a restore of the controllers from a backup (decision 14).
 //!
-//! The logs of the brokers can be later than the metadata. Followers reject a leader whose epoch is lower than that of its records,
-//! and a leader drops the batches of a new producer as duplicates if its log knows that producer id.
+//! The logs of the brokers can be later than the metadata. Followers reject a leader whose epoch is
+//! lower than that of its records, and a leader drops the batches of a new producer as duplicates
+//! if its log knows that producer id.
 
 use super::Controller;
 use crate::image::Image;
 use crate::records::{PartitionRecord, ProducerIdsRecord, Record};
 
-/// More than a cluster uses between a backup and its restore. The epochs of a partition last for 20,000 restores.
+/// More than a cluster uses between a backup and its restore. The epochs of a partition last for
+/// 20,000 restores.
 const SKIPPED_EPOCHS: i32 = 100_000;
 const SKIPPED_PRODUCER_IDS: i64 = 1_000_000_000;
 
 impl Controller {
-    /// Returns the records that skip the leader epochs and producer ids that the cluster may have used after the backup.
+    /// Returns the records that skip the leader epochs and producer ids that the cluster may have
+    /// used after the backup.
     pub fn skip_used_ids(image: &Image) -> Vec<Record> {
         let version = image.features.metadata_version();
         let mut records = Vec::new();

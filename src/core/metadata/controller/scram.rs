@@ -1,4 +1,5 @@
-//! Changes SCRAM credentials. The requests contain keys that are derived from the salted password, not the password.
+//! Changes SCRAM credentials. The requests contain keys that are derived from the salted password,
+//! not the password.
 
 use std::collections::BTreeMap;
 
@@ -36,8 +37,8 @@ impl ScramChange {
 }
 
 impl Controller {
-    /// Changes the credential of each user or returns an error. A user may occur only once, even with different
-    /// mechanisms. The first error found is returned.
+    /// Changes the credential of each user or returns an error. A user may occur only once, even
+    /// with different mechanisms. The first error found is returned.
     pub fn alter_scram_credentials(
         &self,
         image: &Image,
@@ -58,7 +59,10 @@ impl Controller {
         }
         let mut records = Vec::new();
         let mut write = |(user, outcome): (String, Result<ScramChange, Problem>)| {
-            (user, outcome.and_then(record).map(|record| records.push(record)))
+            (
+                user,
+                outcome.and_then(record).map(|record| records.push(record)),
+            )
         };
         let response = by_user.into_iter().map(&mut write).collect();
         Outcome { records, response }
@@ -74,10 +78,16 @@ fn check(image: &Image, change: &ScramChange) -> Result<(), Problem> {
         );
     }
     if change.user().is_empty() {
-        return refuse(ErrorCode::UnacceptableCredential, "Username must not be empty");
+        return refuse(
+            ErrorCode::UnacceptableCredential,
+            "Username must not be empty",
+        );
     }
     let Some(mechanism) = ScramMechanism::from_code(change.mechanism()) else {
-        return refuse(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism");
+        return refuse(
+            ErrorCode::UnsupportedSaslMechanism,
+            "Unknown SCRAM mechanism",
+        );
     };
     match change {
         ScramChange::Remove { user, .. } if image.scram.get(mechanism, user).is_none() => refuse(
@@ -138,9 +148,12 @@ mod tests {
             let outcome = harness.controller.alter_scram_credentials(&image, changes);
             for record in &outcome.records {
                 let offset = image.offset + 1;
-                image.apply(record, offset, &mut crate::Delta::default()).unwrap();
+                image
+                    .apply(record, offset, &mut crate::Delta::default())
+                    .unwrap();
             }
-            let code = |result: Result<(), Problem>| result.map_or_else(|p| p.code, |()| ErrorCode::None);
+            let code =
+                |result: Result<(), Problem>| result.map_or_else(|p| p.code, |()| ErrorCode::None);
             let results = outcome
                 .response
                 .into_iter()

@@ -1,6 +1,7 @@
-//! Simulation of a cluster of four brokers with random events: brokers start, stop, crash and time out, topics are
-//! created and deleted, replicas are reassigned, leaders report ISRs, and maintenance begins and ends. After each
-//! step the state of every partition must be consistent, and leaders that were elected uncleanly must be marked as recovering.
+//! Simulation of a cluster of four brokers with random events: brokers start, stop, crash and time
+//! out, topics are created and deleted, replicas are reassigned, leaders report ISRs, and
+//! maintenance begins and ends. After each step the state of every partition must be consistent,
+//! and leaders that were elected uncleanly must be marked as recovering.
 
 use ottla_base::{TopicPartition, Uuid};
 use ottla_config::alter::{Change, Op};
@@ -136,7 +137,9 @@ impl SimulatedCluster {
             Step::Stop(id) => self.heartbeat(*id, true),
             Step::Silence(silent) => self.silence(silent),
             Step::Unregister(id) => {
-                let outcome = self.controller.unregister_broker(&self.image(), *id, self.now_ms);
+                let outcome = self
+                    .controller
+                    .unregister_broker(&self.image(), *id, self.now_ms);
                 self.write(outcome.map(|o| o.records).unwrap_or_default());
             }
             Step::Create(partitions, factor) => self.create(*partitions, *factor),
@@ -161,9 +164,9 @@ impl SimulatedCluster {
             ..AlterOptions::default()
         };
         let resources = [(ConfigResource::cluster_default(), vec![change])];
-        let outcome = self
-            .controller
-            .incremental_alter_configs(&self.image(), &resources, &options);
+        let outcome =
+            self.controller
+                .incremental_alter_configs(&self.image(), &resources, &options);
         self.write(outcome.records);
     }
 
@@ -191,12 +194,16 @@ impl SimulatedCluster {
                 } else {
                     ElectionKind::Preferred
                 };
-                self.controller.elect_leaders(&image, kind, Some(&[id])).records
+                self.controller
+                    .elect_leaders(&image, kind, Some(&[id]))
+                    .records
             }
             Step::AllowUnclean(_, on) => {
                 let topic = ConfigResource::topic(&*topic.name);
                 self.set(topic, "unclean.leader.election.enable", &on.to_string());
-                self.controller.elect_unclean_where_allowed(&self.image()).records
+                self.controller
+                    .elect_unclean_where_allowed(&self.image())
+                    .records
             }
             _ => Vec::new(),
         };
@@ -221,7 +228,10 @@ impl SimulatedCluster {
             rack: (id % 2 == 0).then(|| "even".into()),
             ..RegisterBroker::default()
         };
-        if let Ok(outcome) = self.controller.register_broker(&image, &request, self.now_ms) {
+        if let Ok(outcome) = self
+            .controller
+            .register_broker(&image, &request, self.now_ms)
+        {
             self.write(outcome.records);
             self.heartbeat(id, false);
         }
@@ -239,7 +249,10 @@ impl SimulatedCluster {
             want_shut_down,
             ..Heartbeat::default()
         };
-        let outcome = self.controller.heartbeat(&image, &request, self.now_ms).unwrap();
+        let outcome = self
+            .controller
+            .heartbeat(&image, &request, self.now_ms)
+            .unwrap();
         self.write(outcome.records);
     }
 
@@ -255,7 +268,10 @@ impl SimulatedCluster {
         while let Outcome {
             records,
             response: Some(_),
-        } = self.controller.fence_stale(&self.image(), self.now_ms).unwrap()
+        } = self
+            .controller
+            .fence_stale(&self.image(), self.now_ms)
+            .unwrap()
         {
             self.write(records);
         }
@@ -275,7 +291,12 @@ impl SimulatedCluster {
         self.write(outcome.records);
     }
 
-    fn reassign(&self, image: &Image, partition: TopicPartition, replicas: Option<Vec<i32>>) -> Vec<Record> {
+    fn reassign(
+        &self,
+        image: &Image,
+        partition: TopicPartition,
+        replicas: Option<Vec<i32>>,
+    ) -> Vec<Record> {
         let request = Reassignment {
             partition,
             replicas,
@@ -323,7 +344,12 @@ fn check(image: &Image) {
             let mut unique = p.replicas.clone();
             unique.sort_unstable();
             unique.dedup();
-            assert_eq!(unique.len(), p.replicas.len(), "a replica twice: {}", what());
+            assert_eq!(
+                unique.len(),
+                p.replicas.len(),
+                "a replica twice: {}",
+                what()
+            );
             assert_eq!(p.directories.len(), p.replicas.len(), "{}", what());
             assert!(
                 inside(&p.isr) && inside(&p.adding) && inside(&p.removing),
@@ -336,11 +362,23 @@ fn check(image: &Image) {
                 "in ISR and ELR: {}",
                 what()
             );
-            assert!(!p.adding.iter().any(|id| p.removing.contains(id)), "{}", what());
+            assert!(
+                !p.adding.iter().any(|id| p.removing.contains(id)),
+                "{}",
+                what()
+            );
             if p.has_leader() {
-                assert!(p.isr.contains(&p.leader), "a leader out of sync: {}", what());
+                assert!(
+                    p.isr.contains(&p.leader),
+                    "a leader out of sync: {}",
+                    what()
+                );
                 let active = |id: &i32| image.active_broker(*id).is_some();
-                assert!(p.isr.iter().all(active), "a dead member of the ISR: {}", what());
+                assert!(
+                    p.isr.iter().all(active),
+                    "a dead member of the ISR: {}",
+                    what()
+                );
             }
             if !image.features.is_elr_enabled() {
                 assert!(!p.isr.is_empty() && p.elr.is_empty(), "{}", what());
@@ -349,8 +387,8 @@ fn check(image: &Image) {
     }
 }
 
-/// Checks the invariants between two states: epochs never decrease, and a replica that was neither in the ISR nor in
-/// the ELR leads only as recovering.
+/// Checks the invariants between two states: epochs never decrease, and a replica that was neither
+/// in the ISR nor in the ELR leads only as recovering.
 fn check_change(step: &Step, before: &Image, after: &Image) {
     let is_report = matches!(step, Step::ReportIsr(..));
     for topic in after.topics.iter() {
@@ -377,8 +415,8 @@ fn check_change(step: &Step, before: &Image, after: &Image) {
             }
             if new.leader != old.leader {
                 assert!(new.leader_epoch > old.leader_epoch, "{}", what());
-                // The new leader is safe if the old leader's AlterPartition request added it to the ISR and thereby
-                // completed a reassignment.
+                // The new leader is safe if the old leader's AlterPartition request added it to the
+                // ISR and thereby completed a reassignment.
                 let is_vouched = is_report && old.replicas.contains(&new.leader);
                 let was_safe = old.isr.contains(&new.leader) || old.elr.contains(&new.leader);
                 let is_clean = new.leader == -1 || was_safe || is_vouched;
@@ -417,8 +455,8 @@ proptest! {
     }
 }
 
-/// Checks that single steps change the partitions as expected. Otherwise the random simulation could pass with an empty
-/// cluster.
+/// Checks that single steps change the partitions as expected. Otherwise the random simulation
+/// could pass with an empty cluster.
 #[test]
 fn the_world_turns() {
     let mut world = SimulatedCluster::new(true, 1);
@@ -433,7 +471,14 @@ fn the_world_turns() {
     world.run(&Step::Silence(vec![alone.leader]));
     let eligible = world.image().partition("t1", 0).unwrap().as_ref().clone();
     assert_eq!((eligible.leader, &eligible.elr), (-1, &vec![alone.leader]));
-    assert!(others.iter().all(|id| world.image().active_broker(*id).is_some()));
+    assert!(
+        others
+            .iter()
+            .all(|id| world.image().active_broker(*id).is_some())
+    );
     world.run(&Step::Heartbeat(alone.leader));
-    assert_eq!(world.image().partition("t1", 0).unwrap().leader, alone.leader);
+    assert_eq!(
+        world.image().partition("t1", 0).unwrap().leader,
+        alone.leader
+    );
 }

@@ -1,7 +1,8 @@
-//! Decides whether nodes can be stopped without making partitions or the quorum unavailable (decision 32).
+//! Decides whether nodes can be stopped without making partitions or the quorum unavailable
+//! (decision 32).
 //!
-//! The controller runs this check before it accepts a maintenance directive. Commands run it too, because Apache Kafka's
-//! controller accepts every directive.
+//! The controller runs this check before it accepts a maintenance directive. Commands run it too,
+//! because Apache Kafka's controller accepts every directive.
 
 use std::collections::BTreeSet;
 
@@ -17,8 +18,8 @@ pub struct StopCheck {
     /// These nodes may stop at any time.
     pub in_maintenance: Vec<i32>,
     pub fenced: Vec<i32>,
-    /// Accepts the interruption of partitions, and of a quorum, that have too few members to survive any restart. Their other
-    /// members must then be available.
+    /// Accepts the interruption of partitions, and of a quorum, that have too few members to
+    /// survive any restart. Their other members must then be available.
     pub allows_unavailable: bool,
 }
 
@@ -83,7 +84,8 @@ impl StopCheck {
         let mut reason = if !never.is_empty() {
             listed(
                 &never,
-                "would become unavailable, because the replication factor is not above min.insync.replicas",
+                "would become unavailable, because the replication factor is not above \
+                 min.insync.replicas",
             )
         } else if quorum == Verdict::Never {
             "the quorum would lose its majority, because it has fewer than 3 voters".to_owned()
@@ -107,13 +109,18 @@ impl StopCheck {
         if !is_permanent && !others.is_empty() {
             reason += &format!("; already in maintenance: {}", ids(&others));
         }
-        Err(Obstacle { is_permanent, reason })
+        Err(Obstacle {
+            is_permanent,
+            reason,
+        })
     }
 
-    /// Returns the number of in-sync replicas that keep serving the partition while the nodes are stopped.
+    /// Returns the number of in-sync replicas that keep serving the partition while the nodes are
+    /// stopped.
     ///
-    /// A replica with a fault counts only if the stopping replicas have the same one. Otherwise no broker could be restarted
-    /// while all disks are full, or while all copies of a record are damaged.
+    /// A replica with a fault counts only if the stopping replicas have the same one. Otherwise no
+    /// broker could be restarted while all disks are full, or while all copies of a record are
+    /// damaged.
     pub fn remaining(&self, partition: &PartitionState<'_>, impairments: Impairments<'_>) -> usize {
         let can_serve = |id: i32| match impairments(partition, id).filter(|one| one.is_fault()) {
             None => true,
@@ -128,8 +135,9 @@ impl StopCheck {
             .count()
     }
 
-    /// Returns the stopping brokers that the partition may need. That includes a running member of the ELR: it can replace the
-    /// leader, and may lose that status in a restart. A fenced broker is never needed, so that a restart can bring it back.
+    /// Returns the stopping brokers that the partition may need. That includes a running member of
+    /// the ELR: it can replace the leader, and may lose that status in a restart. A fenced broker
+    /// is never needed, so that a restart can bring it back.
     fn lost(&self, partition: &PartitionState<'_>) -> impl Iterator<Item = i32> {
         let eligible = partition.isr.iter().chain(partition.elr).copied();
         eligible.filter(|id| self.stopping.contains(id) && !self.fenced.contains(id))
@@ -139,7 +147,10 @@ impl StopCheck {
     fn faults(&self, partitions: &[PartitionState<'_>], impairments: Impairments<'_>) -> String {
         let mut faults = BTreeSet::new();
         for partition in partitions {
-            let others = partition.isr.iter().filter(|id| !self.stopping.contains(id));
+            let others = partition
+                .isr
+                .iter()
+                .filter(|id| !self.stopping.contains(id));
             faults.extend(others.filter_map(|id| Some((*id, impairments(partition, *id)?))));
         }
         let faults = faults.into_iter().filter(|(_, fault)| fault.is_fault());
@@ -149,14 +160,21 @@ impl StopCheck {
         clauses.concat()
     }
 
-    fn of_partition(&self, partition: &PartitionState<'_>, impairments: Impairments<'_>) -> Verdict {
+    fn of_partition(
+        &self,
+        partition: &PartitionState<'_>,
+        impairments: Impairments<'_>,
+    ) -> Verdict {
         if self.lost(partition).next().is_none() {
             return Verdict::Safe;
         }
         self.verdict(
             self.remaining(partition, impairments),
             partition.min_isr.min(partition.replicas.len()).max(1),
-            partition.replicas.len().saturating_sub(partition.adding.len()),
+            partition
+                .replicas
+                .len()
+                .saturating_sub(partition.adding.len()),
         )
     }
 

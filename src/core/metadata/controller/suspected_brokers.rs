@@ -1,7 +1,9 @@
-//! Failover before the session of a broker expires, because the broker refuses connections (decision 13).
+//! Failover before the session of a broker expires, because the broker refuses connections
+//! (decision 13).
 //!
-//! The process of such a broker has probably ended, but a proxy or a firewall causes the same symptom. The controller
-//! therefore only makes changes that do no harm if the broker is still running. All others wait for the session timeout.
+//! The process of such a broker has probably ended, but a proxy or a firewall causes the same
+//! symptom. The controller therefore only makes changes that do no harm if the broker is still
+//! running. All others wait for the session timeout.
 
 use super::brokers::{State, check_epoch};
 use super::{Controller, Draft, Election, Impairment, Outcome, PartitionChange, Problem};
@@ -12,19 +14,21 @@ use crate::image::{Image, Partition};
 pub enum Failover {
     /// The broker is already fenced, or runs in the process of the controller.
     NotNeeded,
-    /// The broker has left the ISRs that are large enough without it. It stays unfenced, because some partitions need
-    /// it, or because it is the last active broker.
+    /// The broker has left the ISRs that are large enough without it. It stays unfenced, because
+    /// some partitions need it, or because it is the last active broker.
     Partial,
     /// The broker has left all ISRs and is fenced.
     Complete,
 }
 
 impl Controller {
-    /// Removes a broker that refuses connections from each ISR that keeps `min.insync.replicas` other members, and
-    /// fences it if no partition needs it afterwards. The broker is suspected until its next heartbeat.
+    /// Removes a broker that refuses connections from each ISR that keeps `min.insync.replicas`
+    /// other members, and fences it if no partition needs it afterwards. The broker is suspected
+    /// until its next heartbeat.
     ///
-    /// Topics that allow unclean elections keep their ISRs. An unclean election of this broker would lose the records that the smaller
-    /// ISR has acknowledged, which Kafka does not acknowledge before the session expires.
+    /// Topics that allow unclean elections keep their ISRs. An unclean election of this broker
+    /// would lose the records that the smaller ISR has acknowledged, which Kafka does not
+    /// acknowledge before the session expires.
     pub fn suspect_broker(
         &mut self,
         image: &Image,
@@ -38,8 +42,9 @@ impl Controller {
         if let Some(session) = self.sessions.get_mut(&broker_id) {
             session.is_suspected = true;
         }
-        let can_take_over =
-            |id: i32| id != broker_id && image.active_broker(id).is_some() && !self.is_suspected(id);
+        let can_take_over = |id: i32| {
+            id != broker_id && image.active_broker(id).is_some() && !self.is_suspected(id)
+        };
         let leave = |change: &mut PartitionChange<'_>| {
             let can_serve = |id: i32| !change.impairment(id).is_some_and(Impairment::is_fault);
             let others = change
@@ -51,7 +56,8 @@ impl Controller {
                 change.isr.retain(|id| *id != broker_id);
             }
         };
-        let is_in_sync = |partition: &Partition| partition.has_leader() && partition.isr.contains(&broker_id);
+        let is_in_sync =
+            |partition: &Partition| partition.has_leader() && partition.isr.contains(&broker_id);
         let mut draft = Draft::new(image);
         draft.extend(self.changes_on(image, broker_id, is_in_sync, leave))?;
         let has_successor = image.brokers.keys().any(|id| can_take_over(*id));
@@ -75,11 +81,12 @@ impl Controller {
     }
 }
 
-/// Returns whether the broker is in an ISR or an ELR. A fenced member of an ELR cannot be elected, so the failure of the
-/// leader would leave the partition offline or cause an unclean election.
+/// Returns whether the broker is in an ISR or an ELR. A fenced member of an ELR cannot be elected,
+/// so the failure of the leader would leave the partition offline or cause an unclean election.
 fn is_eligible_leader(image: &Image, broker_id: i32) -> bool {
     let mut partitions = image.topics.partitions_on(broker_id);
-    partitions.any(|partition| partition.isr.contains(&broker_id) || partition.elr.contains(&broker_id))
+    partitions
+        .any(|partition| partition.isr.contains(&broker_id) || partition.elr.contains(&broker_id))
 }
 
 #[cfg(test)]
@@ -111,12 +118,22 @@ mod tests {
         fn apply(&mut self, records: Vec<Record>) {
             for record in records {
                 let offset = self.image.offset + 1;
-                self.image.apply(&record, offset, &mut Delta::default()).unwrap();
+                self.image
+                    .apply(&record, offset, &mut Delta::default())
+                    .unwrap();
             }
         }
 
-        /// The first member of the ISR is the leader. Only the topic `unclean` allows unclean elections.
-        fn create(&mut self, name: &str, replicas: &[i32], isr: &[i32], elr: &[i32], min_isr: usize) -> Uuid {
+        /// The first member of the ISR is the leader. Only the topic `unclean` allows unclean
+        /// elections.
+        fn create(
+            &mut self,
+            name: &str,
+            replicas: &[i32],
+            isr: &[i32],
+            elr: &[i32],
+            min_isr: usize,
+        ) -> Uuid {
             let topic_id = Uuid::from_u128(1000 + self.image.topics.len() as u128);
             let setting = |key: &str, value: String| ConfigRecord {
                 resource_type: ConfigKind::Topic as i8,
@@ -141,14 +158,21 @@ mod tests {
                 .into(),
                 partition.into(),
                 setting("min.insync.replicas", min_isr.to_string()).into(),
-                setting("unclean.leader.election.enable", (name == "unclean").to_string()).into(),
+                setting(
+                    "unclean.leader.election.enable",
+                    (name == "unclean").to_string(),
+                )
+                .into(),
             ]);
             topic_id
         }
 
         fn suspect(&mut self, id: i32) -> Failover {
             let epoch = self.image.brokers[&id].epoch;
-            let outcome = self.controller.suspect_broker(&self.image, id, epoch).unwrap();
+            let outcome = self
+                .controller
+                .suspect_broker(&self.image, id, epoch)
+                .unwrap();
             self.apply(outcome.records);
             outcome.response
         }
@@ -204,7 +228,10 @@ mod tests {
             assert_eq!(cluster.state("led"), (1, &[1, 2][..]));
             assert_eq!(cluster.state("followed"), (2, &[2, 1][..]));
             assert!(!cluster.image.brokers[&1].fenced);
-            let expired = cluster.controller.fence_stale(&cluster.image, 9_000).unwrap();
+            let expired = cluster
+                .controller
+                .fence_stale(&cluster.image, 9_000)
+                .unwrap();
             assert_eq!(expired.response, Some(1));
         }
     }
@@ -288,8 +315,13 @@ mod tests {
             image,
         } = cluster;
         let expand = |controller: &Controller| {
-            let outcome = controller.alter_partition(&image, 2, image.brokers[&2].epoch, &expansion);
-            outcome.unwrap().response.remove(0).map(|partition| partition.isr)
+            let outcome =
+                controller.alter_partition(&image, 2, image.brokers[&2].epoch, &expansion);
+            outcome
+                .unwrap()
+                .response
+                .remove(0)
+                .map(|partition| partition.isr)
         };
         assert_eq!(expand(&controller), Err(ErrorCode::IneligibleReplica));
         let heartbeat = Heartbeat {
@@ -315,8 +347,13 @@ mod tests {
             log_dirs: vec![Uuid::from_u128(5000)],
             ..RegisterBroker::default()
         };
-        let refused = cluster.controller.register_broker(&cluster.image, &request, 1);
-        assert_eq!(refused.unwrap_err().code, ErrorCode::DuplicateBrokerRegistration);
+        let refused = cluster
+            .controller
+            .register_broker(&cluster.image, &request, 1);
+        assert_eq!(
+            refused.unwrap_err().code,
+            ErrorCode::DuplicateBrokerRegistration
+        );
         cluster.suspect(1);
         cluster
             .controller

@@ -18,7 +18,10 @@ pub(crate) fn cluster(brokers: &[(i32, bool)]) -> Image {
 pub(crate) fn elr_cluster(brokers: &[(i32, bool)]) -> Image {
     image_of(
         brokers,
-        &[("metadata.version", 30), ("eligible.leader.replicas.version", 1)],
+        &[
+            ("metadata.version", 30),
+            ("eligible.leader.replicas.version", 1),
+        ],
     )
 }
 
@@ -141,7 +144,11 @@ impl TestController {
         Ok(self.done(outcome))
     }
 
-    pub(super) fn heartbeat(&mut self, want_fence: bool, want_shut_down: bool) -> HeartbeatResponse {
+    pub(super) fn heartbeat(
+        &mut self,
+        want_fence: bool,
+        want_shut_down: bool,
+    ) -> HeartbeatResponse {
         let image = self.image();
         let request = Heartbeat {
             broker_id: 1,
@@ -194,12 +201,14 @@ pub(super) fn topic(name: &str, partitions: i32) -> CreateTopic {
     }
 }
 
-/// Values from Apache Kafka 4.3.1 for a node that restarts once. Each restart adds two to the leader epochs.
+/// Values from Apache Kafka 4.3.1 for a node that restarts once. Each restart adds two to the
+/// leader epochs.
 #[test]
 fn a_node_lives_stops_and_lives_again() {
     let mut harness = TestController::started();
     harness.create(topic("t", 2)).unwrap();
-    let leader = |harness: &TestController| harness.replay.image().partition("t", 1).unwrap().leader;
+    let leader =
+        |harness: &TestController| harness.replay.image().partition("t", 1).unwrap().leader;
     let epoch = harness.image().brokers.get(&1).unwrap().epoch;
     assert_eq!(leader(&harness), 1);
     let first = harness.heartbeat(false, true);
@@ -218,7 +227,10 @@ fn a_node_lives_stops_and_lives_again() {
     let image = harness.image();
     let p = image.partition("t", 1).unwrap();
     assert_eq!((p.leader, p.leader_epoch, p.leader_recovery), (1, 2, 0));
-    assert_eq!((&p.isr, &p.elr, &p.last_known_elr), (&vec![1], &vec![], &vec![]));
+    assert_eq!(
+        (&p.isr, &p.elr, &p.last_known_elr),
+        (&vec![1], &vec![], &vec![])
+    );
 }
 
 #[test]
@@ -251,7 +263,8 @@ fn controlled_shutdown_waits_for_the_other_brokers() {
     harness.create(on_the_first).unwrap();
     assert!(!harness.heartbeat(false, true).should_shut_down);
     let sent_offset = harness.image().offset;
-    // The leader changes may take several batches; the shutdown waits until the last one is applied.
+    // The leader changes may take several batches; the shutdown waits until the last one is
+    // applied.
     harness.write(vec![NoOpRecord {}.into()]);
     harness.other_has_read_to(sent_offset);
     assert!(!harness.heartbeat(false, true).should_shut_down);
@@ -265,7 +278,11 @@ fn a_silent_broker_is_fenced() {
     harness.create(topic("t", 1)).unwrap();
     let image = harness.image();
     assert_eq!(
-        harness.controller.fence_stale(&image, 8_999).unwrap().response,
+        harness
+            .controller
+            .fence_stale(&image, 8_999)
+            .unwrap()
+            .response,
         None
     );
     let outcome = harness.controller.fence_stale(&image, 9_000).unwrap();
@@ -278,10 +295,16 @@ fn a_silent_broker_is_fenced() {
 #[test]
 fn topics_are_created_or_rejected_with_a_reason() {
     let mut harness = TestController::started();
-    let refused = |harness: &mut TestController, topic: CreateTopic| harness.create(topic).unwrap_err().code;
+    let refused =
+        |harness: &mut TestController, topic: CreateTopic| harness.create(topic).unwrap_err().code;
     let made = harness.create(topic("a.b", 3)).unwrap();
     assert_eq!((made.partitions, made.replication_factor), (3, 1));
-    let p = harness.image().partition("a.b", 2).unwrap().as_ref().clone();
+    let p = harness
+        .image()
+        .partition("a.b", 2)
+        .unwrap()
+        .as_ref()
+        .clone();
     assert_eq!((p.leader, p.leader_epoch, p.partition_epoch), (1, 0, 0));
     assert_eq!(p.directories, vec![Uuid::from_u128(5000)]);
     assert_eq!(
@@ -303,7 +326,10 @@ fn topics_are_created_or_rejected_with_a_reason() {
         refused(&mut harness, topic("__cluster_metadata", 1)),
         ErrorCode::InvalidRequest
     );
-    assert_eq!(refused(&mut harness, topic("c", 0)), ErrorCode::InvalidPartitions);
+    assert_eq!(
+        refused(&mut harness, topic("c", 0)),
+        ErrorCode::InvalidPartitions
+    );
     assert_eq!(
         refused(&mut harness, topic("c", 10_001)),
         ErrorCode::PolicyViolation
@@ -312,12 +338,18 @@ fn topics_are_created_or_rejected_with_a_reason() {
         replication_factor: 2,
         ..topic("c", 1)
     };
-    assert_eq!(refused(&mut harness, wide), ErrorCode::InvalidReplicationFactor);
+    assert_eq!(
+        refused(&mut harness, wide),
+        ErrorCode::InvalidReplicationFactor
+    );
     let none = CreateTopic {
         replication_factor: 0,
         ..topic("c", 1)
     };
-    assert_eq!(refused(&mut harness, none), ErrorCode::InvalidReplicationFactor);
+    assert_eq!(
+        refused(&mut harness, none),
+        ErrorCode::InvalidReplicationFactor
+    );
     let config = |value: Option<&str>| CreateTopic {
         configs: vec![("retention.ms".into(), value.map(Into::into))],
         ..topic("c", 1)
@@ -326,11 +358,16 @@ fn topics_are_created_or_rejected_with_a_reason() {
         refused(&mut harness, config(Some("soon"))),
         ErrorCode::InvalidConfig
     );
-    assert_eq!(refused(&mut harness, config(None)), ErrorCode::InvalidConfig);
+    assert_eq!(
+        refused(&mut harness, config(None)),
+        ErrorCode::InvalidConfig
+    );
     harness.create(config(Some("5"))).unwrap();
     let image = harness.image();
     assert_eq!(
-        image.configs.value(&ConfigResource::topic("c"), "retention.ms"),
+        image
+            .configs
+            .value(&ConfigResource::topic("c"), "retention.ms"),
         Some("5")
     );
     let defaults = CreateTopic {
@@ -362,7 +399,10 @@ fn manual_assignments_are_checked() {
         partitions: 1,
         ..manual(&[(0, &[1])])
     };
-    assert_eq!(harness.create(both).unwrap_err().code, ErrorCode::InvalidRequest);
+    assert_eq!(
+        harness.create(both).unwrap_err().code,
+        ErrorCode::InvalidRequest
+    );
     assert_eq!(
         harness
             .create(manual(&[(0, &[1]), (1, &[1])]))
@@ -394,9 +434,10 @@ fn partitions_are_added_and_topics_deleted() {
             count,
             assignments,
         };
-        let outcome = harness
-            .controller
-            .create_partitions(&image, &[request], false, &mut unlimited);
+        let outcome =
+            harness
+                .controller
+                .create_partitions(&image, &[request], false, &mut unlimited);
         harness
             .done(outcome)
             .pop()
@@ -404,19 +445,36 @@ fn partitions_are_added_and_topics_deleted() {
             .1
             .map_err(|problem| problem.code)
     };
-    assert_eq!(grow(&mut harness, 1, None), Err(ErrorCode::InvalidPartitions));
+    assert_eq!(
+        grow(&mut harness, 1, None),
+        Err(ErrorCode::InvalidPartitions)
+    );
     assert_eq!(
         grow(&mut harness, 3, Some(vec![vec![1]])),
         Err(ErrorCode::InvalidReplicaAssignment)
     );
     assert_eq!(grow(&mut harness, 3, None), Ok(()));
-    assert_eq!(harness.image().topics.by_name("t").unwrap().partitions.len(), 3);
+    assert_eq!(
+        harness
+            .image()
+            .topics
+            .by_name("t")
+            .unwrap()
+            .partitions
+            .len(),
+        3
+    );
     let image = harness.image();
-    let outcome = harness
-        .controller
-        .delete_topics(&image, &[id, Uuid::from_u128(3), id], &mut unlimited);
+    let outcome =
+        harness
+            .controller
+            .delete_topics(&image, &[id, Uuid::from_u128(3), id], &mut unlimited);
     assert_eq!(outcome.records.len(), 1);
-    let results: Vec<bool> = harness.done(outcome).iter().map(|(_, r)| r.is_ok()).collect();
+    let results: Vec<bool> = harness
+        .done(outcome)
+        .iter()
+        .map(|(_, r)| r.is_ok())
+        .collect();
     assert_eq!(results, vec![true, false, true]);
     assert!(harness.image().topics.is_empty());
 }
@@ -430,7 +488,10 @@ fn producer_id_blocks_are_unique() {
             .controller
             .allocate_producer_ids(&harness.image(), 1, epoch)
             .unwrap();
-        assert_eq!(harness.done(outcome), ProducerIdBlock { first, count: 1000 });
+        assert_eq!(
+            harness.done(outcome),
+            ProducerIdBlock { first, count: 1000 }
+        );
     }
     let stale = harness
         .controller
@@ -450,16 +511,27 @@ fn features_go_up_and_carefully_down() {
         let outcome = harness
             .controller
             .update_features(&harness.image(), &[update], false);
-        outcome.map(|o| o.records.len()).map_err(|problem| problem.code)
+        outcome
+            .map(|o| o.records.len())
+            .map_err(|problem| problem.code)
     };
     use UpgradeType::*;
     let refused = Err(ErrorCode::InvalidUpdateVersion);
     assert_eq!(try_it(update("transaction.version", 2, Upgrade)), Ok(0));
     assert_eq!(try_it(update("transaction.version", 1, Upgrade)), refused);
-    assert_eq!(try_it(update("transaction.version", 1, SafeDowngrade)), Ok(1));
-    assert_eq!(try_it(update("metadata.version", 29, SafeDowngrade)), refused);
+    assert_eq!(
+        try_it(update("transaction.version", 1, SafeDowngrade)),
+        Ok(1)
+    );
+    assert_eq!(
+        try_it(update("metadata.version", 29, SafeDowngrade)),
+        refused
+    );
     assert_eq!(try_it(update("metadata.version", 34, Upgrade)), refused);
-    assert_eq!(try_it(update("metadata.version", 32, SafeDowngrade)), refused);
+    assert_eq!(
+        try_it(update("metadata.version", 32, SafeDowngrade)),
+        refused
+    );
     assert_eq!(try_it(update("share.version", 1, SafeDowngrade)), Ok(1));
     assert_eq!(try_it(update("nonsense", 1, Upgrade)), refused);
 }
@@ -500,9 +572,10 @@ fn a_reassignment_to_the_same_node_is_nothing_and_cancelling_none_is_refused() {
             replicas,
             expected: None,
         };
-        let mut outcome = harness
-            .controller
-            .alter_reassignments(&harness.image(), &[request], true);
+        let mut outcome =
+            harness
+                .controller
+                .alter_reassignments(&harness.image(), &[request], true);
         (
             outcome.response.pop().unwrap().1.map_err(|p| p.code),
             outcome.records.len(),
@@ -513,7 +586,10 @@ fn a_reassignment_to_the_same_node_is_nothing_and_cancelling_none_is_refused() {
         reassign(Some(vec![2])),
         (Err(ErrorCode::InvalidReplicaAssignment), 0)
     );
-    assert_eq!(reassign(None), (Err(ErrorCode::NoReassignmentInProgress), 0));
+    assert_eq!(
+        reassign(None),
+        (Err(ErrorCode::NoReassignmentInProgress), 0)
+    );
     assert!(ongoing_reassignments(&harness.image(), None).is_empty());
 }
 

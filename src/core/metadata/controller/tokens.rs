@@ -1,5 +1,5 @@
-//! Delegation tokens (KIP-48, KIP-900). The HMAC of a token is not in its record: it is derived from the token id and a
-//! secret key that the nodes share.
+//! Delegation tokens (KIP-48, KIP-900). The HMAC of a token is not in its record: it is derived
+//! from the token id and a secret key that the nodes share.
 
 use std::sync::Arc;
 
@@ -49,7 +49,9 @@ impl Controller {
             renewers: request.renewers,
             issue_timestamp: now_ms,
             max_timestamp,
-            expiration_timestamp: now_ms.saturating_add(self.token_period_ms()).min(max_timestamp),
+            expiration_timestamp: now_ms
+                .saturating_add(self.token_period_ms())
+                .min(max_timestamp),
             token_id: uuid_to_string(self.random.uuid()),
         };
         Ok(Outcome {
@@ -74,7 +76,8 @@ impl Controller {
         Ok(until(token, now_ms.saturating_add(period_ms)))
     }
 
-    /// Sets the expiry time of a token, or removes it immediately if the period is negative. Returns the expiry time.
+    /// Sets the expiry time of a token, or removes it immediately if the period is negative.
+    /// Returns the expiry time.
     pub fn expire_token(
         &self,
         image: &Image,
@@ -136,7 +139,10 @@ fn check_version(image: &Image) -> Result<(), Problem> {
     }
 }
 
-fn find<'a>(image: &'a Image, change: &TokenChange) -> Result<&'a Arc<DelegationTokenRecord>, Problem> {
+fn find<'a>(
+    image: &'a Image,
+    change: &TokenChange,
+) -> Result<&'a Arc<DelegationTokenRecord>, Problem> {
     check_version(image)?;
     let token = image.delegation_tokens.get(&change.token_id);
     token.ok_or_else(|| refusal(ErrorCode::DelegationTokenNotFound))
@@ -182,12 +188,18 @@ mod tests {
     fn apply<T>(image: &mut Image, outcome: Outcome<T>) -> T {
         for record in &outcome.records {
             let offset = image.offset + 1;
-            image.apply(record, offset, &mut crate::Delta::default()).unwrap();
+            image
+                .apply(record, offset, &mut crate::Delta::default())
+                .unwrap();
         }
         outcome.response
     }
 
-    fn create(harness: &mut TestController, image: &mut Image, lifetime_ms: i64) -> DelegationTokenRecord {
+    fn create(
+        harness: &mut TestController,
+        image: &mut Image,
+        lifetime_ms: i64,
+    ) -> DelegationTokenRecord {
         let request = CreateToken {
             owner: "User:alice".to_owned(),
             requester: "User:admin".to_owned(),
@@ -216,13 +228,17 @@ mod tests {
             (1000 + 7 * DAY_MS, 1000 + DAY_MS)
         );
         let short = create(&mut harness, &mut image, 500);
-        assert_eq!((short.max_timestamp, short.expiration_timestamp), (1500, 1500));
+        assert_eq!(
+            (short.max_timestamp, short.expiration_timestamp),
+            (1500, 1500)
+        );
 
         let renew = |image: &Image, period_ms, now_ms| {
-            let renewed =
-                harness
-                    .controller
-                    .renew_token(image, &change(&token, "User:bob", period_ms), now_ms);
+            let renewed = harness.controller.renew_token(
+                image,
+                &change(&token, "User:bob", period_ms),
+                now_ms,
+            );
             renewed
                 .map(|outcome| outcome.response)
                 .map_err(|problem| problem.code)
@@ -267,6 +283,9 @@ mod tests {
         assert_eq!(expire("User:bob", 10), Ok(5010));
         assert_eq!(expire("User:alice", i64::MAX), Ok(1000 + 7 * DAY_MS));
         assert_eq!(expire("User:alice", -1), Ok(5000));
-        assert_eq!(expire("User:alice", -1), Err(ErrorCode::DelegationTokenNotFound));
+        assert_eq!(
+            expire("User:alice", -1),
+            Err(ErrorCode::DelegationTokenNotFound)
+        );
     }
 }

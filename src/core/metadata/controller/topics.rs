@@ -13,7 +13,9 @@ use super::replica_states::ReplicaStates;
 use super::{Controller, Draft, Outcome, Permit, Problem, placement};
 use crate::image::topics::NO_LEADER;
 use crate::image::{ConfigKind, Image};
-use crate::records::{ClearElrRecord, ConfigRecord, PartitionRecord, RemoveTopicRecord, TopicRecord};
+use crate::records::{
+    ClearElrRecord, ConfigRecord, PartitionRecord, RemoveTopicRecord, TopicRecord,
+};
 
 const INITIAL_LEADER_EPOCH_MAX: i32 = 1_000_000_000;
 
@@ -40,7 +42,8 @@ pub struct CreatedTopic {
 pub type CreateTopicsResult = Vec<(String, Result<CreatedTopic, Problem>)>;
 
 impl Controller {
-    /// Creates topics. Each succeeds or fails independently, and the successful ones are written as one batch.
+    /// Creates topics. Each succeeds or fails independently, and the successful ones are written as
+    /// one batch.
     pub fn create_topics(
         &mut self,
         image: &Image,
@@ -113,7 +116,8 @@ impl Controller {
         } else {
             assigned_partitions(&draft.image, topic)?
         };
-        // Existing applications may need a coordinator or tiered storage for the first time while a broker is at its limit.
+        // Existing applications may need a coordinator or tiered storage for the first time while a
+        // broker is at its limit.
         if !is_internal_topic(&topic.name) && topic.name != REMOTE_LOG_METADATA_TOPIC {
             self.check_replica_limits(&draft.image, &partitions)?;
         }
@@ -122,9 +126,12 @@ impl Controller {
         let created = CreatedTopic {
             id: topic_id,
             partitions: i32::try_from(partitions.len()).unwrap_or(i32::MAX),
-            replication_factor: partitions.first().map_or(0, |replicas| replicas.len() as i16),
+            replication_factor: partitions
+                .first()
+                .map_or(0, |replicas| replicas.len() as i16),
         };
-        // Build the records of the topic in a separate draft, which is discarded if one of them is invalid.
+        // Build the records of the topic in a separate draft, which is discarded if one of them is
+        // invalid.
         let mut attempt = Draft::new(&draft.image);
         attempt.push(TopicRecord {
             name: topic.name.clone(),
@@ -184,7 +191,8 @@ impl Controller {
     }
 }
 
-/// Returns the topic without [`INITIAL_LEADER_EPOCH`], and that epoch. Its limit prevents an overflow in later elections.
+/// Returns the topic without [`INITIAL_LEADER_EPOCH`], and that epoch. Its limit prevents an
+/// overflow in later elections.
 fn split_leader_epoch(topic: &CreateTopic) -> Result<(CreateTopic, i32), Problem> {
     let (mut topic, mut epoch) = (topic.clone(), Some(0));
     for (_, value) in topic
@@ -197,7 +205,9 @@ fn split_leader_epoch(topic: &CreateTopic) -> Result<(CreateTopic, i32), Problem
         Some(epoch @ 0..=INITIAL_LEADER_EPOCH_MAX) => Ok((topic, epoch)),
         _ => Err(Problem::new(
             ErrorCode::InvalidConfig,
-            format!("{INITIAL_LEADER_EPOCH} must be a number from 0 to {INITIAL_LEADER_EPOCH_MAX}."),
+            format!(
+                "{INITIAL_LEADER_EPOCH} must be a number from 0 to {INITIAL_LEADER_EPOCH_MAX}."
+            ),
         )),
     }
 }
@@ -212,7 +222,10 @@ fn check_configs(topic: &CreateTopic, defaults: &EffectiveConfig) -> Result<(), 
     if !nulls.is_empty() {
         return Err(Problem::new(
             ErrorCode::InvalidConfig,
-            format!("Null value not supported for topic configs: {}", nulls.join(",")),
+            format!(
+                "Null value not supported for topic configs: {}",
+                nulls.join(",")
+            ),
         ));
     }
     let own: BTreeMap<&str, &str> = topic
@@ -265,8 +278,12 @@ fn assigned_partitions(image: &Image, topic: &CreateTopic) -> Result<Vec<Vec<i32
         let message = format!("{manual} numPartitions was not set to -1.");
         return Err(Problem::new(ErrorCode::InvalidRequest, message));
     }
-    let by_index: BTreeMap<i32, &Vec<i32>> = topic.assignments.iter().map(|(i, r)| (*i, r)).collect();
-    let is_sequence = by_index.keys().copied().eq(0..topic.assignments.len() as i32);
+    let by_index: BTreeMap<i32, &Vec<i32>> =
+        topic.assignments.iter().map(|(i, r)| (*i, r)).collect();
+    let is_sequence = by_index
+        .keys()
+        .copied()
+        .eq(0..topic.assignments.len() as i32);
     if !is_sequence {
         return Err(Problem::new(
             ErrorCode::InvalidReplicaAssignment,
@@ -293,21 +310,24 @@ pub(super) fn check_assignment(
     check_replicas(image, replicas, replication_factor)?;
     if !replicas.iter().any(|id| image.active_broker(*id).is_some()) {
         return refuse_assignment(format!(
-            "All brokers specified in the manual partition assignment for partition {partition_id} are fenced or in \
-             controlled shutdown."
+            "All brokers specified in the manual partition assignment for partition \
+             {partition_id} are fenced or in controlled shutdown."
         ));
     }
     Ok(())
 }
 
-/// Validates replicas without requiring live brokers, because a reassignment may contain brokers that are down.
+/// Validates replicas without requiring live brokers, because a reassignment may contain brokers
+/// that are down.
 pub(super) fn check_replicas(
     image: &Image,
     replicas: &[i32],
     replication_factor: Option<usize>,
 ) -> Result<(), Problem> {
     if replicas.is_empty() {
-        return refuse_assignment("The manual partition assignment includes an empty replica list.".into());
+        return refuse_assignment(
+            "The manual partition assignment includes an empty replica list.".into(),
+        );
     }
     let mut sorted = replicas.to_vec();
     sorted.sort_unstable();
@@ -324,12 +344,14 @@ pub(super) fn check_replicas(
                 continue;
             }
         };
-        return refuse_assignment(format!("The manual partition assignment includes {problem}."));
+        return refuse_assignment(format!(
+            "The manual partition assignment includes {problem}."
+        ));
     }
     match replication_factor {
         Some(factor) if factor != replicas.len() => refuse_assignment(format!(
-            "The manual partition assignment includes a partition with {} replica(s), but this is not consistent with \
-             previous partitions, which have {factor} replica(s).",
+            "The manual partition assignment includes a partition with {} replica(s), but this is \
+             not consistent with previous partitions, which have {factor} replica(s).",
             replicas.len()
         )),
         _ => Ok(()),
@@ -375,7 +397,8 @@ pub(super) fn new_partition(
 
 /// Adds the configs sorted by name, as Kafka writes them.
 fn push_configs(draft: &mut Draft, topic: &CreateTopic) -> Result<(), Problem> {
-    let configs: BTreeMap<&String, &Option<String>> = topic.configs.iter().map(|(n, v)| (n, v)).collect();
+    let configs: BTreeMap<&String, &Option<String>> =
+        topic.configs.iter().map(|(n, v)| (n, v)).collect();
     let sets_min_isr = configs.keys().any(|name| *name == "min.insync.replicas");
     for (name, value) in configs {
         draft.push(ConfigRecord {
@@ -392,8 +415,8 @@ fn push_configs(draft: &mut Draft, topic: &CreateTopic) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Returns the number of partitions to create, for the limit per request. The minimum is 1, because an invalid topic
-/// without partitions also takes time to process.
+/// Returns the number of partitions to create, for the limit per request. The minimum is 1, because
+/// an invalid topic without partitions also takes time to process.
 fn requested_partitions(topic: &CreateTopic, defaults: &EffectiveConfig) -> usize {
     let requested = match (topic.assignments.len(), topic.partitions) {
         (0, -1) => usize::try_from(defaults.get(keys::NUM_PARTITIONS)).unwrap_or(0),
@@ -423,9 +446,10 @@ mod tests {
         let topics: Vec<CreateTopic> = (0..10_001)
             .map(|number| topic(&format!("c.{number}"), 0))
             .collect();
-        let outcome = harness
-            .controller
-            .create_topics(&harness.image(), &topics, false, &mut unlimited);
+        let outcome =
+            harness
+                .controller
+                .create_topics(&harness.image(), &topics, false, &mut unlimited);
         let refused = outcome
             .response
             .iter()
@@ -438,12 +462,13 @@ mod tests {
     fn manual_assignments_need_a_log_directory_that_is_not_cordoned() {
         let mut harness = TestController::started();
         let dirs = [200, 201].map(Uuid::from_u128);
-        let brokers = [(2, &dirs[..1]), (3, &dirs[..])].map(|(broker_id, cordoned)| RegisterBrokerRecord {
-            broker_id,
-            log_dirs: dirs.to_vec(),
-            cordoned_log_dirs: Some(cordoned.to_vec()),
-            ..RegisterBrokerRecord::default()
-        });
+        let brokers =
+            [(2, &dirs[..1]), (3, &dirs[..])].map(|(broker_id, cordoned)| RegisterBrokerRecord {
+                broker_id,
+                log_dirs: dirs.to_vec(),
+                cordoned_log_dirs: Some(cordoned.to_vec()),
+                ..RegisterBrokerRecord::default()
+            });
         harness.write(brokers.map(Into::into).to_vec());
         assert_eq!(check_replicas(&harness.image(), &[2], None), Ok(()));
         let problem = check_replicas(&harness.image(), &[2, 3], None).unwrap_err();

@@ -1,7 +1,8 @@
 //! Requests to the balancer that Apache Kafka's controller may have stored (decision 30).
 //!
-//! That controller accepts them from principals without Alter on the cluster, and a config does not name its author. A controller
-//! that succeeds it therefore holds them until an operator confirms them.
+//! That controller accepts them from principals without Alter on the cluster, and a config does not
+//! name its author. A controller that succeeds it therefore holds them until an operator confirms
+//! them.
 
 use ottla_base::ids::is_ottla_incarnation;
 use ottla_config::balancer::{Directive, PREFIX, needs_confirmation};
@@ -12,18 +13,24 @@ use super::{Controller, Outcome, maintenance};
 use crate::image::{ConfigResource, Image};
 
 impl Controller {
-    /// Sets [`Directive::Unconfirmed`] and ends any maintenance, if one of the `predecessors` may be Apache Kafka.
-    /// Call it when the controller becomes active, before it registers itself.
+    /// Sets [`Directive::Unconfirmed`] and ends any maintenance, if one of the `predecessors` may
+    /// be Apache Kafka. Call it when the controller becomes active, before it registers itself.
     ///
     /// `predecessors` are the ids of all nodes that can have been the previous active controller.
     pub fn hold_unchecked_requests(&self, image: &Image, predecessors: &[i32]) -> Outcome<()> {
         // A controller registers as soon as it is active, if the metadata version permits that.
-        let has_registrations = image.features.metadata_version().has_controller_registration();
+        let has_registrations = image
+            .features
+            .metadata_version()
+            .has_controller_registration();
         let is_ottla = |id| {
-            (image.controllers.get(id))
-                .map_or(has_registrations, |one| is_ottla_incarnation(one.incarnation_id))
+            (image.controllers.get(id)).map_or(has_registrations, |one| {
+                is_ottla_incarnation(one.incarnation_id)
+            })
         };
-        if self.config.get(keys::AUTHORIZER_CLASS_NAME).is_empty() || predecessors.iter().all(is_ottla) {
+        if self.config.get(keys::AUTHORIZER_CLASS_NAME).is_empty()
+            || predecessors.iter().all(is_ottla)
+        {
             return Outcome::nothing(());
         }
         let defaults = ConfigResource::cluster_default();
@@ -57,9 +64,11 @@ mod tests {
     use crate::controller::tests::TestController;
     use crate::records::RegisterControllerRecord;
 
-    /// Returns the keys after the activation. Controller 7 has never started, 8 is Apache Kafka, and 9 is Ottla.
+    /// Returns the keys after the activation. Controller 7 has never started, 8 is Apache Kafka,
+    /// and 9 is Ottla.
     fn keys_after(authorizer: &str, predecessors: &[i32], names: &[&str]) -> Vec<String> {
-        let (mut harness, defaults) = (TestController::started(), ConfigResource::cluster_default());
+        let (mut harness, defaults) =
+            (TestController::started(), ConfigResource::cluster_default());
         let source = Source {
             file: None,
             overrides: &[("authorizer.class.name".into(), authorizer.into())],
@@ -82,14 +91,19 @@ mod tests {
         harness.done(outcome);
         let image = harness.image();
         let configs = image.configs.with_prefix(&defaults, PREFIX);
-        configs.map(|(name, _)| name[PREFIX.len()..].to_owned()).collect()
+        configs
+            .map(|(name, _)| name[PREFIX.len()..].to_owned())
+            .collect()
     }
 
     #[test]
     fn requests_are_held_after_apache_kafka_in_a_cluster_with_an_authorizer() {
         const CLASS: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
         let stored = ["drain.1", "maintenance.1"];
-        assert_eq!(keys_after(CLASS, &[8, 9], &stored), ["drain.1", "unconfirmed"]);
+        assert_eq!(
+            keys_after(CLASS, &[8, 9], &stored),
+            ["drain.1", "unconfirmed"]
+        );
         assert_eq!(keys_after(CLASS, &[8], &["auto"]), ["auto", "unconfirmed"]);
         assert_eq!(keys_after(CLASS, &[8, 9], &["paused"]), ["paused"]);
         assert_eq!(

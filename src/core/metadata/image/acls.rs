@@ -26,7 +26,8 @@ pub fn changed_principals<'a>(before: &'a Acls, after: &'a Acls) -> HashSet<&'a 
     principals
 }
 
-/// One ACL. The numbers are Kafka's codes for resource type, pattern type, operation and permission.
+/// One ACL. The numbers are Kafka's codes for resource type, pattern type, operation and
+/// permission.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Acl {
     pub resource_type: i8,
@@ -75,7 +76,8 @@ const LITERAL: i8 = 3;
 const PREFIXED: i8 = 4;
 const EVERY_NAME: &str = "*";
 
-/// Filter for ACLs. A missing name, principal or host matches all. The codes are defined by [`Acl`], plus ANY.
+/// Filter for ACLs. A missing name, principal or host matches all. The codes are defined by
+/// [`Acl`], plus ANY.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AclFilter {
     pub resource_type: i8,
@@ -107,8 +109,9 @@ impl AclFilter {
 
     pub fn matches(&self, acl: &Acl) -> bool {
         let is_code = |filter: i8, code: i8| filter == ANY || filter == code;
-        let is_text =
-            |filter: &Option<String>, text: &str| filter.as_deref().is_none_or(|filter| filter == text);
+        let is_text = |filter: &Option<String>, text: &str| {
+            filter.as_deref().is_none_or(|filter| filter == text)
+        };
         is_code(self.resource_type, acl.resource_type)
             && is_code(self.operation, acl.operation)
             && is_code(self.permission_type, acl.permission_type)
@@ -125,7 +128,8 @@ impl AclFilter {
             }
             (MATCH, PREFIXED) => name.is_none_or(|name| name.starts_with(&acl.resource_name)),
             (filter, found) => {
-                (filter == ANY || filter == found) && name.is_none_or(|name| name == acl.resource_name)
+                (filter == ANY || filter == found)
+                    && name.is_none_or(|name| name == acl.resource_name)
             }
         }
     }
@@ -163,13 +167,24 @@ mod tests {
                 operation: ANY,
                 permission_type: 3,
             };
-            acls.iter().map(|acl| filter.matches(acl)).collect::<Vec<bool>>()
+            acls.iter()
+                .map(|acl| filter.matches(acl))
+                .collect::<Vec<bool>>()
         };
         assert_eq!(found(None, ANY), [true; 5]);
         assert_eq!(found(None, MATCH), [true; 5]);
-        assert_eq!(found(Some("orders"), MATCH), [true, true, true, false, true]);
-        assert_eq!(found(Some("orders"), ANY), [true, true, false, false, false]);
-        assert_eq!(found(Some("ord"), LITERAL), [false, false, false, true, false]);
+        assert_eq!(
+            found(Some("orders"), MATCH),
+            [true, true, true, false, true]
+        );
+        assert_eq!(
+            found(Some("orders"), ANY),
+            [true, true, false, false, false]
+        );
+        assert_eq!(
+            found(Some("ord"), LITERAL),
+            [false, false, false, true, false]
+        );
         assert_eq!(found(None, PREFIXED), [false, true, true, false, false]);
         assert_eq!(found(Some("*"), MATCH), [false, false, false, false, true]);
     }

@@ -52,7 +52,8 @@ impl ControllerRegistration {
     }
 }
 
-/// Returns the supported levels of a feature. A node that does not list the feature supports only level 0.
+/// Returns the supported levels of a feature. A node that does not list the feature supports only
+/// level 0.
 fn feature_range(named: &[FeatureRange], feature: &str) -> RangeInclusive<i16> {
     let named = named.iter().find(|range| range.name == feature);
     named.map_or(0..=0, |range| {
@@ -89,11 +90,13 @@ impl Broker {
     }
 
     pub fn endpoint(&self, listener: &str) -> Option<&Endpoint> {
-        self.endpoints.iter().find(|endpoint| endpoint.name == listener)
+        self.endpoints
+            .iter()
+            .find(|endpoint| endpoint.name == listener)
     }
 
-    /// Returns whether a replica in this log directory is available. The reserved ids, except LOST, mean
-    /// directories that are not known yet; they count as online.
+    /// Returns whether a replica in this log directory is available. The reserved ids, except LOST,
+    /// mean directories that are not known yet; they count as online.
     pub fn has_online_directory(&self, directory: Uuid) -> bool {
         match directory {
             DIRECTORY_LOST => false,
@@ -108,8 +111,8 @@ impl Broker {
         !self.directories.is_empty() && self.directories.iter().all(|id| cordoned.contains(id))
     }
 
-    /// Returns the log directory for a new replica: the only one of the broker, or a reserved id if the broker has to
-    /// choose.
+    /// Returns the log directory for a new replica: the only one of the broker, or a reserved id if
+    /// the broker has to choose.
     pub fn directory_for_new_replica(&self) -> Uuid {
         match self.directories.as_slice() {
             [only] => *only,
@@ -202,7 +205,8 @@ impl From<&RegisterControllerRecord> for ControllerRegistration {
 }
 
 impl Image {
-    /// Returns whether this is the current registration of its controller, regardless of the order of the features.
+    /// Returns whether this is the current registration of its controller, regardless of the order
+    /// of the features.
     pub fn has_registration(&self, record: &RegisterControllerRecord) -> bool {
         let current = self.controllers.get(&record.controller_id);
         current.is_some_and(|current| **current == ControllerRegistration::from(record))
@@ -225,10 +229,12 @@ impl Image {
         delta: &mut Delta,
     ) -> Result<(), ImageError> {
         let broker_id = record.broker_id;
-        self.brokers.remove(&broker_id).ok_or(ImageError::UnknownBroker {
-            record: "UnregisterBrokerRecord",
-            broker_id,
-        })?;
+        self.brokers
+            .remove(&broker_id)
+            .ok_or(ImageError::UnknownBroker {
+                record: "UnregisterBrokerRecord",
+                broker_id,
+            })?;
         delta.brokers.insert(broker_id);
         Ok(())
     }

@@ -94,7 +94,8 @@ impl Configs {
             .contains_key(&directive.to_string())
     }
 
-    /// Returns the configs of a resource whose names start with `prefix`, without reading the others.
+    /// Returns the configs of a resource whose names start with `prefix`, without reading the
+    /// others.
     pub fn with_prefix<'a>(
         &'a self,
         resource: &ConfigResource,
@@ -111,18 +112,23 @@ impl Configs {
     }
 
     /// Returns the resources of one type with configs, sorted by name.
-    pub fn of_kind(&self, kind: ConfigKind) -> impl Iterator<Item = (&str, &OrdMap<String, String>)> {
+    pub fn of_kind(
+        &self,
+        kind: ConfigKind,
+    ) -> impl Iterator<Item = (&str, &OrdMap<String, String>)> {
         let all = self.resources.range(ConfigResource::new(kind, "")..);
         all.take_while(move |(resource, _)| resource.kind == kind)
             .map(|(resource, values)| (resource.name.as_str(), values))
     }
 
-    /// Returns the configs of topics that release 4.0 has removed. They have no effect, and are kept for a return to release 3.
+    /// Returns the configs of topics that release 4.0 has removed. They have no effect, and are
+    /// kept for a return to release 3.
     pub fn removed(&self) -> impl Iterator<Item = (&ConfigResource, &OrdMap<String, String>)> {
         self.removed.iter()
     }
 
-    /// Returns the configs of topics that another distribution has defined, and for which a node may refuse to start.
+    /// Returns the configs of topics that another distribution has defined, and for which a node
+    /// may refuse to start.
     pub fn of_vendors(&self) -> impl Iterator<Item = (&ConfigResource, &OrdMap<String, String>)> {
         self.of_vendors.iter()
     }
@@ -136,18 +142,20 @@ impl Configs {
                 "ignored a config with an unknown resource type"
             );
         };
-        // The log may contain keys that later releases have removed, such as `message.format.version`. They would fail the
-        // validation of every change (KAFKA-19851). Listeners and plugins define further keys of brokers, so these are kept.
-        let resources =
-            if kind == ConfigKind::Broker || ottla_config::find(kind.scope(), &record.name).is_some() {
-                &mut self.resources
-            } else if kind == ConfigKind::Topic && REMOVED_TOPIC_KEYS.contains(&record.name.as_str()) {
-                &mut self.removed
-            } else if kind == ConfigKind::Topic && vendors::is_key(&record.name) {
-                &mut self.of_vendors
-            } else {
-                return;
-            };
+        // The log may contain keys that later releases have removed, such as
+        // `message.format.version`. They would fail the validation of every change (KAFKA-19851).
+        // Listeners and plugins define further keys of brokers, so these are kept.
+        let resources = if kind == ConfigKind::Broker
+            || ottla_config::find(kind.scope(), &record.name).is_some()
+        {
+            &mut self.resources
+        } else if kind == ConfigKind::Topic && REMOVED_TOPIC_KEYS.contains(&record.name.as_str()) {
+            &mut self.removed
+        } else if kind == ConfigKind::Topic && vendors::is_key(&record.name) {
+            &mut self.of_vendors
+        } else {
+            return;
+        };
         let resource = ConfigResource::new(kind, record.resource_name.as_str());
         let values = resources.entry(resource.clone()).or_default();
         match &record.value {

@@ -5,8 +5,8 @@ use imbl::OrdMap;
 use super::{ConfigKind, ImageError};
 use crate::delta::Delta;
 use crate::features::{
-    self, ELR_VERSION, GROUP_VERSION, KRAFT_VERSION, METADATA_VERSION, MetadataVersion, SHARE_VERSION,
-    STREAMS_VERSION,
+    self, ELR_VERSION, GROUP_VERSION, KRAFT_VERSION, METADATA_VERSION, MetadataVersion,
+    SHARE_VERSION, STREAMS_VERSION,
 };
 use crate::records::FeatureLevelRecord;
 
@@ -34,7 +34,8 @@ impl Features {
             .map_or(MetadataVersion::MIN, |level| MetadataVersion(*level))
     }
 
-    /// Returns the oldest release of Apache Kafka that supports all levels in production, such as `3.9`.
+    /// Returns the oldest release of Apache Kafka that supports all levels in production, such as
+    /// `3.9`.
     pub fn oldest_release(&self) -> String {
         let versions = features::SUPPORTED
             .iter()
@@ -44,7 +45,8 @@ impl Features {
             .release()
     }
 
-    /// Returns whether all nodes know the configs of this type. Older releases damage them in their snapshots.
+    /// Returns whether all nodes know the configs of this type. Older releases damage them in their
+    /// snapshots.
     pub fn has_configs_of(&self, kind: ConfigKind) -> bool {
         match kind {
             ConfigKind::Topic | ConfigKind::Broker => true,
@@ -62,19 +64,26 @@ impl Features {
         self.level(ELR_VERSION) > 0 && self.metadata_version().has_elr()
     }
 
-    /// Returns all features with a level above zero, sorted by name. `kraft.version` is not included.
+    /// Returns all features with a level above zero, sorted by name. `kraft.version` is not
+    /// included.
     pub fn iter(&self) -> impl Iterator<Item = (&str, i16)> {
-        self.levels.iter().map(|(name, level)| (name.as_str(), *level))
+        self.levels
+            .iter()
+            .map(|(name, level)| (name.as_str(), *level))
     }
 
     pub fn is_empty(&self) -> bool {
         self.levels.is_empty()
     }
 
-    pub(super) fn apply(&mut self, record: &FeatureLevelRecord, delta: &mut Delta) -> Result<(), ImageError> {
+    pub(super) fn apply(
+        &mut self,
+        record: &FeatureLevelRecord,
+        delta: &mut Delta,
+    ) -> Result<(), ImageError> {
         if record.name == KRAFT_VERSION {
-            // Ignore `kraft.version` in metadata records, as Apache Kafka does. Version 4.0 could write it
-            // (KAFKA-18979), but the valid level is in a control record.
+            // Ignore `kraft.version` in metadata records, as Apache Kafka does. Version 4.0 could
+            // write it (KAFKA-18979), but the valid level is in a control record.
             return Ok(());
         }
         let level = record.feature_level;
@@ -86,7 +95,8 @@ impl Features {
         if record.name == METADATA_VERSION && level < MetadataVersion::MIN.0 {
             return Err(ImageError::BeforeRelease33);
         }
-        let supported = features::find(&record.name).is_some_and(|f| (f.min..=f.max).contains(&level));
+        let supported =
+            features::find(&record.name).is_some_and(|f| (f.min..=f.max).contains(&level));
         if !supported {
             let name = record.name.clone();
             return Err(ImageError::UnsupportedFeature { name, level });

@@ -1,8 +1,9 @@
 //! Immutable image of the cluster metadata, shared by all readers.
 //!
-//! The image consists of persistent maps, so that a clone is cheap and a change copies only the modified parts. An
-//! `Arc<Image>` remains a consistent view of one offset for as long as it is held. [`Image::apply`] applies records and
-//! collects the changes in a [`Delta`] for the other modules.
+//! The image consists of persistent maps, so that a clone is cheap and a change copies only the
+//! modified parts. An `Arc<Image>` remains a consistent view of one offset for as long as it is
+//! held. [`Image::apply`] applies records and collects the changes in a [`Delta`] for the other
+//! modules.
 
 pub mod acls;
 pub mod cluster;
@@ -30,15 +31,22 @@ pub use topics::{Partition, Topic, Topics};
 use crate::delta::Delta;
 use crate::records::{DelegationTokenRecord, Record};
 
-/// Error for a record that cannot be applied. The log is inconsistent, and the node must not serve metadata from it.
+/// Error for a record that cannot be applied. The log is inconsistent, and the node must not serve
+/// metadata from it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ImageError {
     #[error("{record} names broker {broker_id}, which is not registered")]
-    UnknownBroker { record: &'static str, broker_id: i32 },
+    UnknownBroker {
+        record: &'static str,
+        broker_id: i32,
+    },
     #[error("UnregisterControllerRecord names controller {0}, which is not registered")]
     UnknownController(i32),
     #[error("{record} names topic {topic_id}, which does not exist")]
-    UnknownTopic { record: &'static str, topic_id: Uuid },
+    UnknownTopic {
+        record: &'static str,
+        topic_id: Uuid,
+    },
     #[error("{record} names partition {partition} of topic {topic}, which does not exist")]
     UnknownPartition {
         record: &'static str,
@@ -48,13 +56,14 @@ pub enum ImageError {
     #[error("topic {0} already exists")]
     DuplicateTopic(String),
     #[error(
-        "the metadata is from Apache Kafka 3.2 or older. With a release from 3.3 to 3.9, upgrade metadata.version to 3.3 or later, and \
-         wait for the next metadata snapshot"
+        "the metadata is from Apache Kafka 3.2 or older. With a release from 3.3 to 3.9, upgrade \
+         metadata.version to 3.3 or later, and wait for the next metadata snapshot"
     )]
     BeforeRelease33,
     #[error(
-        "the migration from ZooKeeper is not finalized, and Ottla cannot copy changes to ZooKeeper. Keep the controllers on Apache \
-         Kafka until it is finalized; brokers can already run Ottla"
+        "the migration from ZooKeeper is not finalized, and Ottla cannot copy changes to \
+         ZooKeeper. Keep the controllers on Apache Kafka until it is finalized; brokers can \
+         already run Ottla"
     )]
     MigrationInProgress,
     #[error(
@@ -103,7 +112,8 @@ pub struct Image {
     pub acls: Acls,
     pub scram: Scram,
     pub delegation_tokens: OrdMap<String, Arc<DelegationTokenRecord>>,
-    /// The voters of the quorum, if they are stored in the log (`kraft.version` 1). They come from control records.
+    /// The voters of the quorum, if they are stored in the log (`kraft.version` 1). They come from
+    /// control records.
     pub voters: Arc<Vec<Voter>>,
 }
 
@@ -117,7 +127,8 @@ impl Image {
         }
     }
 
-    /// Returns whether several brokers are registered or have replicas. After an import from ZooKeeper, none is registered yet.
+    /// Returns whether several brokers are registered or have replicas. After an import from
+    /// ZooKeeper, none is registered yet.
     pub fn has_several_brokers(&self) -> bool {
         self.brokers.len() > 1 || self.topics.broker_count() > 1
     }
@@ -127,13 +138,16 @@ impl Image {
         if self.features.is_empty() && !self.brokers.is_empty() {
             return Err(ImageError::BeforeRelease33);
         }
-        if matches!(self.zk_migration_state, 1 | 2) && self.features.metadata_version().is_of_release_3() {
+        if matches!(self.zk_migration_state, 1 | 2)
+            && self.features.metadata_version().is_of_release_3()
+        {
             return Err(ImageError::MigrationInProgress);
         }
         self.check_vendor_settings()
     }
 
-    /// Fails if a topic or a broker has a setting of another distribution that holds data or enforces a rule.
+    /// Fails if a topic or a broker has a setting of another distribution that holds data or
+    /// enforces a rule.
     pub fn check_vendor_settings(&self) -> Result<(), ImageError> {
         // The settings of a removed broker stay in the metadata.
         let is_current = |name: &str| {
@@ -143,7 +157,13 @@ impl Image {
         let brokers = self.configs.of_kind(ConfigKind::Broker);
         let brokers = brokers
             .filter(|(name, _)| is_current(name))
-            .map(|(name, values)| ("broker", if name.is_empty() { "default" } else { name }, values));
+            .map(|(name, values)| {
+                (
+                    "broker",
+                    if name.is_empty() { "default" } else { name },
+                    values,
+                )
+            });
         let topics = self.configs.of_vendors();
         let topics = topics.map(|(topic, values)| ("topic", topic.name.as_str(), values));
 
@@ -164,13 +184,21 @@ impl Image {
         self.topics.by_name(topic)?.partitions.get(&partition)
     }
 
-    /// Applies one record. Records of metadata transactions must be applied by [`crate::replay::Replay`].
-    pub fn apply(&mut self, record: &Record, offset: i64, delta: &mut Delta) -> Result<(), ImageError> {
+    /// Applies one record. Records of metadata transactions must be applied by
+    /// [`crate::replay::Replay`].
+    pub fn apply(
+        &mut self,
+        record: &Record,
+        offset: i64,
+        delta: &mut Delta,
+    ) -> Result<(), ImageError> {
         match record {
             Record::FeatureLevel(r) => self.features.apply(r, delta)?,
             Record::RegisterBroker(r) => self.register_broker(r, delta),
             Record::UnregisterBroker(r) => self.unregister_broker(r, delta)?,
-            Record::FenceBroker(r) => self.change_broker(r.id, record.name(), delta, |b| b.fenced = true)?,
+            Record::FenceBroker(r) => {
+                self.change_broker(r.id, record.name(), delta, |b| b.fenced = true)?
+            }
             Record::UnfenceBroker(r) => {
                 self.change_broker(r.id, record.name(), delta, |b| b.fenced = false)?
             }
@@ -179,7 +207,8 @@ impl Image {
             }
             Record::RegisterController(r) => {
                 let controller = ControllerRegistration::from(r);
-                self.controllers.insert(r.controller_id, Arc::new(controller));
+                self.controllers
+                    .insert(r.controller_id, Arc::new(controller));
             }
             Record::UnregisterController(r) => {
                 let removed = self.controllers.remove(&r.controller_id);

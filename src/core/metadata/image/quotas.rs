@@ -5,7 +5,8 @@ use imbl::OrdMap;
 use crate::delta::Delta;
 use crate::records::{ClientQuotaRecord, QuotaEntityRecord};
 
-/// Entity of a quota: pairs of type and name, sorted by type. The name `None` is the default of its type.
+/// Entity of a quota: pairs of type and name, sorted by type. The name `None` is the default of its
+/// type.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QuotaEntity(Vec<(String, Option<String>)>);
 

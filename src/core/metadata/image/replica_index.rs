@@ -1,7 +1,8 @@
 //! Index of the replicas of a topic, with which the controller finds the partitions of one broker.
 //!
-//! A search still reads all entries of the topic, but they are contiguous, whereas the state of a partition costs two cache misses. A map
-//! from brokers to partitions would need several times the memory on every node.
+//! A search still reads all entries of the topic, but they are contiguous, whereas the state of a
+//! partition costs two cache misses. A map from brokers to partitions would need several times the
+//! memory on every node.
 
 use std::sync::Arc;
 
@@ -29,15 +30,23 @@ impl ReplicaIndex {
         replicas.map(|replica| replica.partition)
     }
 
-    /// Replaces the entries of a partition. A change of their number moves the later entries: up to 240 KB with 10,000 partitions.
+    /// Replaces the entries of a partition. A change of their number moves the later entries: up to
+    /// 240 KB with 10,000 partitions.
     pub fn update(&mut self, partition: i32, state: &Partition, counts: &mut ReplicaCounts) {
         // The records do not guarantee that the members of the ISR and the ELR are replicas.
         let brokers = state.replicas.iter().chain(&state.isr).chain(&state.elr);
-        let mut new = Vec::from_iter(brokers.map(|&broker_id| Replica { partition, broker_id }));
+        let mut new = Vec::from_iter(brokers.map(|&broker_id| Replica {
+            partition,
+            broker_id,
+        }));
         new.sort_unstable();
         new.dedup();
-        let start = self.0.partition_point(|replica| replica.partition < partition);
-        let end = self.0.partition_point(|replica| replica.partition <= partition);
+        let start = self
+            .0
+            .partition_point(|replica| replica.partition < partition);
+        let end = self
+            .0
+            .partition_point(|replica| replica.partition <= partition);
         let old = self.0.get(start..end).unwrap_or_default();
         if old != new {
             counts.add(old, -1);
@@ -131,7 +140,11 @@ mod tests {
                             .iter()
                             .any(|ids| ids.contains(&id))
                     });
-                    assert_eq!(Vec::from_iter(topic.partitions_on(id)), scanned, "{record:?}");
+                    assert_eq!(
+                        Vec::from_iter(topic.partitions_on(id)),
+                        scanned,
+                        "{record:?}"
+                    );
                     count += scanned.len();
                 }
                 assert_eq!(image.topics.replica_count(id), count, "{record:?}");

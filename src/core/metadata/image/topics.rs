@@ -42,7 +42,9 @@ struct MetricName(Arc<str>);
 
 impl MetricName {
     fn unified(&self) -> impl Iterator<Item = u8> {
-        self.0.bytes().map(|byte| if byte == b'.' { b'_' } else { byte })
+        self.0
+            .bytes()
+            .map(|byte| if byte == b'.' { b'_' } else { byte })
     }
 }
 
@@ -70,7 +72,8 @@ pub struct Topic {
 }
 
 impl Topic {
-    /// Returns the partitions that have the broker in their replicas, their ISR or their ELR, in ascending order.
+    /// Returns the partitions that have the broker in their replicas, their ISR or their ELR, in
+    /// ascending order.
     pub fn partitions_on(&self, broker_id: i32) -> impl Iterator<Item = (&i32, &Arc<Partition>)> {
         let indexes = self.replicas.partitions_on(broker_id);
         indexes.filter_map(|index| self.partitions.get_key_value(&index))
@@ -112,8 +115,8 @@ impl Topics {
 
     /// Returns the existing topic, if any, whose name differs from `name` only in `.` and `_`.
     pub fn colliding(&self, name: &str) -> Option<&str> {
-        // Start the search at the name without `_`, which is sorted first among all topic names with the same metric
-        // name.
+        // Start the search at the name without `_`, which is sorted first among all topic names
+        // with the same metric name.
         let first = MetricName(name.replace('_', ".").into());
         let found = self.metric_names.range(first.clone()..).next()?;
         found.unified().eq(first.unified()).then_some(&*found.0)
@@ -132,8 +135,8 @@ impl Topics {
             .filter_map(|(_, id)| self.by_id.get(id))
     }
 
-    /// Returns the topics with a partition that has no leader, has an empty ISR, or is being reassigned, sorted by name. The cost does
-    /// not depend on the number of other topics.
+    /// Returns the topics with a partition that has no leader, has an empty ISR, or is being
+    /// reassigned, sorted by name. The cost does not depend on the number of other topics.
     pub fn offline_or_reassigning(&self) -> impl Iterator<Item = &Arc<Topic>> {
         self.offline_or_reassigning
             .keys()
@@ -162,8 +165,13 @@ impl Topics {
         self.by_id.is_empty()
     }
 
-    pub(super) fn create(&mut self, record: &TopicRecord, delta: &mut Delta) -> Result<(), ImageError> {
-        if self.ids.contains_key(record.name.as_str()) || self.by_id.contains_key(&record.topic_id) {
+    pub(super) fn create(
+        &mut self,
+        record: &TopicRecord,
+        delta: &mut Delta,
+    ) -> Result<(), ImageError> {
+        if self.ids.contains_key(record.name.as_str()) || self.by_id.contains_key(&record.topic_id)
+        {
             return Err(ImageError::DuplicateTopic(record.name.clone()));
         }
         let name: Arc<str> = record.name.as_str().into();
@@ -211,7 +219,10 @@ impl Topics {
     ) -> Result<(), ImageError> {
         let topic = topic_mut(&mut self.by_id, record.topic_id, "PartitionRecord")?;
         let partition = Arc::new(Partition::from(record));
-        let (name, is_counted) = (Arc::clone(&topic.name), partition.is_offline_or_reassigning());
+        let (name, is_counted) = (
+            Arc::clone(&topic.name),
+            partition.is_offline_or_reassigning(),
+        );
         topic
             .replicas
             .update(record.partition_id, &partition, &mut self.replica_counts);
@@ -229,15 +240,14 @@ impl Topics {
     ) -> Result<(), ImageError> {
         let topic = topic_mut(&mut self.by_id, record.topic_id, "PartitionChangeRecord")?;
         let name = Arc::clone(&topic.name);
-        let partition =
-            topic
-                .partitions
-                .get_mut(&record.partition_id)
-                .ok_or_else(|| ImageError::UnknownPartition {
-                    record: "PartitionChangeRecord",
-                    topic: name.to_string(),
-                    partition: record.partition_id,
-                })?;
+        let partition = topic
+            .partitions
+            .get_mut(&record.partition_id)
+            .ok_or_else(|| ImageError::UnknownPartition {
+                record: "PartitionChangeRecord",
+                topic: name.to_string(),
+                partition: record.partition_id,
+            })?;
         let was_counted = partition.is_offline_or_reassigning();
         Arc::make_mut(partition).change(record);
         topic
@@ -249,18 +259,30 @@ impl Topics {
         Ok(())
     }
 
-    fn count_offline_or_reassigning(&mut self, topic: &Arc<str>, was_counted: bool, is_counted: bool) {
+    fn count_offline_or_reassigning(
+        &mut self,
+        topic: &Arc<str>,
+        was_counted: bool,
+        is_counted: bool,
+    ) {
         if was_counted == is_counted {
             return;
         }
-        let count = self.offline_or_reassigning.entry(Arc::clone(topic)).or_default();
+        let count = self
+            .offline_or_reassigning
+            .entry(Arc::clone(topic))
+            .or_default();
         *count = if is_counted { *count + 1 } else { *count - 1 };
         if *count == 0 {
             self.offline_or_reassigning.remove(topic);
         }
     }
 
-    pub(super) fn clear_elr(&mut self, record: &ClearElrRecord, delta: &mut Delta) -> Result<(), ImageError> {
+    pub(super) fn clear_elr(
+        &mut self,
+        record: &ClearElrRecord,
+        delta: &mut Delta,
+    ) -> Result<(), ImageError> {
         if record.topic_name.is_empty() {
             let ids: Vec<Uuid> = self.by_id.keys().copied().collect();
             for id in ids {
@@ -270,7 +292,8 @@ impl Topics {
         }
         match self.ids.get(record.topic_name.as_str()) {
             Some(id) => self.clear_elr_of(*id, delta),
-            // The topic may already be deleted, because ClearElrRecord and RemoveTopicRecord can be in either order.
+            // The topic may already be deleted, because ClearElrRecord and RemoveTopicRecord can be
+            // in either order.
             None => Ok(()),
         }
     }
@@ -285,13 +308,16 @@ impl Topics {
             .collect();
         for index in with_elr {
             if let Some(partition) = topic.partitions.get_mut(&index) {
-                // Apply it as a regular change: Apache Kafka also increases the partition epoch here.
+                // Apply it as a regular change: Apache Kafka also increases the partition epoch
+                // here.
                 Arc::make_mut(partition).change(&PartitionChangeRecord {
                     eligible_leader_replicas: Some(Vec::new()),
                     last_known_elr: Some(Vec::new()),
                     ..PartitionChangeRecord::default()
                 });
-                topic.replicas.update(index, partition, &mut self.replica_counts);
+                topic
+                    .replicas
+                    .update(index, partition, &mut self.replica_counts);
                 delta.partition_changed(id, index);
             }
         }
@@ -313,7 +339,8 @@ impl Partition {
         self.leader != NO_LEADER
     }
 
-    /// Returns whether the ISR and the ELR are empty, so that no replica is known to have all committed records.
+    /// Returns whether the ISR and the ELR are empty, so that no replica is known to have all
+    /// committed records.
     pub fn lacks_eligible_replicas(&self) -> bool {
         self.isr.is_empty() && self.elr.is_empty()
     }
@@ -336,8 +363,8 @@ impl Partition {
         self.directories.get(at).copied()
     }
 
-    /// Applies a change. Every change starts a new partition epoch; a change with a leader also starts a new leader
-    /// epoch.
+    /// Applies a change. Every change starts a new partition epoch; a change with a leader also
+    /// starts a new leader epoch.
     pub fn change(&mut self, record: &PartitionChangeRecord) {
         let keep = |to: &mut Vec<i32>, from: &Option<Vec<i32>>| {
             if let Some(from) = from {
@@ -353,7 +380,8 @@ impl Partition {
         if let Some(directories) = &record.directories {
             self.directories.clone_from(directories);
         }
-        self.directories.resize(self.replicas.len(), DIRECTORY_MIGRATING);
+        self.directories
+            .resize(self.replicas.len(), DIRECTORY_MIGRATING);
         if record.leader_recovery_state != -1 {
             self.leader_recovery = record.leader_recovery_state;
         }
@@ -364,7 +392,12 @@ impl Partition {
         self.partition_epoch = self.partition_epoch.saturating_add(1);
     }
 
-    pub fn to_record(&self, topic_id: Uuid, partition_id: i32, version: MetadataVersion) -> PartitionRecord {
+    pub fn to_record(
+        &self,
+        topic_id: Uuid,
+        partition_id: i32,
+        version: MetadataVersion,
+    ) -> PartitionRecord {
         let elr = |ids: &[i32]| (version.has_elr() && !ids.is_empty()).then(|| ids.to_vec());
         PartitionRecord {
             partition_id,
@@ -516,7 +549,13 @@ mod tests {
         for (offset, record) in (0..).zip(&records) {
             replay.apply(record, offset, 1).unwrap();
         }
-        let epoch_of = |partition| replay.image().partition("t", partition).unwrap().partition_epoch;
+        let epoch_of = |partition| {
+            replay
+                .image()
+                .partition("t", partition)
+                .unwrap()
+                .partition_epoch
+        };
         assert_eq!((epoch_of(0), epoch_of(1)), (6, 5));
         assert!(replay.image().partition("t", 0).unwrap().elr.is_empty());
     }

@@ -1,5 +1,5 @@
-//! Leader side of replication: tracks the progress of the replicas, the high watermark, and whether a majority still
-//! fetches.
+//! Leader side of replication: tracks the progress of the replicas, the high watermark, and whether
+//! a majority still fetches.
 
 use ottla_base::ErrorCode;
 
@@ -27,8 +27,8 @@ impl Quorum {
         }
     }
 
-    /// Returns the time at which this leader resigns unless a majority of the voters has fetched by then; `None` if
-    /// this node is not the leader or is the only voter.
+    /// Returns the time at which this leader resigns unless a majority of the voters has fetched by
+    /// then; `None` if this node is not the leader or is the only voter.
     pub fn leads_until_ms(&self) -> Option<i64> {
         match &self.state {
             State::Leader(leading) if self.has_other_voters() => Some(leading.majority_by_ms),
@@ -36,8 +36,8 @@ impl Quorum {
         }
     }
 
-    /// Handles a fetch from `offset` by a replica whose log matches this one up to there. Do not call it for replicas
-    /// that have to truncate or to load a snapshot: they acknowledge nothing.
+    /// Handles a fetch from `offset` by a replica whose log matches this one up to there. Do not
+    /// call it for replicas that have to truncate or to load a snapshot: they acknowledge nothing.
     pub fn follower_fetched(&mut self, now: Now, key: ReplicaKey, offset: i64) -> Vec<Action> {
         self.set_now(now);
         let voter = self.voter_key(&key);
@@ -74,8 +74,8 @@ impl Quorum {
         self.finish()
     }
 
-    /// Returns the high watermark for followers. A new leader has none until a record of its epoch is committed,
-    /// because the previous leader may have sent a higher one than this node knows.
+    /// Returns the high watermark for followers. A new leader has none until a record of its epoch
+    /// is committed, because the previous leader may have sent a higher one than this node knows.
     pub fn high_watermark(&self) -> Option<i64> {
         match &self.state {
             State::Leader(leading) => leading.high_watermark,
@@ -137,7 +137,8 @@ impl Quorum {
         }
     }
 
-    /// Starts the timeout for fetches from a majority. A leader that was the only voter had no such timeout until now.
+    /// Starts the timeout for fetches from a majority. A leader that was the only voter had no such
+    /// timeout until now.
     pub(super) fn wait_for_majority(&mut self) {
         let majority_by_ms = self.after_ms(self.majority_timeout_ms());
         if let State::Leader(leading) = &mut self.state {
@@ -145,7 +146,8 @@ impl Quorum {
         }
     }
 
-    /// Records that a voter is alive. The leader resigns if a majority of the voters does not fetch in time.
+    /// Records that a voter is alive. The leader resigns if a majority of the voters does not fetch
+    /// in time.
     pub(super) fn record_voter(&mut self, voter: Option<ReplicaKey>) {
         let majority_by_ms = self.after_ms(self.majority_timeout_ms());
         if let State::Leader(leading) = &mut self.state

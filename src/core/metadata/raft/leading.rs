@@ -8,8 +8,8 @@ use crate::image::Voter;
 
 /// An observer that has not fetched for this long is no longer tracked, as in Kafka.
 const FORGOTTEN_AFTER_MS: i64 = 300_000;
-/// Maximum number of tracked replicas, above the size of any cluster. Prevents requests with invented ids from
-/// exhausting the memory.
+/// Maximum number of tracked replicas, above the size of any cluster. Prevents requests with
+/// invented ids from exhausting the memory.
 const KNOWN_MAX: usize = 10_000;
 
 /// Replication progress of a replica, according to its fetches.
@@ -31,7 +31,8 @@ pub(super) struct Leading {
     /// Offset up to which the leader's log has been synced in this epoch.
     pub durable_end: Option<i64>,
     pub high_watermark: Option<i64>,
-    /// Voters have the key of their voter entry, which may lack the directory id; observers have their own key.
+    /// Voters have the key of their voter entry, which may lack the directory id; observers have
+    /// their own key.
     pub followers: BTreeMap<ReplicaKey, Progress>,
     /// Voters that have fetched since the last time a majority was complete.
     recently_seen: BTreeSet<i32>,
@@ -39,13 +40,18 @@ pub(super) struct Leading {
     pub majority_by_ms: i64,
     /// When to send BeginQuorumEpoch to the voters that do not fetch.
     pub begin_epoch_due_ms: i64,
-    /// With `kraft.version` 0: the voters with the data from their UpdateRaftVoter requests, for the upgrade to version
-    /// 1.
+    /// With `kraft.version` 0: the voters with the data from their UpdateRaftVoter requests, for
+    /// the upgrade to version 1.
     pub announced_voters: Vec<Voter>,
 }
 
 impl Leading {
-    pub fn new(start: EpochStart, start_offset: i64, now_ms: i64, majority_timeout_ms: i64) -> Self {
+    pub fn new(
+        start: EpochStart,
+        start_offset: i64,
+        now_ms: i64,
+        majority_timeout_ms: i64,
+    ) -> Self {
         Self {
             start,
             start_offset,
@@ -68,8 +74,8 @@ impl Leading {
         }
         let caught_up_ms = match before {
             _ if offset >= leader_end => Some(now_ms),
-            // The follower has now reached the log end offset that the leader had at the previous fetch, so it was
-            // caught up at the time of that fetch.
+            // The follower has now reached the log end offset that the leader had at the previous
+            // fetch, so it was caught up at the time of that fetch.
             Some(before) if offset >= before.leader_end => Some(before.last_fetch_ms),
             _ => None,
         };
@@ -82,11 +88,21 @@ impl Leading {
         self.followers.insert(key, progress);
     }
 
-    /// Records that a voter is alive. Extends the leader's deadline when a majority of the voters has been recorded.
-    pub fn record_voter(&mut self, id: i32, history: &QuorumHistory, me: &ReplicaKey, majority_by_ms: i64) {
+    /// Records that a voter is alive. Extends the leader's deadline when a majority of the voters
+    /// has been recorded.
+    pub fn record_voter(
+        &mut self,
+        id: i32,
+        history: &QuorumHistory,
+        me: &ReplicaKey,
+        majority_by_ms: i64,
+    ) {
         self.recently_seen.insert(id);
-        self.recently_seen
-            .retain(|id| history.keys().any(|voter| voter.id == *id && !voter.matches(me)));
+        self.recently_seen.retain(|id| {
+            history
+                .keys()
+                .any(|voter| voter.id == *id && !voter.matches(me))
+        });
         let own = usize::from(history.voter(me).is_some());
         if self.recently_seen.len() + own > history.voters().len() / 2 {
             self.recently_seen.clear();
@@ -94,21 +110,24 @@ impl Leading {
         }
     }
 
-    /// Raises the high watermark to the offset that a majority of the voters has synced, once that includes a record of
-    /// this epoch. Only then can no replica that lacks one of these records be elected. Returns whether the high
-    /// watermark has changed.
+    /// Raises the high watermark to the offset that a majority of the voters has synced, once that
+    /// includes a record of this epoch. Only then can no replica that lacks one of these records be
+    /// elected. Returns whether the high watermark has changed.
     pub fn raise_high_watermark(&mut self, history: &QuorumHistory, me: &ReplicaKey) -> bool {
         let end = |voter: ReplicaKey| {
             if voter.matches(me) {
                 self.durable_end
             } else {
-                self.followers.get(&voter).map(|progress| progress.end_offset)
+                self.followers
+                    .get(&voter)
+                    .map(|progress| progress.end_offset)
             }
         };
         let mut ends: Vec<Option<i64>> = history.keys().map(end).collect();
         ends.sort_unstable_by(|a, b| b.cmp(a));
         let by_majority = ends.get(ends.len() / 2).copied().flatten();
-        let raised = by_majority.filter(|end| *end > self.start_offset && Some(*end) > self.high_watermark);
+        let raised =
+            by_majority.filter(|end| *end > self.start_offset && Some(*end) > self.high_watermark);
         self.high_watermark = raised.or(self.high_watermark);
         raised.is_some()
     }
@@ -119,14 +138,20 @@ impl Leading {
 
     pub fn remove_inactive(&mut self, history: &QuorumHistory, now_ms: i64) {
         let is_voter = |key: &ReplicaKey| history.keys().any(|voter| voter == *key);
-        self.followers
-            .retain(|key, progress| is_voter(key) || now_ms - progress.last_fetch_ms < FORGOTTEN_AFTER_MS);
+        self.followers.retain(|key, progress| {
+            is_voter(key) || now_ms - progress.last_fetch_ms < FORGOTTEN_AFTER_MS
+        });
     }
 
     /// Returns the other voters, those with the longest log first.
     pub fn successors(&self, history: &QuorumHistory, me: &ReplicaKey) -> Vec<ReplicaKey> {
-        let mut others: Vec<ReplicaKey> = history.keys().filter(|voter| !voter.matches(me)).collect();
-        let end = |voter: &ReplicaKey| self.followers.get(voter).map(|progress| progress.end_offset);
+        let mut others: Vec<ReplicaKey> =
+            history.keys().filter(|voter| !voter.matches(me)).collect();
+        let end = |voter: &ReplicaKey| {
+            self.followers
+                .get(voter)
+                .map(|progress| progress.end_offset)
+        };
         others.sort_by_key(|voter| std::cmp::Reverse(end(voter)));
         others
     }

@@ -1,7 +1,7 @@
 //! Inputs and outputs of the quorum state machine: requests, responses, and actions for the caller.
 //!
-//! The types have the fields of the protocol messages. The `api` crate validates cluster, topic and partition, and
-//! converts the messages.
+//! The types have the fields of the protocol messages. The `api` crate validates cluster, topic and
+//! partition, and converts the messages.
 
 use std::fmt;
 
@@ -11,8 +11,8 @@ use ottla_config::Address;
 
 use crate::image::Voter;
 
-/// A replica of the metadata log: node id and `directory.id`. A node with a new disk is a different replica, because it
-/// lacks the records that the old one has acknowledged.
+/// A replica of the metadata log: node id and `directory.id`. A node with a new disk is a different
+/// replica, because it lacks the records that the old one has acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaKey {
     pub id: i32,
@@ -21,7 +21,8 @@ pub struct ReplicaKey {
 }
 
 impl ReplicaKey {
-    /// The stored vote of a node that does not know whether it has voted in its epoch. It matches no candidate.
+    /// The stored vote of a node that does not know whether it has voted in its epoch. It matches
+    /// no candidate.
     pub const ABSTENTION: Self = Self {
         id: i32::MAX,
         directory_id: Uuid::nil(),
@@ -34,9 +35,11 @@ impl ReplicaKey {
         }
     }
 
-    /// Returns whether this key matches `other`. A key without a directory id matches all directories.
+    /// Returns whether this key matches `other`. A key without a directory id matches all
+    /// directories.
     pub fn matches(&self, other: &Self) -> bool {
-        self.id == other.id && (self.directory_id.is_nil() || self.directory_id == other.directory_id)
+        self.id == other.id
+            && (self.directory_id.is_nil() || self.directory_id == other.directory_id)
     }
 }
 
@@ -72,7 +75,8 @@ impl Now {
     }
 }
 
-/// End of a log, with the epoch of its last record. In an election, the log with the greater position is the more complete one.
+/// End of a log, with the epoch of its last record. In an election, the log with the greater
+/// position is the more complete one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogPosition {
     pub epoch: i32,
@@ -93,18 +97,23 @@ pub struct Settings {
     pub retry_backoff_ms: i64,
     /// `controller.quorum.auto.join.enable`: the node requests to become a voter.
     pub auto_join: bool,
-    /// `ottla.first.election.requires.all.voters`: see [`Quorum::needs_all_voters`](super::Quorum::needs_all_voters).
+    /// `ottla.first.election.requires.all.voters`: see
+    /// [`Quorum::needs_all_voters`](super::Quorum::needs_all_voters).
     pub first_election_requires_all: bool,
-    /// Whether the log comes from a backup: see [`Quorum::is_restoring`](super::Quorum::is_restoring).
+    /// Whether the log comes from a backup: see
+    /// [`Quorum::is_restoring`](super::Quorum::is_restoring).
     pub is_restored: bool,
-    /// End of the log before damaged records were removed: see [`Quorum::lost_end`](super::Quorum::lost_end).
+    /// End of the log before damaged records were removed: see
+    /// [`Quorum::lost_end`](super::Quorum::lost_end).
     pub lost_end: Option<LogPosition>,
-    /// Whether the node gives up the lost records that no voter has, because all logs may come from backups.
+    /// Whether the node gives up the lost records that no voter has, because all logs may come from
+    /// backups.
     pub may_give_up_lost: bool,
     pub seed: u64,
 }
 
-/// State that must survive a restart (`quorum-state`), so that the node does not vote twice in one epoch.
+/// State that must survive a restart (`quorum-state`), so that the node does not vote twice in one
+/// epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PersistedState {
     pub epoch: i32,
@@ -112,7 +121,8 @@ pub struct PersistedState {
     pub voted: Option<ReplicaKey>,
 }
 
-/// Actions for the caller, to be performed in this order before it responds to the request that caused them.
+/// Actions for the caller, to be performed in this order before it responds to the request that
+/// caused them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Make this state durable before the following actions. At most one, always the first.
@@ -134,19 +144,21 @@ pub enum Action {
     Send(Call),
 }
 
-/// Start of a leader's epoch: a batch of control records. Committing it also commits all earlier records of the log.
+/// Start of a leader's epoch: a batch of control records. Committing it also commits all earlier
+/// records of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EpochStart {
     pub epoch: i32,
     /// For the LeaderChange record.
     pub voters: Vec<ReplicaKey>,
     pub granted_by: Vec<ReplicaKey>,
-    /// `kraft.version` and voters to write after the LeaderChange record, if the log lacks them or has an outdated
-    /// address of this node.
+    /// `kraft.version` and voters to write after the LeaderChange record, if the log lacks them or
+    /// has an outdated address of this node.
     pub quorum: Option<(i16, Vec<Voter>)>,
 }
 
-/// A request to another replica. [`Quorum::address_of`](super::Quorum::address_of) returns its address.
+/// A request to another replica. [`Quorum::address_of`](super::Quorum::address_of) returns its
+/// address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call {
     pub to: ReplicaKey,
@@ -159,7 +171,8 @@ pub enum Request {
         epoch: i32,
         last_epoch: i32,
         end_offset: i64,
-        /// A pre-vote (KIP-996): asks whether the vote would be granted, without changing any state.
+        /// A pre-vote (KIP-996): asks whether the vote would be granted, without changing any
+        /// state.
         pre_vote: bool,
     },
     BeginQuorumEpoch {
@@ -170,7 +183,8 @@ pub enum Request {
         /// Preferred successors, those with the longest log first.
         preferred: Vec<ReplicaKey>,
     },
-    /// Sent to the leader if its entry for this voter has outdated addresses or supported levels of `kraft.version`.
+    /// Sent to the leader if its entry for this voter has outdated addresses or supported levels of
+    /// `kraft.version`.
     UpdateRaftVoter {
         epoch: i32,
         voter: Voter,
@@ -179,7 +193,8 @@ pub enum Request {
     AddRaftVoter {
         voter: Voter,
     },
-    /// Sent to the leader with [`Settings::auto_join`]: removes this node's entry with its previous directory id.
+    /// Sent to the leader with [`Settings::auto_join`]: removes this node's entry with its previous
+    /// directory id.
     RemoveRaftVoter {
         voter: ReplicaKey,
     },
@@ -195,8 +210,8 @@ pub enum Response {
     Failed,
 }
 
-/// Response for the partition. All responses except those to AddRaftVoter and RemoveRaftVoter contain the current
-/// leader.
+/// Response for the partition. All responses except those to AddRaftVoter and RemoveRaftVoter
+/// contain the current leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionResponse {
     pub error: ErrorCode,

@@ -1,10 +1,11 @@
-//! KRaft consensus as a state machine: elects the leader of the metadata log and determines the high watermark
-//! (KIP-595, with pre-votes from KIP-996 and dynamic voters from KIP-853).
+//! KRaft consensus as a state machine: elects the leader of the metadata log and determines the
+//! high watermark (KIP-595, with pre-votes from KIP-996 and dynamic voters from KIP-853).
 //!
-//! Each replica has one [`Quorum`]. Its inputs are the time, requests and responses of other replicas, and the end of
-//! the local log. Its outputs are the state to save, the requests to send, and changes of the leader. The caller
-//! manages the log itself, including truncation. The leader answers Fetch requests, which replicate the log and also
-//! acknowledge the records before the fetch offset.
+//! Each replica has one [`Quorum`]. Its inputs are the time, requests and responses of other
+//! replicas, and the end of the local log. Its outputs are the state to save, the requests to send,
+//! and changes of the leader. The caller manages the log itself, including truncation. The leader
+//! answers Fetch requests, which replicate the log and also acknowledge the records before the
+//! fetch offset.
 //!
 //! ```text
 //!           election timeout               pre-vote won                   election won
@@ -18,27 +19,29 @@
 //!
 //! Safety rules and where they are enforced:
 //! - One vote per epoch: [`Action::Save`] comes first and is durable before the vote is answered.
-//! - A voter's Fetch acknowledges all records before its offset, so they must be synced before it is sent. The leader
-//!   counts its own log only up to [`Quorum::synced`].
+//! - A voter's Fetch acknowledges all records before its offset, so they must be synced before it
+//!   is sent. The leader counts its own log only up to [`Quorum::synced`].
 //! - Records of older epochs are not committed before a record of the leader's own epoch is.
-//! - A node that has lost acknowledged records votes as if it still had them, and is no candidate: [`Quorum::lost_end`].
-//!   If its log may come from a backup, it gives up those that no voter has.
+//! - A node that has lost acknowledged records votes as if it still had them, and is no candidate:
+//!   [`Quorum::lost_end`]. If its log may come from a backup, it gives up those that no voter has.
 //! - Voters change one at a time, after the previous change is committed.
 //!
 //! Differences from Apache Kafka, with which it can share a quorum:
 //! - A leader counts its own log only after it is synced.
-//! - A leader that removes itself remains a candidate in elections until its removal is committed, because otherwise no
-//!   other node might win.
+//! - A leader that removes itself remains a candidate in elections until its removal is committed,
+//!   because otherwise no other node might win.
 //! - A node with an empty or restored log can be configured to need the pre-votes of all voters.
-//! - After a pre-vote without any response the node pauses, and looks for a leader among all nodes that it can reach.
-//! - Followers vote for a successor as soon as the leader resigns or refuses connections, and observers as soon as it stops
-//!   responding.
-//! - A leader can offer its leadership, and keeps it if the other voters cannot elect a successor (decision 25).
-//! - Other nodes never receive data that makes Apache Kafka's nodes terminate: that they are the leader themselves, a
-//!   leader without an address, or a decreasing high watermark.
+//! - After a pre-vote without any response the node pauses, and looks for a leader among all nodes
+//!   that it can reach.
+//! - Followers vote for a successor as soon as the leader resigns or refuses connections, and
+//!   observers as soon as it stops responding.
+//! - A leader can offer its leadership, and keeps it if the other voters cannot elect a successor
+//!   (decision 25).
+//! - Other nodes never receive data that makes Apache Kafka's nodes terminate: that they are the
+//!   leader themselves, a leader without an address, or a decreasing high watermark.
 //!
-//! Reading order: [`messages`], [`voters`], this file, `states`, `requests`, `responses`, `follower_fetches`,
-//! `voter_changes`, `voter_updates`.
+//! Reading order: [`messages`], [`voters`], this file, `states`, `requests`, `responses`,
+//! `follower_fetches`, `voter_changes`, `voter_updates`.
 
 mod follower_fetches;
 mod leading;
@@ -84,9 +87,11 @@ pub struct Quorum {
     state: State,
     /// Highest known high watermark since the start of this node.
     high_watermark: Option<i64>,
-    /// Whether this node has been a voter with a complete log since its start. It then does not join again (decision 37).
+    /// Whether this node has been a voter with a complete log since its start. It then does not
+    /// join again (decision 37).
     has_joined: bool,
-    /// Log ends in the vote requests of the other voters, and when they expire. Used while this node lacks records that it may give up.
+    /// Log ends in the vote requests of the other voters, and when they expire. Used while this
+    /// node lacks records that it may give up.
     log_ends: BTreeMap<ReplicaKey, (LogPosition, i64)>,
     calls: Vec<Call>,
     reported: ReportedState,
@@ -98,9 +103,11 @@ struct Term {
     epoch: i32,
     leader: Option<Leader>,
     voted: Option<ReplicaKey>,
-    /// Number of times since the last fetch that a refused connection to the leader has shortened the fetch timeout.
+    /// Number of times since the last fetch that a refused connection to the leader has shortened
+    /// the fetch timeout.
     refusals: u32,
-    /// Whether the leader has sent EndQuorumEpoch without preferred successors since the last fetch.
+    /// Whether the leader has sent EndQuorumEpoch without preferred successors since the last
+    /// fetch.
     is_offered: bool,
     /// Whether the leader has sent EndQuorumEpoch since the last successful fetch.
     has_ended: bool,
@@ -121,7 +128,8 @@ struct ReportedState {
 }
 
 impl Quorum {
-    /// Starts with the state of the last [`Action::Save`], and with the voters and `kraft.version` of the complete log.
+    /// Starts with the state of the last [`Action::Save`], and with the voters and `kraft.version`
+    /// of the complete log.
     pub fn start(
         settings: Settings,
         saved: Option<PersistedState>,
@@ -135,7 +143,9 @@ impl Quorum {
             history,
             now,
             term: Term::default(),
-            state: State::Unattached { election_ms: now.ms },
+            state: State::Unattached {
+                election_ms: now.ms,
+            },
             high_watermark: None,
             has_joined: false,
             log_ends: BTreeMap::new(),
@@ -164,7 +174,10 @@ impl Quorum {
 
     /// Returns the epoch and its leader, if known.
     pub fn leader(&self) -> (i32, Option<i32>) {
-        (self.term.epoch, self.term.leader.as_ref().map(|leader| leader.id))
+        (
+            self.term.epoch,
+            self.term.leader.as_ref().map(|leader| leader.id),
+        )
     }
 
     pub fn is_leader(&self) -> bool {
@@ -196,32 +209,37 @@ impl Quorum {
         self.history.voter(&self.me).is_some()
     }
 
-    /// Returns whether this node needs the votes of all voters to start a new log. Only voters with an empty log vote for
-    /// a candidate with an empty log, so a majority with new disks cannot replace the log of a voter that is down.
+    /// Returns whether this node needs the votes of all voters to start a new log. Only voters with
+    /// an empty log vote for a candidate with an empty log, so a majority with new disks cannot
+    /// replace the log of a voter that is down.
     pub fn needs_all_voters(&self) -> bool {
         let starts_log = self.settings.first_election_requires_all && self.now.end_offset == 0;
         // If all voters grant their pre-votes, none of them has the lost records.
         (starts_log || self.is_restoring() || self.lost_end().is_some()) && self.is_voter()
     }
 
-    /// Returns whether the log comes from a backup, and no leader has committed a record since. Such a node needs the votes of all
-    /// voters too, because a majority with older backups lacks committed records.
+    /// Returns whether the log comes from a backup, and no leader has committed a record since.
+    /// Such a node needs the votes of all voters too, because a majority with older backups lacks
+    /// committed records.
     pub fn is_restoring(&self) -> bool {
         self.settings.is_restored && self.high_watermark.is_none()
     }
 
-    /// Returns where the log ended before damaged records were removed, until it has reached that position again.
+    /// Returns where the log ended before damaged records were removed, until it has reached that
+    /// position again.
     ///
-    /// A leader may have committed these records with the acknowledgement of this node. The node therefore rejects candidates with a
-    /// shorter log, and is no candidate itself. Every leader of that epoch or a later one takes its log to this position or beyond.
+    /// A leader may have committed these records with the acknowledgement of this node. The node
+    /// therefore rejects candidates with a shorter log, and is no candidate itself. Every leader of
+    /// that epoch or a later one takes its log to this position or beyond.
     ///
-    /// With [`Settings::may_give_up_lost`], the node can be a candidate, but needs all voters. It lowers the position to the longest
-    /// log of the voters, once it knows all of them.
+    /// With [`Settings::may_give_up_lost`], the node can be a candidate, but needs all voters. It
+    /// lowers the position to the longest log of the voters, once it knows all of them.
     pub fn lost_end(&self) -> Option<LogPosition> {
         self.settings.lost_end
     }
 
-    /// Returns [`Settings::may_give_up_lost`], unless the lost records are known to have added a voter.
+    /// Returns [`Settings::may_give_up_lost`], unless the lost records are known to have added a
+    /// voter.
     pub fn may_give_up_lost(&self) -> bool {
         self.settings.may_give_up_lost
     }
@@ -276,8 +294,8 @@ impl Quorum {
         self.finish()
     }
 
-    /// Handles a loaded snapshot. The log restarts at the end offset of the snapshot, and everything in the snapshot is
-    /// committed.
+    /// Handles a loaded snapshot. The log restarts at the end offset of the snapshot, and
+    /// everything in the snapshot is committed.
     pub fn snapshot_loaded(&mut self, now: Now, history: QuorumHistory) -> Vec<Action> {
         self.set_now(now);
         self.history = history;
@@ -306,8 +324,9 @@ impl Quorum {
         self.report()
     }
 
-    /// Returns the actions for the caller. Due state changes wait for the next tick, so that a request accepted by the
-    /// leader also gets the leader's response, and not that of a node that has just resigned.
+    /// Returns the actions for the caller. Due state changes wait for the next tick, so that a
+    /// request accepted by the leader also gets the leader's response, and not that of a node that
+    /// has just resigned.
     fn report(&mut self) -> Vec<Action> {
         if self.is_leader() {
             self.record_membership();
@@ -349,7 +368,8 @@ impl Quorum {
         let epoch = self.term.epoch;
         match (&self.state, &self.term.leader) {
             (State::Leader(leading), _) => Action::Lead(leading.start.clone()),
-            // The previous leader may still be alive until this node has won its pre-vote, so keep following it.
+            // The previous leader may still be alive until this node has won its pre-vote, so keep
+            // following it.
             (
                 State::Follower { .. } | State::Prospective { .. },
                 Some(Leader {

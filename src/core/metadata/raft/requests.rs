@@ -5,7 +5,8 @@ use ottla_config::Address;
 
 use super::states::State;
 use super::{
-    Action, Leader, LeaderAnnouncement, LogPosition, Now, PartitionResponse, Quorum, ReplicaKey, VoteRequest,
+    Action, Leader, LeaderAnnouncement, LogPosition, Now, PartitionResponse, Quorum, ReplicaKey,
+    VoteRequest,
 };
 
 impl Quorum {
@@ -31,12 +32,13 @@ impl Quorum {
     ) -> (PartitionResponse, Vec<Action>) {
         self.set_now(now);
         let result = self.handle_announcement(claim);
-        let response = self.partition_response_to(claim.leader_id, result.err().unwrap_or(ErrorCode::None));
+        let response =
+            self.partition_response_to(claim.leader_id, result.err().unwrap_or(ErrorCode::None));
         (response, self.finish())
     }
 
-    /// Handles EndQuorumEpoch (54). `preferred` is the order in which the voters start an election, so that they do not
-    /// all start at once.
+    /// Handles EndQuorumEpoch (54). `preferred` is the order in which the voters start an election,
+    /// so that they do not all start at once.
     pub fn end_quorum_epoch(
         &mut self,
         now: Now,
@@ -45,7 +47,8 @@ impl Quorum {
     ) -> (PartitionResponse, Vec<Action>) {
         self.set_now(now);
         let result = self.handle_announcement(claim);
-        let response = self.partition_response_to(claim.leader_id, result.err().unwrap_or(ErrorCode::None));
+        let response =
+            self.partition_response_to(claim.leader_id, result.err().unwrap_or(ErrorCode::None));
         let follows = self.follows(Some(claim.leader_id));
         if result.is_ok() && follows {
             (self.term.is_offered, self.term.has_ended) = (preferred.is_empty(), true);
@@ -83,9 +86,9 @@ impl Quorum {
         }
     }
 
-    /// Like [`Quorum::partition_response`], for another controller. An error response never names the receiver as the
-    /// leader: it may have resigned after it sent the request, or have a new disk, and Apache Kafka's nodes terminate
-    /// in that case.
+    /// Like [`Quorum::partition_response`], for another controller. An error response never names
+    /// the receiver as the leader: it may have resigned after it sent the request, or have a new
+    /// disk, and Apache Kafka's nodes terminate in that case.
     pub fn partition_response_to(&self, sender_id: i32, error: ErrorCode) -> PartitionResponse {
         let response = self.partition_response(error);
         match response.leader_id {
@@ -99,8 +102,8 @@ impl Quorum {
     }
 
     fn check_vote(&mut self, request: &VoteRequest) -> Result<bool, ErrorCode> {
-        // A candidate starts a new epoch, so its log cannot contain records of it. A pre-vote still has the epoch of
-        // the last records.
+        // A candidate starts a new epoch, so its log cannot contain records of it. A pre-vote still
+        // has the epoch of the last records.
         let last_epoch_max = if request.pre_vote {
             request.epoch
         } else {
@@ -134,8 +137,8 @@ impl Quorum {
         Ok(is_granted)
     }
 
-    /// Records the log end of a candidate. Once all other voters have sent theirs, this node stops waiting for the records that
-    /// none of them has (decision 27).
+    /// Records the log end of a candidate. Once all other voters have sent theirs, this node stops
+    /// waiting for the records that none of them has (decision 27).
     fn limit_lost_end(&mut self, request: &VoteRequest) {
         let Some(lost_end) = self.lost_end().filter(|_| self.settings.may_give_up_lost) else {
             return;
@@ -145,7 +148,10 @@ impl Quorum {
             .keys()
             .filter(|voter| !voter.matches(&self.me))
             .collect();
-        let Some(sender) = others.iter().find(|voter| voter.matches(&request.candidate)) else {
+        let Some(sender) = others
+            .iter()
+            .find(|voter| voter.matches(&request.candidate))
+        else {
             return;
         };
         let log_end = LogPosition {
@@ -155,7 +161,8 @@ impl Quorum {
         let now_ms = self.now.ms;
         let expires_ms = self.after_ms(self.log_end_lifetime_ms());
         self.log_ends.insert(*sender, (log_end, expires_ms));
-        // A voter that has stopped sending requests may follow a leader, and have a longer log by now.
+        // A voter that has stopped sending requests may follow a leader, and have a longer log by
+        // now.
         self.log_ends.retain(|_, (_, until_ms)| now_ms <= *until_ms);
 
         let own = self.now.log_end();
@@ -167,8 +174,9 @@ impl Quorum {
         }
     }
 
-    /// Returns a time above the longest interval between the vote requests of a voter without a leader, also in Apache Kafka. An
-    /// election lasts up to two election timeouts. The voter then waits for as long again, for its previous leader, or for a backoff.
+    /// Returns a time above the longest interval between the vote requests of a voter without a
+    /// leader, also in Apache Kafka. An election lasts up to two election timeouts. The voter then
+    /// waits for as long again, for its previous leader, or for a backoff.
     fn log_end_lifetime_ms(&self) -> i64 {
         let elections_ms = self.settings.election_timeout_ms.saturating_mul(4);
         elections_ms
@@ -176,14 +184,15 @@ impl Quorum {
             .saturating_add(self.settings.election_backoff_max_ms)
     }
 
-    /// A candidate gets a vote only if its log is at least as complete as this node's, whose records may be committed.
+    /// A candidate gets a vote only if its log is at least as complete as this node's, whose
+    /// records may be committed.
     fn would_grant(&self, request: &VoteRequest) -> bool {
         let own = self.lost_end().unwrap_or(self.now.log_end());
         let has_all = (request.last_epoch, request.end_offset) >= (own.epoch, own.end_offset);
         let is_free = match (&self.state, self.term.voted) {
             (State::Leader(_), _) => false,
-            // An observer keeps following an unresponsive leader, but may be a voter in the candidate's log, so it can
-            // grant pre-votes.
+            // An observer keeps following an unresponsive leader, but may be a voter in the
+            // candidate's log, so it can grant pre-votes.
             (
                 State::Follower {
                     has_fetched,
@@ -204,7 +213,8 @@ impl Quorum {
     fn handle_announcement(&mut self, claim: &LeaderAnnouncement) -> Result<(), ErrorCode> {
         self.check_voter_request(claim.epoch, claim.leader_id)?;
         let is_possible = self.learn(claim.epoch, Some(claim.leader_id), claim.address.as_ref());
-        // After a restart, the address of the leader comes from the voters in the log, which may be outdated.
+        // After a restart, the address of the leader comes from the voters in the log, which may be
+        // outdated.
         let (id, announced) = (claim.leader_id, claim.address.as_ref());
         let address = self.address_to_follow(id, announced);
         if self.follows(Some(id)) && address != self.address_of(id) {
@@ -228,7 +238,8 @@ impl Quorum {
         }
     }
 
-    /// Rejects a request that is addressed to another voter. A node with a new disk is not the same voter.
+    /// Rejects a request that is addressed to another voter. A node with a new disk is not the same
+    /// voter.
     fn check_is_meant(&self, voter: Option<ReplicaKey>) -> Result<(), ErrorCode> {
         match voter {
             Some(voter) if !voter.matches(&self.me) => Err(ErrorCode::InvalidVoterKey),
@@ -236,9 +247,14 @@ impl Quorum {
         }
     }
 
-    /// Updates the leader of the current or a newer epoch. Returns false if that contradicts the known leader, because
-    /// an epoch has only one leader.
-    pub(super) fn learn(&mut self, epoch: i32, leader_id: Option<i32>, address: Option<&Address>) -> bool {
+    /// Updates the leader of the current or a newer epoch. Returns false if that contradicts the
+    /// known leader, because an epoch has only one leader.
+    pub(super) fn learn(
+        &mut self,
+        epoch: i32,
+        leader_id: Option<i32>,
+        address: Option<&Address>,
+    ) -> bool {
         let is_new = epoch > self.term.epoch;
         if is_new {
             self.enter_epoch(epoch);
@@ -264,11 +280,12 @@ impl Quorum {
         true
     }
 
-    /// Returns the address at which to fetch from a leader. The addresses of static voters are those in
-    /// `controller.quorum.voters`, regardless of what the leader announces.
+    /// Returns the address at which to fetch from a leader. The addresses of static voters are
+    /// those in `controller.quorum.voters`, regardless of what the leader announces.
     fn address_to_follow(&self, leader_id: i32, announced: Option<&Address>) -> Option<Address> {
         if leader_id == self.me.id {
-            // This node was the leader, but has a new disk or has lost its state. It cannot follow itself.
+            // This node was the leader, but has a new disk or has lost its state. It cannot follow
+            // itself.
             return None;
         }
         let configured = self.address_of_voter(leader_id);
@@ -279,11 +296,14 @@ impl Quorum {
     }
 
     pub(super) fn follows(&self, leader_id: Option<i32>) -> bool {
-        matches!(self.state, State::Follower { .. }) && leader_id.is_some() && self.leader().1 == leader_id
+        matches!(self.state, State::Follower { .. })
+            && leader_id.is_some()
+            && self.leader().1 == leader_id
     }
 
-    /// Returns the election delay by position among the preferred successors. The first starts immediately. The delay
-    /// doubles with each position, up to half of `election_backoff_max_ms` for the last.
+    /// Returns the election delay by position among the preferred successors. The first starts
+    /// immediately. The delay doubles with each position, up to half of `election_backoff_max_ms`
+    /// for the last.
     fn wait_ms(&self, position: usize, voters: usize) -> i64 {
         let halvings = u32::try_from(voters.saturating_sub(position)).unwrap_or(u32::MAX);
         match position {
@@ -296,8 +316,8 @@ impl Quorum {
         }
     }
 
-    /// Returns the address of a node. The leader's address is the one that it announced; others come from the voters in
-    /// the log or from the settings.
+    /// Returns the address of a node. The leader's address is the one that it announced; others
+    /// come from the voters in the log or from the settings.
     pub fn address_of(&self, id: i32) -> Option<Address> {
         let leader = self.term.leader.as_ref().filter(|leader| leader.id == id);
         leader

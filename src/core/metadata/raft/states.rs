@@ -2,10 +2,12 @@
 
 use super::leading::Leading;
 use super::voter_requests::VoterRequests;
-use super::{Action, Call, EpochStart, Leader, Now, PersistedState, Quorum, ReplicaKey, Request, Term};
+use super::{
+    Action, Call, EpochStart, Leader, Now, PersistedState, Quorum, ReplicaKey, Request, Term,
+};
 
-/// Delay between a refused connection to the leader and the pre-vote, for the voter with the lowest id. Each further voter
-/// waits this much longer.
+/// Delay between a refused connection to the leader and the pre-vote, for the voter with the lowest
+/// id. Each further voter waits this much longer.
 const REFUSED_WAIT_MS: i64 = 20;
 /// Maximum number of times that this delay is doubled after failed pre-votes.
 const REFUSED_DOUBLINGS_MAX: u32 = 6;
@@ -19,13 +21,15 @@ pub(super) enum State {
     /// Fetches from the leader.
     Follower {
         fetch_by_ms: i64,
-        /// Whether the leader has responded since this state began. If so, this node rejects pre-votes.
+        /// Whether the leader has responded since this state began. If so, this node rejects
+        /// pre-votes.
         has_fetched: bool,
         /// When to send this node's data to the leader, if it has changed.
         update_due_ms: i64,
         has_introduced: bool,
     },
-    /// Runs a pre-vote. A new epoch would disturb the other nodes, so it is started only if the node can win.
+    /// Runs a pre-vote. A new epoch would disturb the other nodes, so it is started only if the
+    /// node can win.
     Prospective {
         poll: VoterRequests,
         election_ms: i64,
@@ -36,7 +40,8 @@ pub(super) enum State {
         election_ms: i64,
     },
     Leader(Box<Leading>),
-    /// Was the leader of this epoch. Notifies the other voters, so that they do not have to wait for a timeout.
+    /// Was the leader of this epoch. Notifies the other voters, so that they do not have to wait
+    /// for a timeout.
     Resigned {
         unaware: VoterRequests,
         preferred: Vec<ReplicaKey>,
@@ -61,12 +66,13 @@ impl Quorum {
         let election_ms = self.random_election_ms();
         self.state = State::Unattached { election_ms };
         if let Some(saved) = saved {
-            // A candidate does not continue its election after a restart: its log may have lost records that its voters
-            // relied on. It has voted for itself, so it cannot vote for another candidate.
+            // A candidate does not continue its election after a restart: its log may have lost
+            // records that its voters relied on. It has voted for itself, so it cannot vote for
+            // another candidate.
             self.term.voted = saved.voted;
             match saved.leader_id {
-                // A restarted leader resigns: the end of its log may be lost, and an offset must not be used twice in
-                // one epoch.
+                // A restarted leader resigns: the end of its log may be lost, and an offset must
+                // not be used twice in one epoch.
                 Some(id) if id == self.me.id => self.become_resigned(Vec::new()),
                 Some(id) => {
                     let address = self.address_of(id);
@@ -80,7 +86,8 @@ impl Quorum {
         }
     }
 
-    /// Returns whether the leader or the vote in `saved` is a node that the log does not list as a voter.
+    /// Returns whether the leader or the vote in `saved` is a node that the log does not list as a
+    /// voter.
     fn names_unknown_voter(&self, saved: &PersistedState) -> bool {
         let is_unknown = |id: i32| self.history.keys().all(|voter| voter.id != id);
         let voted_id = saved
@@ -102,9 +109,13 @@ impl Quorum {
                 self.become_prospective()
             }
             State::Prospective { election_ms, .. } if *election_ms <= now_ms => self.end_pre_vote(),
-            State::Candidate { election_ms, .. } if *election_ms <= now_ms => self.become_prospective(),
+            State::Candidate { election_ms, .. } if *election_ms <= now_ms => {
+                self.become_prospective()
+            }
             State::Leader(leading) if self.has_to_resign(leading) => self.resign_leadership(),
-            State::Resigned { election_ms, .. } if *election_ms <= now_ms => return self.leave_epoch(),
+            State::Resigned { election_ms, .. } if *election_ms <= now_ms => {
+                return self.leave_epoch();
+            }
             _ => return false,
         }
         true
@@ -115,9 +126,14 @@ impl Quorum {
             State::Unattached { election_ms } => self.can_be_candidate().then_some(*election_ms),
             State::Follower { fetch_by_ms, .. } => {
                 let fetch_by_ms = self.can_be_candidate().then_some(*fetch_by_ms);
-                [fetch_by_ms, self.update_due_ms()].into_iter().flatten().min()
+                [fetch_by_ms, self.update_due_ms()]
+                    .into_iter()
+                    .flatten()
+                    .min()
             }
-            State::Prospective { poll, election_ms } => Some(earlier(*election_ms, poll.next_due_ms())),
+            State::Prospective { poll, election_ms } => {
+                Some(earlier(*election_ms, poll.next_due_ms()))
+            }
             State::Candidate { poll, election_ms } => {
                 let ask_ms = poll.next_due_ms().filter(|_| !poll.is_lost());
                 Some(earlier(*election_ms, ask_ms))
@@ -126,7 +142,9 @@ impl Quorum {
                 .has_other_voters()
                 .then_some(leading.majority_by_ms.min(leading.begin_epoch_due_ms)),
             State::Resigned {
-                unaware, election_ms, ..
+                unaware,
+                election_ms,
+                ..
             } => Some(earlier(*election_ms, unaware.next_due_ms())),
         }
     }
@@ -135,7 +153,9 @@ impl Quorum {
     pub(super) fn send_voter_requests(&mut self) {
         let now = self.now;
         let epoch = self.term.epoch;
-        let again_ms = now.ms.saturating_add(self.settings.request_timeout_ms.max(1));
+        let again_ms = now
+            .ms
+            .saturating_add(self.settings.request_timeout_ms.max(1));
         let vote = |pre_vote| Request::Vote {
             epoch,
             last_epoch: now.last_epoch,
@@ -186,16 +206,19 @@ impl Quorum {
         }
     }
 
-    /// Keeps the current election timeout, because otherwise a candidate that cannot win could keep resetting the
-    /// timeouts of all other nodes. After a pre-vote without any response, the node waits and looks for the leader at
-    /// all nodes that it can reach, because the voters may have changed.
+    /// Keeps the current election timeout, because otherwise a candidate that cannot win could keep
+    /// resetting the timeouts of all other nodes. After a pre-vote without any response, the node
+    /// waits and looks for the leader at all nodes that it can reach, because the voters may have
+    /// changed.
     pub(super) fn become_unattached(&mut self) {
         let now_ms = self.now.ms;
         let election_ms = match &self.state {
             State::Unattached { election_ms }
             | State::Candidate { election_ms, .. }
             | State::Resigned { election_ms, .. } => *election_ms,
-            State::Prospective { poll, election_ms } if !poll.is_lost() && *election_ms > now_ms => {
+            State::Prospective { poll, election_ms }
+                if !poll.is_lost() && *election_ms > now_ms =>
+            {
                 *election_ms
             }
             _ => self.random_election_ms(),
@@ -230,15 +253,18 @@ impl Quorum {
         self.enter_epoch(epoch);
         self.term.voted = Some(self.me);
         let mut poll = VoterRequests::new(self.history.keys(), &self.me);
-        // If a voter does not support pre-votes, the election itself must show that all logs are empty.
-        let has_won_pre_vote = matches!(&self.state, State::Prospective { poll, .. } if poll.is_won());
+        // If a voter does not support pre-votes, the election itself must show that all logs are
+        // empty.
+        let has_won_pre_vote =
+            matches!(&self.state, State::Prospective { poll, .. } if poll.is_won());
         poll.needs_all = self.needs_all_voters() && !has_won_pre_vote;
         let election_ms = self.random_election_ms();
         self.state = State::Candidate { poll, election_ms };
         self.count_votes();
     }
 
-    /// Moves to the next state when a majority has granted the votes, and ends a pre-vote that a majority has rejected.
+    /// Moves to the next state when a majority has granted the votes, and ends a pre-vote that a
+    /// majority has rejected.
     pub(super) fn count_votes(&mut self) {
         match &self.state {
             State::Prospective { poll, .. } if poll.is_won() => self.become_candidate(),
@@ -286,13 +312,15 @@ impl Quorum {
         };
     }
 
-    /// Handles a refused connection to the leader. Its process has ended, so this node does not wait until
-    /// `controller.quorum.fetch.timeout.ms` expires. The voters start their pre-votes in the order of their ids, so that
-    /// they do not split the vote. The delay doubles with each attempt, because the other voters may still reach the leader.
+    /// Handles a refused connection to the leader. Its process has ended, so this node does not
+    /// wait until `controller.quorum.fetch.timeout.ms` expires. The voters start their pre-votes in
+    /// the order of their ids, so that they do not split the vote. The delay doubles with each
+    /// attempt, because the other voters may still reach the leader.
     pub fn leader_refused(&mut self, now: Now) -> Vec<Action> {
         self.set_now(now);
         let leader_id = self.leader().1;
-        // By id, because each node may list the voters in another order in `controller.quorum.voters`.
+        // By id, because each node may list the voters in another order in
+        // `controller.quorum.voters`.
         let earlier = self
             .history
             .keys()
@@ -315,17 +343,19 @@ impl Quorum {
         self.finish()
     }
 
-    /// Handles the pre-vote of another voter during this node's own, after the leader has refused connections or has
-    /// asked all voters to start an election.
+    /// Handles the pre-vote of another voter during this node's own, after the leader has refused
+    /// connections or has asked all voters to start an election.
     pub(super) fn resolve_competing_pre_votes(&mut self, candidate: &ReplicaKey, is_granted: bool) {
-        // A node that lacks records also rejects longer logs, so both nodes would repeat their pre-votes without a pause.
-        let may_compete = (self.term.refusals > 0 || self.term.is_offered) && self.lost_end().is_none();
+        // A node that lacks records also rejects longer logs, so both nodes would repeat their
+        // pre-votes without a pause.
+        let may_compete =
+            (self.term.refusals > 0 || self.term.is_offered) && self.lost_end().is_none();
         if !matches!(self.state, State::Prospective { .. }) || !may_compete {
             return;
         }
         if !is_granted {
-            // The other voter cannot win. It may have rejected this node before it lost the leader, and would grant the
-            // pre-vote now.
+            // The other voter cannot win. It may have rejected this node before it lost the leader,
+            // and would grant the pre-vote now.
             self.become_prospective();
         } else if candidate.id < self.me.id {
             // On a slow network, both could become candidates and split the vote.
@@ -340,18 +370,20 @@ impl Quorum {
         self.finish()
     }
 
-    /// Asks the other voters to elect a new leader, but remains the leader until they have. If their pre-votes fail, they
-    /// continue to follow this node. Does nothing unless the other voters that fetch are a majority.
+    /// Asks the other voters to elect a new leader, but remains the leader until they have. If
+    /// their pre-votes fail, they continue to follow this node. Does nothing unless the other
+    /// voters that fetch are a majority.
     pub fn offer_leadership(&mut self, now: Now) -> Vec<Action> {
         self.set_now(now);
         if let State::Leader(leading) = &self.state {
             let since_ms = self.now.ms - self.settings.fetch_timeout_ms;
             let mut others = leading.successors(&self.history, &self.me);
-            others
-                .retain(|voter| (leading.followers.get(voter)).is_some_and(|p| p.last_fetch_ms >= since_ms));
+            others.retain(|voter| {
+                (leading.followers.get(voter)).is_some_and(|p| p.last_fetch_ms >= since_ms)
+            });
             if others.len() > self.history.voters().len() / 2 {
-                // Without preferred successors, all voters start at once. One that waited would get another Fetch
-                // response from this node, and then reject the pre-votes.
+                // Without preferred successors, all voters start at once. One that waited would get
+                // another Fetch response from this node, and then reject the pre-votes.
                 let (epoch, preferred) = (self.term.epoch, Vec::new());
                 let request = Request::EndQuorumEpoch { epoch, preferred };
                 self.calls.extend(others.into_iter().map(|to| Call {
@@ -372,7 +404,11 @@ impl Quorum {
 
     /// Returns to the previous leader after a failed pre-vote, if there was one.
     fn end_pre_vote(&mut self) {
-        let has_leader = self.term.leader.as_ref().is_some_and(|l| l.address.is_some());
+        let has_leader = self
+            .term
+            .leader
+            .as_ref()
+            .is_some_and(|l| l.address.is_some());
         if has_leader {
             self.become_follower()
         } else {
@@ -396,13 +432,16 @@ impl Quorum {
         has_lost_majority || was_removed
     }
 
-    /// Returns whether this node can be a candidate. Voters can, and so can a voter that has just been removed.
+    /// Returns whether this node can be a candidate. Voters can, and so can a voter that has just
+    /// been removed.
     ///
-    /// A voter that has just been removed can still be a candidate, because otherwise there might be no leader: voters
-    /// that lack the record of the removal need its vote, but its log is longer than theirs, so it cannot vote for
-    /// them. It does not count itself towards the majority, and resigns once the record is committed.
+    /// A voter that has just been removed can still be a candidate, because otherwise there might
+    /// be no leader: voters that lack the record of the removal need its vote, but its log is
+    /// longer than theirs, so it cannot vote for them. It does not count itself towards the
+    /// majority, and resigns once the record is committed.
     fn can_be_candidate(&self) -> bool {
-        let polls_all = self.settings.may_give_up_lost && self.is_voter() && self.has_other_voters();
+        let polls_all =
+            self.settings.may_give_up_lost && self.is_voter() && self.has_other_voters();
         self.history.is_recent_voter(&self.me) && (self.lost_end().is_none() || polls_all)
     }
 
@@ -410,8 +449,8 @@ impl Quorum {
         self.history.keys().any(|voter| !voter.matches(&self.me))
     }
 
-    /// Returns how long the leader waits for fetches from a majority before it resigns. As in Kafka, this is slightly
-    /// longer than the fetch timeout of the other voters.
+    /// Returns how long the leader waits for fetches from a majority before it resigns. As in
+    /// Kafka, this is slightly longer than the fetch timeout of the other voters.
     pub(super) fn majority_timeout_ms(&self) -> i64 {
         self.settings.fetch_timeout_ms.saturating_mul(3) / 2
     }

@@ -1,9 +1,10 @@
-//! Changes of the voters (KIP-853): the rules of AddRaftVoter, RemoveRaftVoter and UpdateRaftVoter, and of the upgrade
-//! from static voters to voters in the log. Each function returns the records that the leader has to append. Requests
-//! complete when these are committed.
+//! Changes of the voters (KIP-853): the rules of AddRaftVoter, RemoveRaftVoter and UpdateRaftVoter,
+//! and of the upgrade from static voters to voters in the log. Each function returns the records
+//! that the leader has to append. Requests complete when these are committed.
 //!
-//! The majorities before and after a change must have a voter in common. Therefore only one voter changes at a time,
-//! after the previous change is committed. A new leader must first commit a record of its own epoch.
+//! The majorities before and after a change must have a voter in common. Therefore only one voter
+//! changes at a time, after the previous change is committed. A new leader must first commit a
+//! record of its own epoch.
 
 use ottla_base::ErrorCode;
 
@@ -13,19 +14,22 @@ use super::{Action, Now, Quorum, ReplicaKey};
 use crate::Problem;
 use crate::image::Voter;
 
-/// As in Kafka, a replica can become a voter if it has caught up at some time and has fetched within the last hour.
+/// As in Kafka, a replica can become a voter if it has caught up at some time and has fetched
+/// within the last hour.
 const FOLLOWED_WITHIN_MS: i64 = 3_600_000;
 /// First `kraft.version` that stores the voters in the log.
 pub const VOTERS_IN_LOG: i16 = 1;
 
 impl Quorum {
-    /// AddRaftVoter (80): validates the new voter before its supported levels of `kraft.version` are requested from it.
+    /// AddRaftVoter (80): validates the new voter before its supported levels of `kraft.version`
+    /// are requested from it.
     pub fn check_new_voter(&self, voter: &Voter) -> Result<(), Problem> {
         self.check_reachable(voter, "Add")?;
         self.check_change("adding")?;
         if self.voters().iter().any(|known| known.id == voter.id) {
             let (key, voters) = (ReplicaKey::of(voter), self.names());
-            let message = format!("The voter id for {key} is already part of the set of voters [{voters}].");
+            let message =
+                format!("The voter id for {key} is already part of the set of voters [{voters}].");
             Err(Problem::new(ErrorCode::DuplicateVoter, message))
         } else {
             Ok(())
@@ -47,8 +51,8 @@ impl Quorum {
         Ok(voters)
     }
 
-    /// RemoveRaftVoter (81): returns the voters without this one. A leader that removes itself remains leader until the
-    /// change is committed, and then resigns.
+    /// RemoveRaftVoter (81): returns the voters without this one. A leader that removes itself
+    /// remains leader until the change is committed, and then resigns.
     pub fn remove_voter(&self, key: ReplicaKey) -> Result<Vec<Voter>, Problem> {
         if !self.is_leader() {
             return Err(not_leader());
@@ -72,11 +76,11 @@ impl Quorum {
         }
     }
 
-    /// UpdateRaftVoter (82): changes the addresses or supported levels of a voter. Returns `None` if there is nothing
-    /// to append.
+    /// UpdateRaftVoter (82): changes the addresses or supported levels of a voter. Returns `None`
+    /// if there is nothing to append.
     ///
-    /// With `kraft.version` 0, every voter sends UpdateRaftVoter to the leader, which keeps the data for
-    /// [`Quorum::upgrade`].
+    /// With `kraft.version` 0, every voter sends UpdateRaftVoter to the leader, which keeps the
+    /// data for [`Quorum::upgrade`].
     pub fn update_voter(
         &mut self,
         now: Now,
@@ -107,15 +111,19 @@ impl Quorum {
         Ok((changed, self.report()))
     }
 
-    /// Upgrades `kraft.version` from 0 to 1: returns the voters to write after the KRaftVersion record. All voters must
-    /// have sent UpdateRaftVoter before.
+    /// Upgrades `kraft.version` from 0 to 1: returns the voters to write after the KRaftVersion
+    /// record. All voters must have sent UpdateRaftVoter before.
     pub fn upgrade(&self) -> Result<Vec<Voter>, Problem> {
         self.established()?;
         let State::Leader(leading) = &self.state else {
             return Err(not_leader());
         };
-        let is_known = |voter: &Voter| !voter.directory_id.is_nil() && supports(voter, VOTERS_IN_LOG);
-        let unknown = leading.announced_voters.iter().find(|voter| !is_known(voter));
+        let is_known =
+            |voter: &Voter| !voter.directory_id.is_nil() && supports(voter, VOTERS_IN_LOG);
+        let unknown = leading
+            .announced_voters
+            .iter()
+            .find(|voter| !is_known(voter));
         match unknown {
             _ if self.kraft_version() >= VOTERS_IN_LOG => {
                 let message = "kraft.version is 1 already.";
@@ -123,7 +131,8 @@ impl Quorum {
             }
             Some(voter) => {
                 let message = format!(
-                    "Invalid upgrade of kraft.version to 1 because not all of the voters support it: {} has not reported its versions",
+                    "Invalid upgrade of kraft.version to 1 because not all of the voters support \
+                     it: {} has not reported its versions",
                     ReplicaKey::of(voter)
                 );
                 Err(Problem::new(ErrorCode::InvalidUpdateVersion, message))
@@ -132,8 +141,8 @@ impl Quorum {
         }
     }
 
-    /// Returns the `kraft.version` and the voters for the first batch of a new leader, if they are missing in the log
-    /// or this node's entry is outdated.
+    /// Returns the `kraft.version` and the voters for the first batch of a new leader, if they are
+    /// missing in the log or this node's entry is outdated.
     pub(super) fn quorum_to_write(&self) -> Option<(i16, Vec<Voter>)> {
         let me = &self.settings.me;
         let is_known = self
@@ -158,7 +167,8 @@ impl Quorum {
         let kraft_version = self.kraft_version();
         if kraft_version < VOTERS_IN_LOG {
             let message = format!(
-                "Cluster doesn't support {doing} voter because the kraft.version feature is {kraft_version}"
+                "Cluster doesn't support {doing} voter because the kraft.version feature is \
+                 {kraft_version}"
             );
             return Err(Problem::new(ErrorCode::UnsupportedVersion, message));
         }
@@ -172,7 +182,8 @@ impl Quorum {
 
     /// Returns the high watermark, if this leader has established one in its epoch.
     fn established(&self) -> Result<i64, Problem> {
-        let none = "Request timed out waiting for leader to establish HWM and fence previous voter changes";
+        let none = "Request timed out waiting for leader to establish HWM and fence previous \
+                    voter changes";
         match &self.state {
             State::Leader(leading) => leading.high_watermark.ok_or_else(|| retriable(none)),
             _ => Err(not_leader()),
@@ -186,7 +197,8 @@ impl Quorum {
             () if self.listener_of(voter).is_none() => {
                 let listener = &self.settings.listener;
                 let message = format!(
-                    "{request} voter request didn't include the endpoint for the default listener {listener}"
+                    "{request} voter request didn't include the endpoint for the default listener \
+                     {listener}"
                 );
                 Err(Problem::new(ErrorCode::InvalidRequest, message))
             }
@@ -200,7 +212,8 @@ impl Quorum {
             Ok(())
         } else {
             let message = format!(
-                "{} supports kraft.version {min} to {max}, and {finalized} is the finalized version",
+                "{} supports kraft.version {min} to {max}, and {finalized} is the finalized \
+                 version",
                 ReplicaKey::of(voter)
             );
             Err(Problem::new(ErrorCode::InvalidRequest, message))
@@ -218,7 +231,8 @@ impl Quorum {
         };
         let progress = leading.followers.get(key);
         progress.is_some_and(|progress| {
-            progress.last_caught_up_ms.is_some() && now_ms - progress.last_fetch_ms < FOLLOWED_WITHIN_MS
+            progress.last_caught_up_ms.is_some()
+                && now_ms - progress.last_fetch_ms < FOLLOWED_WITHIN_MS
         })
     }
 }

@@ -1,4 +1,5 @@
-//! A request sent to every voter until it responds: a vote, a pre-vote, or the leader's resignation.
+//! A request sent to every voter until it responds: a vote, a pre-vote, or the leader's
+//! resignation.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,8 @@ pub(super) struct VoterRequests {
 }
 
 impl VoterRequests {
-    /// Creates a request to these voters. If this node is one of them, it counts as a positive response.
+    /// Creates a request to these voters. If this node is one of them, it counts as a positive
+    /// response.
     pub fn new(voters: impl Iterator<Item = ReplicaKey>, me: &ReplicaKey) -> Self {
         let progress = |voter: &ReplicaKey| {
             if voter.matches(me) {
@@ -37,7 +39,8 @@ impl VoterRequests {
         }
     }
 
-    /// Returns the voters to send the request to now. It is repeated at `again_ms` if there is no response.
+    /// Returns the voters to send the request to now. It is repeated at `again_ms` if there is no
+    /// response.
     pub fn requests_due(&mut self, now_ms: i64, again_ms: i64) -> Vec<ReplicaKey> {
         let mut due = Vec::new();
         for (voter, progress) in &mut self.voters {
@@ -57,10 +60,11 @@ impl VoterRequests {
         self.voters.values().filter_map(due).min()
     }
 
-    /// Records the response of a voter. A grant is final. It replaces a rejection, which may be the late response to an
-    /// earlier pre-vote in the same epoch.
+    /// Records the response of a voter. A grant is final. It replaces a rejection, which may be the
+    /// late response to an earlier pre-vote in the same epoch.
     pub fn record(&mut self, voter: &ReplicaKey, is_yes: bool) {
-        if let Some(progress @ (VoterProgress::Open { .. } | VoterProgress::No)) = self.voters.get_mut(voter)
+        if let Some(progress @ (VoterProgress::Open { .. } | VoterProgress::No)) =
+            self.voters.get_mut(voter)
         {
             *progress = if is_yes {
                 VoterProgress::Yes
@@ -77,7 +81,8 @@ impl VoterRequests {
     }
 
     pub fn granted(&self) -> impl Iterator<Item = ReplicaKey> {
-        let is_yes = |(_, progress): &(&ReplicaKey, &VoterProgress)| **progress == VoterProgress::Yes;
+        let is_yes =
+            |(_, progress): &(&ReplicaKey, &VoterProgress)| **progress == VoterProgress::Yes;
         self.voters.iter().filter(is_yes).map(|(voter, _)| *voter)
     }
 
@@ -86,7 +91,11 @@ impl VoterRequests {
     }
 
     pub fn is_lost(&self) -> bool {
-        let against = self.voters.values().filter(|s| **s == VoterProgress::No).count();
+        let against = self
+            .voters
+            .values()
+            .filter(|s| **s == VoterProgress::No)
+            .count();
         self.voters.len() - against < self.needed()
     }
 

@@ -1,5 +1,5 @@
-//! Updates that a follower sends to the leader: its addresses and supported levels if they have changed, and, with
-//! `controller.quorum.auto.join.enable`, the request to become a voter.
+//! Updates that a follower sends to the leader: its addresses and supported levels if they have
+//! changed, and, with `controller.quorum.auto.join.enable`, the request to become a voter.
 
 use ottla_base::ErrorCode;
 
@@ -21,7 +21,9 @@ impl Quorum {
     /// Returns when to send an update to the leader; `None` if it has the current data.
     pub(super) fn update_due_ms(&self) -> Option<i64> {
         match &self.state {
-            State::Follower { update_due_ms, .. } if self.pending_update().is_some() => Some(*update_due_ms),
+            State::Follower { update_due_ms, .. } if self.pending_update().is_some() => {
+                Some(*update_due_ms)
+            }
             _ => None,
         }
     }
@@ -54,9 +56,13 @@ impl Quorum {
         }
     }
 
-    /// Handles the response to UpdateRaftVoter. If the leader does not support the request, it is not sent again.
+    /// Handles the response to UpdateRaftVoter. If the leader does not support the request, it is
+    /// not sent again.
     pub(super) fn handle_update_response(&mut self, epoch: i32, response: &PartitionResponse) {
-        let is_accepted = matches!(response.error, ErrorCode::None | ErrorCode::UnsupportedVersion);
+        let is_accepted = matches!(
+            response.error,
+            ErrorCode::None | ErrorCode::UnsupportedVersion
+        );
         let next_ms = self.after_ms(self.settings.fetch_timeout_ms);
         if let State::Follower {
             fetch_by_ms,
@@ -84,12 +90,15 @@ impl Quorum {
         let me = &self.settings.me;
         let registered = self.voters().iter().find(|voter| voter.id == me.id);
         match registered {
-            // With static voters, the leader keeps this node's data only in memory, so each new leader needs it again.
+            // With static voters, the leader keeps this node's data only in memory, so each new
+            // leader needs it again.
             _ if self.kraft_version() < VOTERS_IN_LOG => {
                 (registered.is_some() && !has_introduced).then_some(VoterUpdate::Update)
             }
             Some(registered) if is_same(registered, me) => None,
-            Some(registered) if registered.directory_id == me.directory_id => Some(VoterUpdate::Update),
+            Some(registered) if registered.directory_id == me.directory_id => {
+                Some(VoterUpdate::Update)
+            }
             _ if !self.settings.auto_join || self.has_joined => None,
             Some(registered) => Some(VoterUpdate::Remove(ReplicaKey::of(registered))),
             None => Some(VoterUpdate::Add),

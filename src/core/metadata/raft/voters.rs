@@ -1,5 +1,6 @@
-//! History of the voters by log offset. A change takes effect when it is appended, and is reverted if the log is
-//! truncated before it. Old entries are therefore kept until they can no longer be truncated.
+//! History of the voters by log offset. A change takes effect when it is appended, and is reverted
+//! if the log is truncated before it. Old entries are therefore kept until they can no longer be
+//! truncated.
 
 use super::ReplicaKey;
 use crate::image::Voter;
@@ -16,8 +17,9 @@ pub struct QuorumHistory {
 }
 
 impl QuorumHistory {
-    /// Creates the history from a snapshot that ends at `end_offset`. The offset is 0 for the snapshot from formatting,
-    /// and for `controller.quorum.voters`, whose voters have no directory ids.
+    /// Creates the history from a snapshot that ends at `end_offset`. The offset is 0 for the
+    /// snapshot from formatting, and for `controller.quorum.voters`, whose voters have no directory
+    /// ids.
     pub fn new(end_offset: i64, kraft_version: i16, voters: Vec<Voter>) -> Self {
         let offset = (end_offset - 1).max(NOWHERE);
         Self {
@@ -42,14 +44,17 @@ impl QuorumHistory {
         truncate(&mut self.voters, end_offset);
     }
 
-    /// Removes old entries that are not needed, because the log cannot be truncated before `offset`.
+    /// Removes old entries that are not needed, because the log cannot be truncated before
+    /// `offset`.
     pub(super) fn discard_before(&mut self, offset: i64) {
         settle(&mut self.kraft_versions, offset);
         settle(&mut self.voters, offset);
     }
 
     pub fn kraft_version(&self) -> i16 {
-        self.kraft_versions.last().map_or(0, |(_, version)| *version)
+        self.kraft_versions
+            .last()
+            .map_or(0, |(_, version)| *version)
     }
 
     pub fn voters(&self) -> &[Voter] {
@@ -69,8 +74,8 @@ impl QuorumHistory {
             .find(|voter| ReplicaKey::of(voter).matches(key))
     }
 
-    /// Returns whether `key` is in the latest set of voters, or in the previous set while the latest may still be
-    /// uncommitted.
+    /// Returns whether `key` is in the latest set of voters, or in the previous set while the
+    /// latest may still be uncommitted.
     pub(super) fn is_recent_voter(&self, key: &ReplicaKey) -> bool {
         let newest = self.voters.iter().rev().take(2);
         newest
@@ -87,11 +92,17 @@ impl QuorumHistory {
 pub(super) fn is_same(a: &Voter, b: &Voter) -> bool {
     (a.id, a.directory_id, a.kraft_versions) == (b.id, b.directory_id, b.kraft_versions)
         && a.endpoints.len() == b.endpoints.len()
-        && a.endpoints.iter().all(|endpoint| b.endpoints.contains(endpoint))
+        && a.endpoints
+            .iter()
+            .all(|endpoint| b.endpoints.contains(endpoint))
 }
 
 fn truncate<T>(entries: &mut Vec<(i64, T)>, end_offset: i64) {
-    while entries.len() > 1 && entries.last().is_some_and(|(offset, _)| *offset >= end_offset) {
+    while entries.len() > 1
+        && entries
+            .last()
+            .is_some_and(|(offset, _)| *offset >= end_offset)
+    {
         entries.pop();
     }
 }
@@ -124,9 +135,15 @@ mod tests {
         history.add_kraft_version(7, 1);
         history.add_voters(8, voters(&[1, 2]));
         history.add_voters(20, voters(&[1, 2, 3]));
-        assert_eq!((history.voters().len(), history.voters_offset()), (3, Some(20)));
+        assert_eq!(
+            (history.voters().len(), history.voters_offset()),
+            (3, Some(20))
+        );
         history.truncate(20);
-        assert_eq!((history.voters().len(), history.voters_offset()), (2, Some(8)));
+        assert_eq!(
+            (history.voters().len(), history.voters_offset()),
+            (2, Some(8))
+        );
         history.truncate(8);
         assert_eq!((history.voters().len(), history.kraft_version()), (1, 1));
         history.truncate(0);

@@ -78,8 +78,8 @@ record_schema! {
 }
 
 impl BrokerRegistrationChangeRecord {
-    /// Returns the lowest version that supports the fields in use. Kafka writes this version, so that older nodes can
-    /// read the record.
+    /// Returns the lowest version that supports the fields in use. Kafka writes this version, so
+    /// that older nodes can read the record.
     pub(super) fn lowest_version(&self) -> i16 {
         match self {
             Self {

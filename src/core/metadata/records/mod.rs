@@ -1,8 +1,8 @@
 //! Records of the metadata log: all types of Apache Kafka 4.4, and their framing.
 //!
-//! The value of a record is `uvarint frame version (1), uvarint type, uvarint record version, body`; its key is null.
-//! Trailing bytes, other frame versions and unknown types are rejected, as in Kafka: a node that skipped a record would
-//! have wrong metadata.
+//! The value of a record is `uvarint frame version (1), uvarint type, uvarint record version,
+//! body`; its key is null. Trailing bytes, other frame versions and unknown types are rejected, as
+//! in Kafka: a node that skipped a record would have wrong metadata.
 
 pub mod brokers;
 pub mod security;
@@ -33,7 +33,10 @@ pub enum RecordError {
     #[error("unknown metadata record type {0}")]
     UnknownType(u32),
     #[error("metadata record of type {kind}: {source}")]
-    Body { kind: &'static str, source: SchemaError },
+    Body {
+        kind: &'static str,
+        source: SchemaError,
+    },
     #[error("metadata record frame: {0}")]
     Frame(#[from] SchemaError),
 }
@@ -124,7 +127,8 @@ impl Record {
         Self::decode_versioned(value).map(|(record, _)| record)
     }
 
-    /// Converts the value of a log record to JSON, in the format of Kafka's tools. Unlike them, it omits secrets.
+    /// Converts the value of a log record to JSON, in the format of Kafka's tools. Unlike them, it
+    /// omits secrets.
     pub fn value_to_json(value: &[u8]) -> Result<String, RecordError> {
         let (record, version) = Self::decode_versioned(value)?;
         let kind = upper_snake_case(record.name());
@@ -134,7 +138,8 @@ impl Record {
         ))
     }
 
-    /// The record of a delegation token has no secret: its HMAC is derived from `delegation.token.secret.key`.
+    /// The record of a delegation token has no secret: its HMAC is derived from
+    /// `delegation.token.secret.key`.
     fn without_secrets(self) -> Self {
         match self {
             Self::Config(mut config) if config.resource_type == ConfigKind::Broker.code() => {
@@ -144,12 +149,14 @@ impl Record {
                     .map(|value| shown_broker_value(&config.name, value));
                 Self::Config(config)
             }
-            Self::UserScramCredential(credential) => Self::UserScramCredential(UserScramCredentialRecord {
-                salt: Bytes::new(),
-                stored_key: Bytes::new(),
-                server_key: Bytes::new(),
-                ..credential
-            }),
+            Self::UserScramCredential(credential) => {
+                Self::UserScramCredential(UserScramCredentialRecord {
+                    salt: Bytes::new(),
+                    stored_key: Bytes::new(),
+                    server_key: Bytes::new(),
+                    ..credential
+                })
+            }
             other => other,
         }
     }
@@ -165,7 +172,8 @@ impl Record {
         Self::decode_body(code, version, &mut reader).map(|record| (record, version))
     }
 
-    /// Encodes the value for the log, in a version that all nodes with this metadata version can read.
+    /// Encodes the value for the log, in a version that all nodes with this metadata version can
+    /// read.
     pub fn encode(&self, metadata_version: MetadataVersion) -> Result<Bytes, RecordError> {
         let version = self.version_for(metadata_version);
         let mut writer = Writer::new();
@@ -186,7 +194,8 @@ impl Record {
     }
 }
 
-/// Converts a name to the form in Kafka's metadata JSON, for example `TopicRecord` to `TOPIC_RECORD`.
+/// Converts a name to the form in Kafka's metadata JSON, for example `TopicRecord` to
+/// `TOPIC_RECORD`.
 fn upper_snake_case(name: &str) -> String {
     let mut out = String::new();
     for (n, c) in name.chars().enumerate() {

@@ -17,7 +17,10 @@ fn unhex(text: &str) -> Vec<u8> {
 fn check(hex: &str, record: impl Into<Record>) {
     let (bytes, record) = (unhex(hex), record.into());
     assert_eq!(Record::decode(&bytes), Ok(record.clone()));
-    assert_eq!(record.encode(MetadataVersion::LATEST).unwrap()[..], bytes[..]);
+    assert_eq!(
+        record.encode(MetadataVersion::LATEST).unwrap()[..],
+        bytes[..]
+    );
 }
 
 /// Record values from files written by Apache Kafka 4.3.1.
@@ -39,8 +42,10 @@ fn kafkas_bytes_go_both_ways() {
             name: "alice".into(),
             mechanism: 1,
             salt: Bytes::from_static(b"ls6g0npnkzusnos5wkaxu0rbv"),
-            stored_key: unhex("ebd75dbd6714f53e2f5f6fffce9feb5388227aafac39135607b87dd7d8f5ee45").into(),
-            server_key: unhex("133479ff8a6d431fd36ec6270ffdb17ca147fedf108dee59f3c386ce24892dbc").into(),
+            stored_key: unhex("ebd75dbd6714f53e2f5f6fffce9feb5388227aafac39135607b87dd7d8f5ee45")
+                .into(),
+            server_key: unhex("133479ff8a6d431fd36ec6270ffdb17ca147fedf108dee59f3c386ce24892dbc")
+                .into(),
             iterations: 4096,
         },
     );
@@ -142,8 +147,9 @@ proptest! {
 
 #[test]
 fn the_json_has_no_secrets() {
-    let json =
-        |record: Record| Record::value_to_json(&record.encode(MetadataVersion::LATEST).unwrap()).unwrap();
+    let json = |record: Record| {
+        Record::value_to_json(&record.encode(MetadataVersion::LATEST).unwrap()).unwrap()
+    };
     let shows = |resource_type: i8, name: &str| {
         let record = ConfigRecord {
             resource_type,

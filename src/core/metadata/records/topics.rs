@@ -35,7 +35,8 @@ record_schema! {
         partition_id: i32 = -1;
         topic_id: Uuid;
         isr: Option<Vec<i32>>, tag 0;
-        /// -2 no change, -1 no leader. Any other value starts a new leader epoch, even if the leader is the same.
+        /// -2 no change, -1 no leader. Any other value starts a new leader epoch, even if the
+        /// leader is the same.
         leader: i32 = -2, tag 1;
         replicas: Option<Vec<i32>>, tag 2;
         removing_replicas: Option<Vec<i32>>, tag 3;

@@ -51,7 +51,8 @@ impl Translator<'_> {
         }
     }
 
-    /// Returns a range as the content of a class, with the other cases of its letters if the flag `i` is set.
+    /// Returns a range as the content of a class, with the other cases of its letters if the flag
+    /// `i` is set.
     fn range(&self, first: char, last: char) -> String {
         let class_of = |first, last| ClassUnicode::new([ClassUnicodeRange::new(first, last)]);
         let mut class = class_of(first, last);
@@ -60,11 +61,14 @@ impl Translator<'_> {
         } else if self.flags.ignores_case {
             let other_case = |c: char| [c.to_ascii_lowercase(), c.to_ascii_uppercase()];
             let letters = (first..=last.min('z')).filter(char::is_ascii_alphabetic);
-            let ranges = letters.flat_map(other_case).map(|c| ClassUnicodeRange::new(c, c));
+            let ranges = letters
+                .flat_map(other_case)
+                .map(|c| ClassUnicodeRange::new(c, c));
             class.union(&ClassUnicode::new(ranges));
         }
         let text = |range: &ClassUnicodeRange| match (range.start(), range.end()) {
-            // A colon is written as a range, because `fancy-regex` unescapes it, and `[:` starts a POSIX class.
+            // A colon is written as a range, because `fancy-regex` unescapes it, and `[:` starts a
+            // POSIX class.
             (first, last) if first == last && first != ':' => escaped(first),
             (first, last) => format!("{}-{}", escaped(first), escaped(last)),
         };
@@ -108,15 +112,16 @@ impl Translator<'_> {
         if self.eat("^") { "[^" } else { "[" }
     }
 
-    /// Translates a character, a range or a predefined class. A hyphen that cannot form a range is a literal, as in
-    /// `[\w-.]`.
+    /// Translates a character, a range or a predefined class. A hyphen that cannot form a range is
+    /// a literal, as in `[\w-.]`.
     fn class_element(&mut self, first: char) -> Result<String, PatternError> {
         let first = match self.char_or_escape(first)? {
             Escape::Char(first) => first,
             Escape::Class(class) => return Ok(class),
         };
         self.skip_comments();
-        let is_literal = self.rest.starts_with("-]") || (self.is_java && self.rest.starts_with("-["));
+        let is_literal =
+            self.rest.starts_with("-]") || (self.is_java && self.rest.starts_with("-["));
         if is_literal || !self.eat("-") {
             return Ok(self.range(first, first));
         }
@@ -151,7 +156,8 @@ impl Translator<'_> {
 
     fn is_at_re2_posix_class(&self) -> bool {
         let name = self.rest.strip_prefix(':');
-        let after = name.map(|name| name.trim_start_matches(|c: char| c == '^' || c.is_ascii_alphabetic()));
+        let after =
+            name.map(|name| name.trim_start_matches(|c: char| c == '^' || c.is_ascii_alphabetic()));
         after.is_some_and(|after| after.starts_with(":]"))
     }
 
@@ -226,7 +232,9 @@ impl Translator<'_> {
         let unicode_name = name.strip_prefix("Is");
         let is_unicode = self.flags.unicode_classes || unicode_name.is_some();
         let mut posix = POSIX.iter();
-        if let Some((_, ascii, unicode)) = posix.find(|(known, ..)| *known == unicode_name.unwrap_or(name)) {
+        if let Some((_, ascii, unicode)) =
+            posix.find(|(known, ..)| *known == unicode_name.unwrap_or(name))
+        {
             return Ok((*if is_unicode { unicode } else { ascii }).to_owned());
         }
         if let Some((_, content)) = JAVA_METHODS.iter().find(|(known, _)| *known == name) {
@@ -234,7 +242,9 @@ impl Translator<'_> {
         }
         match (name.split_once('='), unicode_name) {
             (Some(("sc" | "script", script)), _) => Ok(format!(r"\p{{sc={script}}}")),
-            (Some(("gc" | "general_category", name)), _) | (None, Some(name)) => Ok(format!(r"\p{{{name}}}")),
+            (Some(("gc" | "general_category", name)), _) | (None, Some(name)) => {
+                Ok(format!(r"\p{{{name}}}"))
+            }
             _ => Err(Unsupported(format!(r"\p{{{name}}}"))),
         }
     }

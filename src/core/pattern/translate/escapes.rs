@@ -31,7 +31,8 @@ pub(super) fn expand_quotes(text: &str) -> String {
 }
 
 impl Translator<'_> {
-    /// Translates the sequences that are only valid outside a class. Consumes nothing for any other sequence.
+    /// Translates the sequences that are only valid outside a class. Consumes nothing for any other
+    /// sequence.
     pub(super) fn anchor_or_reference(&mut self) -> Result<Option<String>, PatternError> {
         let (start, word) = (self.rest, self.word());
         Ok(Some(match (self.next(), self.is_java) {
@@ -96,14 +97,18 @@ impl Translator<'_> {
             ('u', true) => self.utf16(),
             ('0', true) => self.number(8, 3, 0o377),
             // In RE2/J, a single digit other than 0 would be a backreference.
-            ('0'..='7', false) if letter == '0' || self.rest.starts_with(|c: char| c.is_digit(8)) => {
+            ('0'..='7', false)
+                if letter == '0' || self.rest.starts_with(|c: char| c.is_digit(8)) =>
+            {
                 self.rest = start;
                 self.number(8, 3, 0o777)
             }
             ('G' | 'N' | 'X', true) => return Err(Unsupported(format!(r"\{letter}"))),
             _ => (!letter.is_ascii_alphanumeric()).then_some(letter.into()),
         };
-        code.and_then(char::from_u32).map(Escape::Char).ok_or(BAD_ESCAPE)
+        code.and_then(char::from_u32)
+            .map(Escape::Char)
+            .ok_or(BAD_ESCAPE)
     }
 
     /// Parses the digits after `\u`, and the second sequence of a surrogate pair.
@@ -132,7 +137,10 @@ impl Translator<'_> {
             .map_while(|c| c.to_digit(radix))
         {
             let longer = u64::from(number.unwrap_or(0)) * u64::from(radix) + u64::from(digit);
-            let Some(longer) = u32::try_from(longer).ok().filter(|longer| *longer <= number_max) else {
+            let Some(longer) = u32::try_from(longer)
+                .ok()
+                .filter(|longer| *longer <= number_max)
+            else {
                 break;
             };
             number = Some(longer);

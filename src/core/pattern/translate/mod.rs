@@ -1,9 +1,11 @@
-//! Translates expressions of `java.util.regex` and RE2/J to the syntax of the crates `fancy-regex` and `regex`.
+//! Translates expressions of `java.util.regex` and RE2/J to the syntax of the crates `fancy-regex`
+//! and `regex`.
 //!
-//! The same text often has a different meaning there: `\w` and `(?i)` cover all of Unicode, `.` matches `\r`, `\<` is a
-//! word boundary, and `[[:alpha:]]` and `[a~~b]` are special. Such a difference could map a certificate to the wrong
-//! principal. The translation therefore copies nothing: it parses the expression, applies the flags itself, and writes
-//! explicit characters and ranges. Constructs without a translation are rejected.
+//! The same text often has a different meaning there: `\w` and `(?i)` cover all of Unicode, `.`
+//! matches `\r`, `\<` is a word boundary, and `[[:alpha:]]` and `[a~~b]` are special. Such a
+//! difference could map a certificate to the wrong principal. The translation therefore copies
+//! nothing: it parses the expression, applies the flags itself, and writes explicit characters and
+//! ranges. Constructs without a translation are rejected.
 
 mod classes;
 mod escapes;
@@ -81,7 +83,11 @@ struct Translator<'a> {
     out: String,
 }
 
-pub(crate) fn translate(text: &str, dialect: Dialect, extent: Extent) -> Result<Translation, PatternError> {
+pub(crate) fn translate(
+    text: &str,
+    dialect: Dialect,
+    extent: Extent,
+) -> Result<Translation, PatternError> {
     let is_java = dialect == Dialect::Java;
     let mut translator = Translator {
         rest: &escapes::expand_quotes(text),
@@ -191,7 +197,11 @@ impl<'a> Translator<'a> {
         Ok(Previous::Atom)
     }
 
-    fn quantifier(&mut self, quantifier: &str, previous: Previous) -> Result<Previous, PatternError> {
+    fn quantifier(
+        &mut self,
+        quantifier: &str,
+        previous: Previous,
+    ) -> Result<Previous, PatternError> {
         match previous {
             Previous::Nothing => return Err(Syntax("missing argument to repetition operator")),
             Previous::Quantifier => return Err(Syntax("invalid nested repetition operator")),
@@ -250,7 +260,8 @@ impl<'a> Translator<'a> {
             self.out.extend(["(", kind]);
         } else if self.eat("?<") || (!self.is_java && self.eat("?P<")) {
             let name = self.until('>').ok_or(BAD_NAME)?;
-            let is_valid = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+            let is_valid =
+                !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
             if !is_valid || self.group_names.iter().flatten().any(|known| known == name) {
                 return Err(BAD_NAME);
             }
@@ -282,8 +293,11 @@ impl<'a> Translator<'a> {
                 ('d', true) => self.flags.unix_lines = is_on,
                 ('u', true) => self.flags.unicode_case = is_on,
                 ('x', true) => self.flags.comments = is_on,
-                ('U', true) => (self.flags.unicode_classes, self.flags.unicode_case) = (is_on, is_on),
-                // In RE2/J, `U` makes quantifiers lazy. This does not change whether a whole name matches.
+                ('U', true) => {
+                    (self.flags.unicode_classes, self.flags.unicode_case) = (is_on, is_on)
+                }
+                // In RE2/J, `U` makes quantifiers lazy. This does not change whether a whole name
+                // matches.
                 ('U', false) => {}
                 _ => return Err(BAD_GROUP),
             }
@@ -307,7 +321,9 @@ impl<'a> Translator<'a> {
             (true, _, false) => format!("(?:(?![^{LINE_TERMINATORS}]){OUTSIDE_CRLF})"),
             (false, false, _) => r"\z".to_owned(),
             (false, true, true) => r"(?=\n?\z)".to_owned(),
-            (false, true, false) => format!(r"(?:(?=(?:\r\n|[{LINE_TERMINATORS}])?\z){OUTSIDE_CRLF})"),
+            (false, true, false) => {
+                format!(r"(?:(?=(?:\r\n|[{LINE_TERMINATORS}])?\z){OUTSIDE_CRLF})")
+            }
         }
     }
 }

@@ -1,15 +1,17 @@
 //! ACL authorization with the rules of Kafka's StandardAuthorizer:
 //!
 //! - Super users have all permissions.
-//! - An ACL applies if its pattern matches the resource name (literal, prefix, or `*`), its principal is that of the
-//!   client or `User:*`, and its host is the client's address, a range that contains it, or `*`.
+//! - An ACL applies if its pattern matches the resource name (literal, prefix, or `*`), its
+//!   principal is that of the client or `User:*`, and its host is the client's address, a range
+//!   that contains it, or `*`.
 //! - A single applicable DENY is sufficient to refuse the operation.
-//! - READ, WRITE, DELETE and ALTER imply DESCRIBE, and ALTER_CONFIGS implies DESCRIBE_CONFIGS, but only for ALLOW.
+//! - READ, WRITE, DELETE and ALTER imply DESCRIBE, and ALTER_CONFIGS implies DESCRIBE_CONFIGS, but
+//!   only for ALLOW.
 //! - Without an applicable ACL the operation is refused, unless the resource has no ACLs at all and
 //!   `allow.everyone.if.no.acl.found` is true.
 //!
-//! ACLs are indexed by principal. For each principal, an ordered index finds all patterns that match a resource name
-//! without scanning the others (`patterns`).
+//! ACLs are indexed by principal. For each principal, an ordered index finds all patterns that
+//! match a resource name without scanning the others (`patterns`).
 
 mod patterns;
 #[cfg(test)]
@@ -54,7 +56,9 @@ impl Resource {
     ];
 
     fn from_code(code: i8) -> Option<Self> {
-        Self::EVERY.into_iter().find(|resource| *resource as i8 == code)
+        Self::EVERY
+            .into_iter()
+            .find(|resource| *resource as i8 == code)
     }
 }
 
@@ -88,8 +92,8 @@ const fn bit(operation: Operation) -> Operations {
 fn denied(operation: i8) -> Operations {
     match operation {
         ALL => Operations::MAX,
-        // The ACL may contain an operation of a newer Kafka version. This broker never checks such operations, so their
-        // bits have no effect.
+        // The ACL may contain an operation of a newer Kafka version. This broker never checks such
+        // operations, so their bits have no effect.
         _ => u32::try_from(operation).map_or(0, |code| 1_u16.checked_shl(code).unwrap_or(0)),
     }
 }
@@ -98,10 +102,16 @@ fn denied(operation: i8) -> Operations {
 fn allowed(operation: i8) -> Operations {
     const DESCRIBE: Operations = bit(Operation::Describe);
     const DESCRIBE_CONFIGS: Operations = bit(Operation::DescribeConfigs);
-    const IMPLY_DESCRIBE: Operations =
-        bit(Operation::Read) | bit(Operation::Write) | bit(Operation::Delete) | bit(Operation::Alter);
+    const IMPLY_DESCRIBE: Operations = bit(Operation::Read)
+        | bit(Operation::Write)
+        | bit(Operation::Delete)
+        | bit(Operation::Alter);
     let own = denied(operation);
-    let describe = if own & IMPLY_DESCRIBE != 0 { DESCRIBE } else { 0 };
+    let describe = if own & IMPLY_DESCRIBE != 0 {
+        DESCRIBE
+    } else {
+        0
+    };
     let configs = if own & bit(Operation::AlterConfigs) != 0 {
         DESCRIBE_CONFIGS
     } else {
@@ -155,8 +165,8 @@ pub struct Acls {
     settings: Arc<AuthorizerSettings>,
     wildcard: Arc<Patterns>,
     by_principal: HashMap<Arc<str>, Arc<Patterns>>,
-    /// Patterns of all principals, used only to determine whether a resource has any ACLs. `None` unless
-    /// `allow.everyone.if.no.acl.found` is true.
+    /// Patterns of all principals, used only to determine whether a resource has any ACLs. `None`
+    /// unless `allow.everyone.if.no.acl.found` is true.
     any: Option<Patterns>,
 }
 
@@ -180,10 +190,11 @@ impl Acls {
                     allows,
                     denies,
                 };
-                by_principal
-                    .entry(acl.principal)
-                    .or_default()
-                    .push((resource, acl.resource_name, rule));
+                by_principal.entry(acl.principal).or_default().push((
+                    resource,
+                    acl.resource_name,
+                    rule,
+                ));
             }
         }
         Self {
@@ -199,8 +210,8 @@ impl Acls {
         }
     }
 
-    /// Like [`Self::new`], if only the ACLs of these principals have changed. Rebuilds only the index of these
-    /// principals, and the index that shows which resources have ACLs.
+    /// Like [`Self::new`], if only the ACLs of these principals have changed. Rebuilds only the
+    /// index of these principals, and the index that shows which resources have ACLs.
     pub fn with_changed(&self, acls: &[Acl<'_>], principals: &HashSet<&str>) -> Self {
         let settings = AuthorizerSettings {
             allows_without_acls: false,
@@ -211,7 +222,8 @@ impl Acls {
         let mut changed = Self::new(Arc::new(settings), &of_those);
         let as_before = self.by_principal.iter();
         let as_before = as_before.filter(|(principal, _)| !principals.contains(&***principal));
-        let as_before = as_before.map(|(principal, patterns)| (principal.clone(), patterns.clone()));
+        let as_before =
+            as_before.map(|(principal, patterns)| (principal.clone(), patterns.clone()));
         changed.by_principal.extend(as_before);
         if !principals.contains(WILDCARD_PRINCIPAL) {
             changed.wildcard = self.wildcard.clone();
@@ -253,11 +265,16 @@ impl Acls {
         }
     }
 
-    /// Returns whether the client may perform the operation on at least one resource name. The operation must not be
-    /// implied by another one; Kafka only checks WRITE on topics.
-    pub fn allows_for_some_name(&self, client: Client<'_>, operation: Operation, resource: Resource) -> bool {
-        // Kafka checks this fixed name first, which covers super users and clients with permissions for nearly all
-        // topics.
+    /// Returns whether the client may perform the operation on at least one resource name. The
+    /// operation must not be implied by another one; Kafka only checks WRITE on topics.
+    pub fn allows_for_some_name(
+        &self,
+        client: Client<'_>,
+        operation: Operation,
+        resource: Resource,
+    ) -> bool {
+        // Kafka checks this fixed name first, which covers super users and clients with permissions
+        // for nearly all topics.
         let decision = self.decide(client, operation, resource, "hardcode");
         if decision.is_allowed() {
             return true;
@@ -275,12 +292,13 @@ impl Acls {
         }
         let mut allowed = rules().filter(|(_, rule)| rule.allows & requested != 0);
         allowed.any(|(name, rule)| {
-            is_for_all(name, rule) || !self.is_overruled(client, requested, resource, name, rule.is_prefix)
+            is_for_all(name, rule)
+                || !self.is_overruled(client, requested, resource, name, rule.is_prefix)
         })
     }
 
-    /// Returns whether other patterns deny everything that this pattern allows. A DENY for a single name does not
-    /// overrule an ALLOW for a prefix.
+    /// Returns whether other patterns deny everything that this pattern allows. A DENY for a single
+    /// name does not overrule an ALLOW for a prefix.
     fn is_overruled(
         &self,
         client: Client<'_>,
@@ -292,8 +310,9 @@ impl Acls {
         let mut fitting = self
             .patterns_of(client)
             .flat_map(|patterns| patterns.fitting(resource, name));
-        fitting
-            .any(|rule| rule.is_for(client) && rule.denies & requested != 0 && (rule.is_prefix || !is_prefix))
+        fitting.any(|rule| {
+            rule.is_for(client) && rule.denies & requested != 0 && (rule.is_prefix || !is_prefix)
+        })
     }
 
     fn patterns_of(&self, client: Client<'_>) -> impl Iterator<Item = &Patterns> {
@@ -307,7 +326,11 @@ impl Acls {
 fn any(acls: &[Acl<'_>]) -> Patterns {
     let rules = acls.iter().filter_map(|acl| {
         let rule = Rule::of_nothing(acl.pattern_type == PREFIXED);
-        Some((Resource::from_code(acl.resource_type)?, acl.resource_name, rule))
+        Some((
+            Resource::from_code(acl.resource_type)?,
+            acl.resource_name,
+            rule,
+        ))
     });
     Patterns::new(rules.collect())
 }

@@ -1,8 +1,8 @@
 //! Resource patterns, ordered so that all patterns matching a name are found quickly.
 //!
-//! The patterns are sorted by name. Every prefix of a name sorts before it, and all names between them have the same
-//! prefix. Starting from the last pattern that does not sort after the name, the chain of longest prefixes therefore
-//! contains every matching prefix.
+//! The patterns are sorted by name. Every prefix of a name sorts before it, and all names between
+//! them have the same prefix. Starting from the last pattern that does not sort after the name, the
+//! chain of longest prefixes therefore contains every matching prefix.
 
 use std::iter::successors;
 use std::net::IpAddr;
@@ -41,8 +41,8 @@ impl Rule {
     }
 }
 
-/// Parses the host of an ACL; `Some(None)` means all hosts. Kafka compares single addresses as text, so one that is
-/// not written as Java prints addresses matches no client.
+/// Parses the host of an ACL; `Some(None)` means all hosts. Kafka compares single addresses as
+/// text, so one that is not written as Java prints addresses matches no client.
 pub(super) fn host(text: &str) -> Option<Option<AddressRange>> {
     if text == ANY_HOST {
         return Some(None);
@@ -115,7 +115,8 @@ impl Patterns {
         let last = self.last_up_to(resource, name);
         let chain = successors(last, |pattern| self.0.get(pattern.parent? as usize));
         let prefixes = chain.skip_while(move |pattern| !pattern.is_prefix_of(resource, name));
-        let by_prefix = prefixes.flat_map(|pattern| pattern.rules.iter().filter(|rule| rule.is_prefix));
+        let by_prefix =
+            prefixes.flat_map(|pattern| pattern.rules.iter().filter(|rule| rule.is_prefix));
         let of_all = self.last_up_to(resource, ANY_NAME);
         let literal = rules_of(last, (resource, name));
         let literal = literal.iter().chain(rules_of(of_all, (resource, ANY_NAME)));
@@ -124,7 +125,9 @@ impl Patterns {
 
     /// Returns all rules of a resource type with their pattern names.
     pub fn of(&self, resource: Resource) -> impl Iterator<Item = (&str, &Rule)> {
-        let start = self.0.partition_point(|pattern| pattern.resource < resource);
+        let start = self
+            .0
+            .partition_point(|pattern| pattern.resource < resource);
         let patterns = self.0.iter().skip(start);
         patterns
             .take_while(move |pattern| pattern.resource == resource)

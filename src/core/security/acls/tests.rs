@@ -66,7 +66,16 @@ fn code(names: &[&str], name: &str, first: i8) -> i8 {
 /// Parses an ACL such as `ALLOW User:a * READ TOPIC LITERAL name`.
 fn acl(text: &str) -> Owned {
     let words: Vec<&str> = text.split(' ').collect();
-    let [permission, principal, host, operation, resource, pattern, name] = words[..] else {
+    let [
+        permission,
+        principal,
+        host,
+        operation,
+        resource,
+        pattern,
+        name,
+    ] = words[..]
+    else {
         panic!("not seven words: {text}");
     };
     Owned {
@@ -87,8 +96,8 @@ fn client<'a>(principal: &'a str, host: &str) -> Client<'a> {
     }
 }
 
-/// One test case per line: the operation of User:a from 10.0.0.1 and the topic name, the expected decision, and the
-/// ACLs.
+/// One test case per line: the operation of User:a from 10.0.0.1 and the topic name, the expected
+/// decision, and the ACLs.
 const CASES: &str = "\
 READ orders: NotAllowed
 READ orders: AllowedByAcl: ALLOW User:a * READ TOPIC LITERAL orders
@@ -142,7 +151,12 @@ fn the_rules_one_by_one() {
             .iter()
             .find(|candidate| **candidate as i8 == code(OPERATIONS, operation, 2))
             .expect("a known operation");
-        let decision = acls.decide(client("User:a", "10.0.0.1"), operation, Resource::Topic, name);
+        let decision = acls.decide(
+            client("User:a", "10.0.0.1"),
+            operation,
+            Resource::Topic,
+            name,
+        );
         assert_eq!(Some(&*format!("{decision:?}")), expected, "{case}");
     }
 }
@@ -158,14 +172,22 @@ fn super_users_and_resources_without_acls() {
         allows_without_acls: true,
     };
     let acls = acls(&settings, &bindings);
-    let decide = |who, resource, name| acls.decide(client(who, "::1"), Operation::Read, resource, name);
-    assert_eq!(decide("User:root", Resource::Topic, "t"), Decision::SuperUser);
-    assert_eq!(decide("User:a", Resource::Topic, "t"), Decision::DeniedByAcl);
+    let decide =
+        |who, resource, name| acls.decide(client(who, "::1"), Operation::Read, resource, name);
+    assert_eq!(
+        decide("User:root", Resource::Topic, "t"),
+        Decision::SuperUser
+    );
+    assert_eq!(
+        decide("User:a", Resource::Topic, "t"),
+        Decision::DeniedByAcl
+    );
     assert_eq!(
         decide("User:a", Resource::Group, "other"),
         Decision::AllowedWithoutAcl
     );
-    // Another principal has an ACL for the resource, so `allow.everyone.if.no.acl.found` does not apply.
+    // Another principal has an ACL for the resource, so `allow.everyone.if.no.acl.found` does not
+    // apply.
     assert_eq!(decide("User:a", Resource::Group, "g"), Decision::NotAllowed);
 }
 
@@ -199,8 +221,9 @@ fn incremental_updates_equal_a_full_load() {
         for who in ["User:a", "User:b", "User:c"] {
             for name in ["t", "tt", "b", "c"] {
                 for operation in [Operation::Read, Operation::Write] {
-                    let decide =
-                        |acls: &Acls| acls.decide(client(who, "::1"), operation, Resource::Topic, name);
+                    let decide = |acls: &Acls| {
+                        acls.decide(client(who, "::1"), operation, Resource::Topic, name)
+                    };
                     assert_eq!(
                         decide(&changed),
                         decide(&anew),
@@ -236,7 +259,10 @@ struct DeterministicRandom(u64);
 
 impl DeterministicRandom {
     fn below(&mut self, end: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        self.0 = self
+            .0
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1);
         (self.0 >> 33) as usize % end
     }
 
@@ -245,7 +271,9 @@ impl DeterministicRandom {
     }
 }
 
-const NAMES: &[&str] = &["*", "a", "ab", "abc", "abd", "b", "ba", "hard", "hardcode", "é"];
+const NAMES: &[&str] = &[
+    "*", "a", "ab", "abc", "abd", "b", "ba", "hard", "hardcode", "é",
+];
 const PRINCIPALS: &[&str] = &["User:a", "User:b", "User:*"];
 const HOSTS: &[&str] = &["*", "10.0.0.1", "10.0.0.2"];
 
@@ -309,10 +337,11 @@ impl Naive<'_> {
             .filter(|acl| acl.operation == 2 || acl.operation == write)
             .collect();
         let of = |permission, pattern| {
-            let acls = own
-                .iter()
-                .filter(move |acl| (acl.permission_type, acl.pattern_type) == (permission, pattern));
-            acls.map(|acl| acl.name.as_str()).collect::<BTreeSet<&str>>()
+            let acls = own.iter().filter(move |acl| {
+                (acl.permission_type, acl.pattern_type) == (permission, pattern)
+            });
+            acls.map(|acl| acl.name.as_str())
+                .collect::<BTreeSet<&str>>()
         };
         let (literal, prefixed) = ((of(3, 3), of(2, 3)), (of(3, 4), of(2, 4)));
         if self.allows(client, write, Resource::Topic, "hardcode") {
@@ -357,7 +386,11 @@ fn random_acls_against_a_naive_authorizer() {
                 "{who:?} {operation:?} {resource:?} {name} {bindings:?}"
             );
             let found = acls.allows_for_some_name(who, Operation::Write, Resource::Topic);
-            assert_eq!(found, naive.allows_writing_somewhere(who), "{who:?} {bindings:?}");
+            assert_eq!(
+                found,
+                naive.allows_writing_somewhere(who),
+                "{who:?} {bindings:?}"
+            );
         }
     }
 }

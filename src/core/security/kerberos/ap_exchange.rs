@@ -1,5 +1,6 @@
-//! AP exchange (RFC 4120, section 3.2): the client presents the ticket, encrypted with the key of the service, and an
-//! authenticator, encrypted with the session key inside the ticket. The checks and their order match RFC 4120 and Java.
+//! AP exchange (RFC 4120, section 3.2): the client presents the ticket, encrypted with the key of
+//! the service, and an authenticator, encrypted with the session key inside the ticket. The checks
+//! and their order match RFC 4120 and Java.
 
 use der::Decode;
 use der::asn1::{GeneralizedTime, OctetStringRef};
@@ -8,8 +9,8 @@ use ring::digest::{SHA256, digest};
 use super::cipher::{self, BLOCK_BYTES, Cipher, Key};
 use super::keytab::Keytab;
 use super::messages::{
-    self, ApReply, ApRequest, Application, Authenticator, EncApRepPart, EncTicketPart, EncryptedData,
-    PrincipalName, Text, Typed,
+    self, ApReply, ApRequest, Application, Authenticator, EncApRepPart, EncTicketPart,
+    EncryptedData, PrincipalName, Text, Typed,
 };
 use super::{AcceptError, Principal};
 
@@ -57,8 +58,14 @@ fn malformed(what: &'static str) -> impl Fn(der::Error) -> AcceptError {
 
 impl Login {
     /// Reads and validates an AP-REQ. Clocks may differ by `skew_ms`.
-    pub fn read(message: &[u8], keytab: &Keytab, now_ms: i64, skew_ms: i64) -> Result<Self, AcceptError> {
-        let request = Application::<14, ApRequest>::from_der(message).map_err(malformed("the request"))?;
+    pub fn read(
+        message: &[u8],
+        keytab: &Keytab,
+        now_ms: i64,
+        skew_ms: i64,
+    ) -> Result<Self, AcceptError> {
+        let request =
+            Application::<14, ApRequest>::from_der(message).map_err(malformed("the request"))?;
         let ApRequest {
             version,
             kind,
@@ -78,7 +85,8 @@ impl Login {
         let client = principal(&part.client, &part.realm)?;
         let session_key = key(&part.key, "the ticket's session")?;
 
-        let authenticator = session_key.decrypt(KEY_USAGE_AUTHENTICATOR, encrypted.message.as_bytes());
+        let authenticator =
+            session_key.decrypt(KEY_USAGE_AUTHENTICATOR, encrypted.message.as_bytes());
         let authenticator = authenticator.ok_or_else(|| AcceptError::Owner(client.clone()))?;
         let authenticator = Application::<2, Authenticator>::from_der(&authenticator)
             .map_err(malformed("the authenticator"))?
@@ -86,7 +94,8 @@ impl Login {
         if principal(&authenticator.client, &authenticator.realm)? != client {
             return Err(AcceptError::Owner(client));
         }
-        let client_time_ms = unix_ms(&authenticator.time) + i64::from(authenticator.microseconds / 1000);
+        let client_time_ms =
+            unix_ms(&authenticator.time) + i64::from(authenticator.microseconds / 1000);
         check_times(&client, &part, client_time_ms, now_ms, skew_ms)?;
         if part.addresses.is_some() {
             return Err(AcceptError::Addresses(client));
@@ -107,7 +116,8 @@ impl Login {
             session_key,
             subkey: subkey.transpose()?,
             requires_reply: requires_reply(authenticator.checksum.as_ref())?,
-            // Some clients encode the sequence number as a negative integer, so only its low 32 bits are used.
+            // Some clients encode the sequence number as a negative integer, so only its low 32
+            // bits are used.
             sequence: authenticator.sequence.unwrap_or(0) as u32,
             time: authenticator.time,
             microseconds: authenticator.microseconds,
@@ -121,7 +131,8 @@ impl Login {
         self.subkey.as_ref().unwrap_or(&self.session_key)
     }
 
-    /// Returns the AP-REP, which proves that this service can decrypt the ticket, and the key that the AP-REP contains.
+    /// Returns the AP-REP, which proves that this service can decrypt the ticket, and the key that
+    /// the AP-REP contains.
     pub fn reply(&self, fresh: &ApReplyRandom) -> Result<(Vec<u8>, Key), AcceptError> {
         self.try_reply(fresh).map_err(malformed("the reply"))
     }
@@ -201,8 +212,8 @@ fn check_times(
     Ok(())
 }
 
-/// Returns whether the client requests mutual authentication. The GSS-API checksum consists of a length, 16 bytes for
-/// channel bindings (ignored), and the flags in little-endian order.
+/// Returns whether the client requests mutual authentication. The GSS-API checksum consists of a
+/// length, 16 bytes for channel bindings (ignored), and the flags in little-endian order.
 fn requires_reply(checksum: Option<&Typed<'_>>) -> Result<bool, AcceptError> {
     let checksum = checksum.filter(|checksum| checksum.kind == GSS_CHECKSUM_TYPE);
     let flags = checksum.and_then(|checksum| checksum.bytes.as_bytes().get(20..24)?.first());
@@ -325,8 +336,10 @@ pub mod tests {
     }
 
     pub fn time(ms: i64) -> GeneralizedTime {
-        GeneralizedTime::from_unix_duration(std::time::Duration::from_millis(ms as u64 / 1000 * 1000))
-            .unwrap()
+        GeneralizedTime::from_unix_duration(std::time::Duration::from_millis(
+            ms as u64 / 1000 * 1000,
+        ))
+        .unwrap()
     }
 
     pub fn octets(bytes: &[u8]) -> &OctetStringRef {
@@ -391,8 +404,11 @@ pub mod tests {
                 authorization: None,
             };
             let authenticator = Application::<2, _>(authenticator).to_der().unwrap();
-            let authenticator =
-                aes256(self.authenticator_key).encrypt(KEY_USAGE_AUTHENTICATOR, &[2; 16], &authenticator);
+            let authenticator = aes256(self.authenticator_key).encrypt(
+                KEY_USAGE_AUTHENTICATOR,
+                &[2; 16],
+                &authenticator,
+            );
             let request = ApRequest {
                 version: 5,
                 kind: KRB_AP_REQ,
@@ -424,7 +440,9 @@ pub mod tests {
 
     #[test]
     fn valid_tickets_identify_the_client() {
-        let login = Forged::default().read().unwrap_or_else(|why| panic!("{why}"));
+        let login = Forged::default()
+            .read()
+            .unwrap_or_else(|why| panic!("{why}"));
         assert_eq!(login.client.to_string(), "alice@REALM");
         assert_eq!((login.sequence, login.requires_reply), (u32::MAX - 1, true));
         assert_eq!(login.key().bytes(), SESSION_KEY);
@@ -479,19 +497,28 @@ pub mod tests {
             ),
             (|it| it.has_addresses = true, "restricted to addresses"),
             (|it| it.checksum_type = 16, "not a GSS-API authenticator"),
-            (|it| it.owner = "al\nice", "authenticator for al\\nice@REALM"),
+            (
+                |it| it.owner = "al\nice",
+                "authenticator for al\\nice@REALM",
+            ),
         ];
         for (spoil, part) in cases {
             let mut forged = Forged::default();
             spoil(&mut forged);
-            let why = forged.read().err().map(|why| why.to_string()).unwrap_or_default();
+            let why = forged
+                .read()
+                .err()
+                .map(|why| why.to_string())
+                .unwrap_or_default();
             assert!(why.contains(part), "{part}: {why}");
         }
     }
 
     #[test]
     fn the_reply_proves_that_the_ticket_could_be_read() {
-        let login = Forged::default().read().unwrap_or_else(|why| panic!("{why}"));
+        let login = Forged::default()
+            .read()
+            .unwrap_or_else(|why| panic!("{why}"));
         let fresh = ApReplyRandom {
             key: [5; 32],
             confounder: [6; 16],
@@ -517,8 +544,8 @@ pub mod tests {
             let mut message = Forged::default().message();
             let position = index.index(message.len());
             message[position] ^= with;
-            // Some unencrypted bytes are not validated, so a modified message may still be accepted, but never for another
-            // client.
+            // Some unencrypted bytes are not validated, so a modified message may still be
+            // accepted, but never for another client.
             if let Ok(login) = Login::read(&message, &keytab(), NOW_MS, SKEW_MS) {
                 prop_assert_eq!(login.client.to_string(), "alice@REALM");
             }

@@ -1,8 +1,9 @@
-//! Kerberos encryption and checksums: AES with ciphertext stealing and HMAC-SHA-1 (RFC 3961, RFC 3962) or HMAC-SHA-2
-//! (RFC 8009).
+//! Kerberos encryption and checksums: AES with ciphertext stealing and HMAC-SHA-1 (RFC 3961,
+//! RFC 3962) or HMAC-SHA-2 (RFC 8009).
 //!
-//! Keys are never used directly. For each usage number, separate keys are derived for encryption, integrity and
-//! checksums. DES, RC4 and Camellia are omitted deliberately, because they are insecure or unused.
+//! Keys are never used directly. For each usage number, separate keys are derived for encryption,
+//! integrity and checksums. DES, RC4 and Camellia are omitted deliberately, because they are
+//! insecure or unused.
 
 use aes::cipher::{Array, BlockCipherDecrypt, BlockCipherEncrypt, KeyInit};
 use aes::{Aes128, Aes256};
@@ -21,7 +22,8 @@ pub enum Cipher {
     Aes256Sha384,
 }
 
-/// Purpose of a derived key. The value is the last byte of the constant from which the key is derived.
+/// Purpose of a derived key. The value is the last byte of the constant from which the key is
+/// derived.
 #[derive(Clone, Copy)]
 enum Purpose {
     Encrypt = 0xaa,
@@ -111,7 +113,8 @@ impl Key {
         &self.bytes
     }
 
-    /// Decrypts a message for this usage. Returns `None` if the key is wrong or the message was modified.
+    /// Decrypts a message for this usage. Returns `None` if the key is wrong or the message was
+    /// modified.
     pub fn decrypt(&self, usage: u32, message: &[u8]) -> Option<Vec<u8>> {
         let encrypted_bytes = message.len().checked_sub(self.cipher.mac_bytes())?;
         let (encrypted, mac) = message.split_at_checked(encrypted_bytes)?;
@@ -121,7 +124,8 @@ impl Key {
         let aes = Aes::new(&self.derive(usage, Purpose::Encrypt))?;
         let plain = aes.decrypt(encrypted);
         let expected = self.integrity_tag(usage, encrypted, &plain);
-        bool::from(expected.ct_eq(mac)).then(|| plain.get(BLOCK_BYTES..).unwrap_or_default().to_vec())
+        bool::from(expected.ct_eq(mac))
+            .then(|| plain.get(BLOCK_BYTES..).unwrap_or_default().to_vec())
     }
 
     /// Encrypts a message. `confounder` must be random and never reused.
@@ -140,13 +144,15 @@ impl Key {
         self.mac(&self.derive(usage, Purpose::Checksum), parts)
     }
 
-    /// Computes the HMAC of a message. The RFC 3962 types authenticate the plaintext, the RFC 8009 types the
-    /// initialization vector and the ciphertext.
+    /// Computes the HMAC of a message. The RFC 3962 types authenticate the plaintext, the RFC 8009
+    /// types the initialization vector and the ciphertext.
     fn integrity_tag(&self, usage: u32, encrypted: &[u8], plain: &[u8]) -> Vec<u8> {
         let key = self.derive(usage, Purpose::Integrity);
         match self.cipher {
             Cipher::Aes128Sha1 | Cipher::Aes256Sha1 => self.mac(&key, &[plain]),
-            Cipher::Aes128Sha256 | Cipher::Aes256Sha384 => self.mac(&key, &[&[0; BLOCK_BYTES], encrypted]),
+            Cipher::Aes128Sha256 | Cipher::Aes256Sha384 => {
+                self.mac(&key, &[&[0; BLOCK_BYTES], encrypted])
+            }
         }
     }
 
@@ -199,11 +205,13 @@ impl Key {
     }
 }
 
-/// n-fold of RFC 3961 from 5 to 16 bytes: concatenates copies that are each rotated by 13 more bits, and adds the
-/// blocks with end-around carry.
+/// n-fold of RFC 3961 from 5 to 16 bytes: concatenates copies that are each rotated by 13 more
+/// bits, and adds the blocks with end-around carry.
 fn fold(label: &[u8; 5]) -> Block {
     const LABEL_BITS: u32 = 40;
-    let label = label.iter().fold(0u64, |all, byte| all << 8 | u64::from(*byte));
+    let label = label
+        .iter()
+        .fold(0u64, |all, byte| all << 8 | u64::from(*byte));
     let mut copies = [0; 80];
     for (turn, copy) in (0..).zip(copies.chunks_exact_mut(5)) {
         let turned_bits = 13 * turn % LABEL_BITS;
@@ -218,8 +226,8 @@ fn fold(label: &[u8; 5]) -> Block {
     sum.to_be_bytes()
 }
 
-/// AES-CBC with a zero initialization vector and ciphertext stealing (RFC 3962, section 5): the last two blocks are
-/// swapped, and the last one is truncated to the length of the text.
+/// AES-CBC with a zero initialization vector and ciphertext stealing (RFC 3962, section 5): the
+/// last two blocks are swapped, and the last one is truncated to the length of the text.
 enum Aes {
     Short(Box<Aes128>),
     Long(Box<Aes256>),
@@ -280,8 +288,8 @@ impl Aes {
         let mut blocks: Vec<Block> = encrypted.chunks(BLOCK_BYTES).map(padded).collect();
         let last_bytes = encrypted.len() - blocks.len().saturating_sub(1) * BLOCK_BYTES;
         if let [.., full, short] = blocks.as_mut_slice() {
-            // The plaintext was padded with zeros, so the bytes that were cut off the last ciphertext block equal the
-            // end of the decrypted preceding block.
+            // The plaintext was padded with zeros, so the bytes that were cut off the last
+            // ciphertext block equal the end of the decrypted preceding block.
             let mut stolen = *full;
             self.decrypt_block(&mut stolen);
             for (byte, stolen) in short.iter_mut().zip(stolen).skip(last_bytes) {
@@ -369,8 +377,13 @@ mod tests {
     }
 
     fn bytes(hex: &str) -> Vec<u8> {
-        let digits = hex.as_bytes().chunks(2).map(|pair| str::from_utf8(pair).unwrap());
-        digits.map(|pair| u8::from_str_radix(pair, 16).unwrap()).collect()
+        let digits = hex
+            .as_bytes()
+            .chunks(2)
+            .map(|pair| str::from_utf8(pair).unwrap());
+        digits
+            .map(|pair| u8::from_str_radix(pair, 16).unwrap())
+            .collect()
     }
 
     #[test]
@@ -384,9 +397,17 @@ mod tests {
                     Some(text.as_bytes()),
                     "{cipher:?} {text:?}"
                 );
-                assert_eq!(key.decrypt(12, &message), None, "another use has another key");
+                assert_eq!(
+                    key.decrypt(12, &message),
+                    None,
+                    "another use has another key"
+                );
             }
-            assert_eq!(key.sign(22, &[b"kaf", b"ka"]), bytes(signature), "{cipher:?}");
+            assert_eq!(
+                key.sign(22, &[b"kaf", b"ka"]),
+                bytes(signature),
+                "{cipher:?}"
+            );
             assert_eq!(Cipher::from_number(cipher.number()), Some(cipher));
         }
         assert_eq!(Cipher::from_number(23), None);

@@ -1,6 +1,6 @@
-//! Tickets for connections of this node to other services. They are requested directly from the key distribution center
-//! with the keytab (RFC 4120, section 3.1), without a ticket-granting ticket. Only services in the same realm are
-//! supported.
+//! Tickets for connections of this node to other services. They are requested directly from the key
+//! distribution center with the keytab (RFC 4120, section 3.1), without a ticket-granting ticket.
+//! Only services in the same realm are supported.
 
 use std::time::Duration;
 
@@ -10,14 +10,15 @@ use thiserror::Error;
 
 use super::Principal;
 use super::ap_exchange::{
-    GSS_C_MUTUAL_FLAG, GSS_CHECKSUM_TYPE, KEY_USAGE_AP_REP, KEY_USAGE_AUTHENTICATOR, KRB_AP_REQ, unix_ms,
+    GSS_C_MUTUAL_FLAG, GSS_CHECKSUM_TYPE, KEY_USAGE_AP_REP, KEY_USAGE_AUTHENTICATOR, KRB_AP_REQ,
+    unix_ms,
 };
 use super::cipher::{BLOCK_BYTES, Cipher, Key};
 use super::keytab::Keytab;
 use super::messages::{
-    self, ApReply, ApRequest, Application, AsReply, AsRequest, AsRequestBody, Authenticator, EncApRepPart,
-    EncKdcRepPart, EncryptedData, KdcError, PreAuthentication, PrincipalName, REPLY, REQUEST, Text, Ticket,
-    TimeStamp, Typed, unwrap_token, wrap_token,
+    self, ApReply, ApRequest, Application, AsReply, AsRequest, AsRequestBody, Authenticator,
+    EncApRepPart, EncKdcRepPart, EncryptedData, KdcError, PreAuthentication, PrincipalName, REPLY,
+    REQUEST, Text, Ticket, TimeStamp, Typed, unwrap_token, wrap_token,
 };
 
 /// Key usage numbers (RFC 4120, section 7.5.1).
@@ -199,7 +200,8 @@ impl ClientTicket {
 }
 
 impl PendingAuthentication {
-    /// Checks the AP-REP. Returns the key for further messages, and whether the service chose this key.
+    /// Checks the AP-REP. Returns the key for further messages, and whether the service chose this
+    /// key.
     pub fn check(self, token: &[u8]) -> Result<(Key, bool), TicketError> {
         let reply = Application::<15, ApReply>::from_der(unwrap_token(token, REPLY)?)?.0;
         let part = self
@@ -232,7 +234,8 @@ fn time_of(ms: i64) -> der::Result<GeneralizedTime> {
 
 #[cfg(test)]
 mod tests {
-    //! Tests of the Kerberos client, with a simulated key distribution center and this crate's server code.
+    //! Tests of the Kerberos client, with a simulated key distribution center and this crate's
+    //! server code.
 
     use der::asn1::AnyRef;
 
@@ -261,7 +264,15 @@ mod tests {
     fn ask() -> (TicketRequest, Vec<u8>) {
         let client = Principal::parse("alice@REALM").unwrap();
         let service = Principal::parse("kafka/host@REALM").unwrap();
-        TicketRequest::start_request(client, &service, &own_keytab(), NOW_MS + 250, NONCE, &[1; 16]).unwrap()
+        TicketRequest::start_request(
+            client,
+            &service,
+            &own_keytab(),
+            NOW_MS + 250,
+            NONCE,
+            &[1; 16],
+        )
+        .unwrap()
     }
 
     /// Returns the response of a key distribution center, encrypted with `key`.
@@ -356,7 +367,10 @@ mod tests {
     #[test]
     fn a_response_that_is_not_for_this_request_is_refused() {
         let read = |response: &[u8]| ask().0.read(response, &own_keytab()).err();
-        assert_eq!(read(&as_reply(&aes256([9; 32]), NONCE)), Some(TicketError::Key));
+        assert_eq!(
+            read(&as_reply(&aes256([9; 32]), NONCE)),
+            Some(TicketError::Key)
+        );
         assert_eq!(
             read(&as_reply(&aes256(OWN_KEY), NONCE + 1)),
             Some(TicketError::Message)
@@ -377,7 +391,8 @@ mod tests {
             text: Some(text("LOOKING_UP_SERVER")),
             data: None,
         };
-        let refused = read(&Application::<30, _>(error).to_der().unwrap()).map(|doubt| doubt.to_string());
+        let refused =
+            read(&Application::<30, _>(error).to_der().unwrap()).map(|doubt| doubt.to_string());
         assert!(refused.is_some_and(|why| why.contains("unknown service principal (error 7)")));
     }
 }

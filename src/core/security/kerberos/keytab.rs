@@ -1,5 +1,6 @@
-//! Keytab files, version 2, as written by `ktadd` and `ktutil`: the bytes `05 02`, then entries that start with their
-//! length. A negative length marks a deleted entry. All numbers are big-endian.
+//! Keytab files, version 2, as written by `ktadd` and `ktutil`: the bytes `05 02`, then entries
+//! that start with their length. A negative length marks a deleted entry. All numbers are
+//! big-endian.
 //!
 //! ```text
 //! u16 number of components | realm | components... | u32 name type | u32 time | u8 version | u16 encryption type | key | u32 version (optional)
@@ -25,9 +26,15 @@ pub enum KeytabError {
     #[error("not a keytab of version 2, or damaged")]
     Damaged,
     #[error("no key for {principal}, only for [{}]", .listed.join(", "))]
-    Missing { principal: String, listed: Vec<String> },
+    Missing {
+        principal: String,
+        listed: Vec<String>,
+    },
     #[error("the keys for {principal} have insecure types ({}); create the keytab with AES keys", .ciphers.join(", "))]
-    Insecure { principal: String, ciphers: Vec<String> },
+    Insecure {
+        principal: String,
+        ciphers: Vec<String>,
+    },
 }
 
 struct Entry {
@@ -63,7 +70,12 @@ impl Keytab {
         Err(if ours.is_empty() {
             KeytabError::Missing {
                 principal,
-                listed: listed(entries.iter().map(|entry| entry.principal.to_string()).collect()),
+                listed: listed(
+                    entries
+                        .iter()
+                        .map(|entry| entry.principal.to_string())
+                        .collect(),
+                ),
             }
         } else {
             KeytabError::Insecure {
@@ -73,7 +85,8 @@ impl Keytab {
         })
     }
 
-    /// Limits the encryption types of tickets and sessions, as `permitted_enctypes` in `krb5.conf` does.
+    /// Limits the encryption types of tickets and sessions, as `permitted_enctypes` in `krb5.conf`
+    /// does.
     pub fn permitting(self, permitted: Option<Vec<i32>>) -> Self {
         Self { permitted, ..self }
     }
@@ -84,8 +97,8 @@ impl Keytab {
             .is_none_or(|numbers| numbers.contains(&cipher_number))
     }
 
-    /// Returns the keys of this encryption type, starting with the requested key version. Other versions follow,
-    /// because some key distribution centers store only eight bits of the version.
+    /// Returns the keys of this encryption type, starting with the requested key version. Other
+    /// versions follow, because some key distribution centers store only eight bits of the version.
     pub fn keys(&self, cipher: Cipher, version: Option<i64>) -> impl Iterator<Item = &Key> {
         let is_named = move |of: u32| version.is_none_or(|version| version == i64::from(of));
         let keys = move |named: bool| {
@@ -100,7 +113,10 @@ impl Keytab {
     /// Returns the keys of the latest version in the order of the file.
     pub fn newest(&self) -> Vec<&Key> {
         let newest = self.keys.iter().map(|(version, _)| *version).max();
-        let keys = self.keys.iter().filter(|(version, _)| Some(*version) == newest);
+        let keys = self
+            .keys
+            .iter()
+            .filter(|(version, _)| Some(*version) == newest);
         keys.map(|(_, key)| key).collect()
     }
 }
@@ -111,10 +127,12 @@ fn entries(file: &[u8]) -> Option<Vec<Entry>> {
     while !rest.is_empty() {
         let (bytes, behind) = rest.split_first_chunk()?;
         let bytes = i32::from_be_bytes(*bytes);
-        let (entry, behind) = behind.split_at_checked(usize::try_from(bytes.unsigned_abs()).ok()?)?;
+        let (entry, behind) =
+            behind.split_at_checked(usize::try_from(bytes.unsigned_abs()).ok()?)?;
         rest = behind;
         match bytes {
-            // Some keytab files are padded with zeros, so a length of zero marks the end of the entries.
+            // Some keytab files are padded with zeros, so a length of zero marks the end of the
+            // entries.
             0 => break,
             1.. => entries.push(Fields(entry).entry()?),
             _ => {}
@@ -141,7 +159,10 @@ impl<'a> Fields<'a> {
             .map(u32::from_be_bytes)
             .filter(|version| *version > 0);
         Some(Entry {
-            principal: Principal { parts: parts?, realm },
+            principal: Principal {
+                parts: parts?,
+                realm,
+            },
             version: version.unwrap_or(u32::from(short_version)),
             kind: i32::from(kind),
             key,
@@ -207,7 +228,10 @@ pub mod tests {
             Ok::<Vec<u8>, String>(keys.collect())
         };
         assert_eq!(keys("kafka/a@R", Cipher::Aes256Sha1, None).unwrap(), [1, 2]);
-        assert_eq!(keys("kafka/a@R", Cipher::Aes256Sha1, Some(301)).unwrap(), [2, 1]);
+        assert_eq!(
+            keys("kafka/a@R", Cipher::Aes256Sha1, Some(301)).unwrap(),
+            [2, 1]
+        );
         assert_eq!(keys("kafka/a@R", Cipher::Aes128Sha1, Some(9)).unwrap(), [3]);
         let missing = keys("kafka/b@R", Cipher::Aes256Sha1, None).unwrap_err();
         assert!(

@@ -1,10 +1,10 @@
-//! Messages of RFC 4120 and the tokens of RFC 2743 that contain them. Fields without a use here, such as addresses,
-//! transited realms and authorization data, are not decoded.
+//! Messages of RFC 4120 and the tokens of RFC 2743 that contain them. Fields without a use here,
+//! such as addresses, transited realms and authorization data, are not decoded.
 
 use der::asn1::{AnyRef, BitStringRef, GeneralizedTime, ObjectIdentifier, OctetStringRef};
 use der::{
-    Decode, DecodeValue, Encode, EncodeValue, FixedTag, Header, Length, Reader, SliceReader, Tag, TagNumber,
-    Writer,
+    Decode, DecodeValue, Encode, EncodeValue, FixedTag, Header, Length, Reader, SliceReader, Tag,
+    TagNumber, Writer,
 };
 
 use super::Principal;
@@ -24,8 +24,8 @@ pub const REPLY: [u8; 2] = [2, 0];
 pub const VERSION: i32 = 5;
 pub const KRB_AP_REP: i32 = 15;
 
-/// A Kerberos name or a component of one. Key distribution centers do not restrict the characters, so it may contain
-/// any bytes.
+/// A Kerberos name or a component of one. Key distribution centers do not restrict the characters,
+/// so it may contain any bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Text<'a>(pub &'a [u8]);
 

@@ -1,11 +1,12 @@
-//! Kerberos 5 (RFC 4120). A service needs only its [`keytab`]: a client presents a ticket, which only the key
-//! distribution center and this service can decrypt, and proves that it knows the session key ([`ap_exchange`]). Each
-//! authenticator is accepted once ([`replay_cache`]). [`rules`] map the client's name to a user name for ACLs. To
-//! connect to other services, this node requests tickets itself ([`client_ticket`]).
+//! Kerberos 5 (RFC 4120). A service needs only its [`keytab`]: a client presents a ticket, which
+//! only the key distribution center and this service can decrypt, and proves that it knows the
+//! session key ([`ap_exchange`]). Each authenticator is accepted once ([`replay_cache`]). [`rules`]
+//! map the client's name to a user name for ACLs. To connect to other services, this node requests
+//! tickets itself ([`client_ticket`]).
 //!
-//! The [`messages`] are contained in GSS-API tokens (RFC 4121), which [`crate::sasl::gssapi`] exchanges. Existing
-//! Kerberos libraries have copyleft licences or lack the newer encryption types, so only AES, HMAC and ASN.1 come from
-//! libraries.
+//! The [`messages`] are contained in GSS-API tokens (RFC 4121), which [`crate::sasl::gssapi`]
+//! exchanges. Existing Kerberos libraries have copyleft licences or lack the newer encryption
+//! types, so only AES, HMAC and ASN.1 come from libraries.
 
 pub mod ap_exchange;
 pub mod cipher;
@@ -63,8 +64,9 @@ pub enum AcceptError {
 }
 
 impl AcceptError {
-    /// Returns whether the connection is closed without an error response. Kafka maps names after the authentication,
-    /// so a client whose name matches no rule gets no error response. All other failures have the same response.
+    /// Returns whether the connection is closed without an error response. Kafka maps names after
+    /// the authentication, so a client whose name matches no rule gets no error response. All other
+    /// failures have the same response.
     pub fn is_silent(&self) -> bool {
         matches!(self, Self::NoName(_) | Self::RuleAborted(..))
     }
@@ -86,7 +88,8 @@ impl Principal {
     }
 }
 
-/// The name may be logged before the client is authenticated, so it is shortened and special characters are escaped.
+/// The name may be logged before the client is authenticated, so it is shortened and special
+/// characters are escaped.
 impl fmt::Display for Principal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = self.name();

@@ -1,5 +1,5 @@
-//! Replay cache: rejects authenticators that were already used. Otherwise an eavesdropper could send a captured
-//! authenticator again before it expires.
+//! Replay cache: rejects authenticators that were already used. Otherwise an eavesdropper could
+//! send a captured authenticator again before it expires.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::{Mutex, PoisonError};
@@ -7,8 +7,8 @@ use std::sync::{Mutex, PoisonError};
 use super::AcceptError;
 use super::ap_exchange::{Fingerprint, Login};
 
-/// Maximum number of remembered authenticators, about 40 MB. Only authenticators with a valid ticket are stored, so
-/// clients without one cannot evict entries.
+/// Maximum number of remembered authenticators, about 40 MB. Only authenticators with a valid
+/// ticket are stored, so clients without one cannot evict entries.
 const REMEMBERED_MAX: usize = if cfg!(test) { 1 << 10 } else { 1 << 19 };
 
 /// One cache is shared by all listeners, because they may use the same service key.
@@ -68,7 +68,10 @@ mod tests {
         assert!(remembered.is_new([2; 16], 100, 50));
         assert!(!remembered.is_new([1; 16], 100, 100));
         assert!(remembered.is_new([3; 16], 200, 101));
-        assert_eq!((remembered.fingerprints.len(), remembered.by_age.len()), (1, 1));
+        assert_eq!(
+            (remembered.fingerprints.len(), remembered.by_age.len()),
+            (1, 1)
+        );
     }
 
     #[test]

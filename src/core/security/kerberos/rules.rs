@@ -4,13 +4,15 @@
 //! RULE:[2:$1@$0](kafka-.*@PROD)s/@.*//L     for two components: format (0 is the realm), pattern that must match, substitution
 //! DEFAULT                                   the first component, for the default realm of krb5.conf
 //! ```
-//! After the substitution, `g` replaces all occurrences, and `/L` and `/U` change the case. The first matching rule
-//! applies. A result with `/` or `@` is rejected.
+//! After the substitution, `g` replaces all occurrences, and `/L` and `/U` change the case. The
+//! first matching rule applies. A result with `/` or `@` is rejected.
 
 use ottla_pattern::{JavaPattern, MatchError};
 
 use super::{AcceptError, Principal};
-use crate::mapping_rules::{Case, MissingGroup, Replacement, RuleError, RuleProblem, compile_full_match};
+use crate::mapping_rules::{
+    Case, MissingGroup, Replacement, RuleError, RuleProblem, compile_full_match,
+};
 
 pub struct Rules {
     rules: Vec<Rule>,
@@ -73,13 +75,16 @@ impl Rules {
         let short = results.find_map(Result::transpose).transpose();
         let short = short.map_err(|error| AcceptError::RuleAborted(principal.clone(), error))?;
         let short = short.filter(|(name, _)| is_simple(name));
-        short.map(|(name, case)| Case::of(case, name)).ok_or_else(nobody)
+        short
+            .map(|(name, case)| Case::of(case, name))
+            .ok_or_else(nobody)
     }
 }
 
 impl Form {
     fn parse(text: &str) -> Result<Self, RuleProblem> {
-        let shape = || RuleProblem::Syntax("DEFAULT or RULE:[n:format](filter)s/pattern/replacement/");
+        let shape =
+            || RuleProblem::Syntax("DEFAULT or RULE:[n:format](filter)s/pattern/replacement/");
         let rest = text.strip_prefix("RULE:[").ok_or_else(shape)?;
         let (parts, rest) = rest.split_once(':').ok_or_else(shape)?;
         let parts = parts.parse();
@@ -105,7 +110,9 @@ impl Form {
         };
         let (case, rest) = Case::strip(rest.strip_prefix('/').unwrap_or(rest));
         if !rest.is_empty() {
-            return Err(RuleProblem::Syntax("only g, /L or /U after the replacement"));
+            return Err(RuleProblem::Syntax(
+                "only g, /L or /U after the replacement",
+            ));
         }
         Ok(Self {
             parts,
@@ -123,7 +130,9 @@ impl Form {
         };
         match (&self.filter, &self.replacement) {
             (Some(filter), _) if !filter.is_match(&name)? => Ok(None),
-            (_, Some((substitution, matches_max))) => substitution.replace(&name, *matches_max).map(Some),
+            (_, Some((substitution, matches_max))) => {
+                substitution.replace(&name, *matches_max).map(Some)
+            }
             (_, None) => Ok(Some(name)),
         }
     }
@@ -146,7 +155,8 @@ impl Form {
 
 /// Parses the format: text and `$` references.
 fn pieces(format: &str, parts: usize) -> Result<Vec<Piece>, RuleProblem> {
-    const NUMBER: RuleProblem = RuleProblem::Syntax("the number of a component after $, or 0 for the realm");
+    const NUMBER: RuleProblem =
+        RuleProblem::Syntax("the number of a component after $, or 0 for the realm");
     let (text, numbered) = format
         .split_once('$')
         .map_or((format, None), |(text, rest)| (text, Some(rest)));
@@ -216,14 +226,18 @@ mod tests {
         }
     }
 
-    /// A name component with special characters could otherwise be mapped to the name of another user.
+    /// A name component with special characters could otherwise be mapped to the name of another
+    /// user.
     #[test]
     fn parts_with_signs_are_nobodys() {
-        let rules =
-            Rules::parse(&["DEFAULT".to_owned()], "REALM".to_owned()).unwrap_or_else(|why| panic!("{why}"));
+        let rules = Rules::parse(&["DEFAULT".to_owned()], "REALM".to_owned())
+            .unwrap_or_else(|why| panic!("{why}"));
         for part in ["alice@REALM", "kafka/host"] {
             let (parts, realm) = (vec![part.to_owned()], "REALM".to_owned());
-            assert!(rules.short_name(&Principal { parts, realm }).is_err(), "{part}");
+            assert!(
+                rules.short_name(&Principal { parts, realm }).is_err(),
+                "{part}"
+            );
         }
     }
 

@@ -1,10 +1,11 @@
-//! ASN.1 sequences of RFC 4120. The derive macro of `der` would do the same, but takes longer to compile than this crate.
+//! ASN.1 sequences of RFC 4120. The derive macro of `der` would do the same, but takes longer to
+//! compile than this crate.
 
 use der::asn1::{ContextSpecific, ContextSpecificRef};
 use der::{Decode, Reader, TagMode, TagNumber};
 
-/// Defines sequences whose fields have the explicit tags in brackets. A question mark follows the tags of optional
-/// fields.
+/// Defines sequences whose fields have the explicit tags in brackets. A question mark follows the
+/// tags of optional fields.
 macro_rules! sequence {
     ($(
         $(#[$attribute:meta])*

@@ -1,5 +1,5 @@
-//! JSON Web Key Sets (RFC 7517, RFC 7518) of token providers: public keys with supported algorithms. Invalid keys are
-//! skipped.
+//! JSON Web Key Sets (RFC 7517, RFC 7518) of token providers: public keys with supported
+//! algorithms. Invalid keys are skipped.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -89,7 +89,8 @@ impl KeySet {
         self.0.is_empty()
     }
 
-    /// As in Kafka, only the first matching key is tried. The algorithm of a key matters only if several keys match.
+    /// As in Kafka, only the first matching key is tried. The algorithm of a key matters only if
+    /// several keys match.
     pub(super) fn verify(
         &self,
         wanted: &WantedKey<'_>,
@@ -97,7 +98,8 @@ impl KeySet {
         signature: &[u8],
     ) -> Result<(), BearerError> {
         let algorithm = wanted.algorithm;
-        let verifier = verifier(algorithm).ok_or_else(|| BearerError::Algorithm(shortened(algorithm)))?;
+        let verifier =
+            verifier(algorithm).ok_or_else(|| BearerError::Algorithm(shortened(algorithm)))?;
 
         let fits = |key: &&Key| key.is_named_by(wanted) && key.is_for(&verifier);
         let mut fitting: Vec<&Key> = self.0.iter().filter(fits).collect();
@@ -124,7 +126,9 @@ fn shortened(text: &str) -> String {
 impl Key {
     fn new(jwk: Jwk) -> Option<Self> {
         let is_to_verify = jwk.usage.as_deref().is_none_or(|usage| usage == "sig")
-            && jwk.key_ops.is_none_or(|ops| ops.iter().any(|op| op == "verify"));
+            && jwk
+                .key_ops
+                .is_none_or(|ops| ops.iter().any(|op| op == "verify"));
         let bytes = |text: Option<String>| BASE64.decode(text?.trim_end_matches('=')).ok();
         let material = match jwk.kty.as_str() {
             "RSA" => Material::Rsa {
@@ -145,9 +149,14 @@ impl Key {
             _ => return None,
         };
 
-        let certificate = jwk.x5c.and_then(|chain| STANDARD.decode(chain.first()?).ok());
-        let [sha1, sha256] = [&SHA1_FOR_LEGACY_USE_ONLY, &SHA256]
-            .map(|hash| certificate.as_ref().map(|der| BASE64.encode(digest(hash, der))));
+        let certificate = jwk
+            .x5c
+            .and_then(|chain| STANDARD.decode(chain.first()?).ok());
+        let [sha1, sha256] = [&SHA1_FOR_LEGACY_USE_ONLY, &SHA256].map(|hash| {
+            certificate
+                .as_ref()
+                .map(|der| BASE64.encode(digest(hash, der)))
+        });
 
         is_to_verify.then_some(Self {
             id: jwk.kid,
@@ -160,8 +169,11 @@ impl Key {
     /// A key must have the id of the token. It may lack the thumbprints.
     fn is_named_by(&self, wanted: &WantedKey<'_>) -> bool {
         let mut thumbprints = self.thumbprints.iter().zip(wanted.thumbprints);
-        let has_other_thumbprint = thumbprints
-            .any(|(own, named)| own.as_deref().zip(named).is_some_and(|(own, named)| own != named));
+        let has_other_thumbprint = thumbprints.any(|(own, named)| {
+            own.as_deref()
+                .zip(named)
+                .is_some_and(|(own, named)| own != named)
+        });
         !has_other_thumbprint && (wanted.id.is_none() || self.id.as_deref() == wanted.id)
     }
 

@@ -1,8 +1,9 @@
 //! OAUTHBEARER tokens (RFC 7519): principal and lifetime.
 //!
-//! [`signed`] tokens are verified with the [`keys`] of the issuer. [`unsigned`] tokens can claim any identity and are
-//! for development. Validation matches Apache Kafka. Supported algorithms: RSA with at least 2048 bits, EC with P-256
-//! and P-384, Ed25519. Unlike in Kafka, HS256 (shared secrets) is not supported.
+//! [`signed`] tokens are verified with the [`keys`] of the issuer. [`unsigned`] tokens can claim
+//! any identity and are for development. Validation matches Apache Kafka. Supported algorithms: RSA
+//! with at least 2048 bits, EC with P-256 and P-384, Ed25519. Unlike in Kafka, HS256 (shared
+//! secrets) is not supported.
 
 pub mod keys;
 pub mod signed;
@@ -64,7 +65,8 @@ fn part<T: DeserializeOwned>(text: &str) -> Result<T, BearerError> {
 /// Claims of a token.
 struct Claims(Map<String, Value>);
 
-/// Rejects a repeated claim, as Kafka does for signed tokens. The provider may have checked the other value.
+/// Rejects a repeated claim, as Kafka does for signed tokens. The provider may have checked the
+/// other value.
 impl<'de> Deserialize<'de> for Claims {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_map(Self(Map::new()))
@@ -121,7 +123,9 @@ impl Claims {
             Some(Value::String(text)) => Ok(Some(vec![text])),
             Some(Value::Array(texts)) => {
                 let texts: Option<Vec<&str>> = texts.iter().map(Value::as_str).collect();
-                texts.map(Some).ok_or(Self::wrong(claim, "not a list of strings"))
+                texts
+                    .map(Some)
+                    .ok_or(Self::wrong(claim, "not a list of strings"))
             }
             Some(_) => Err(Self::wrong(claim, "neither a string nor a list of strings")),
         }

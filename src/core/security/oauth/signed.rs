@@ -11,7 +11,12 @@ use base64::Engine as _;
 /// Content types that announce another token in place of the claims.
 const NESTED_TYPES: [&str; 2] = ["jwt", "application/jwt"];
 
-pub fn check(token: &str, keys: &KeySet, rules: &SignedRules, now_ms: i64) -> Result<Bearer, BearerError> {
+pub fn check(
+    token: &str,
+    keys: &KeySet,
+    rules: &SignedRules,
+    now_ms: i64,
+) -> Result<Bearer, BearerError> {
     let header = header(token)?;
     let content_type = header.text("cty")?.unwrap_or_default();
     if NESTED_TYPES
@@ -25,7 +30,11 @@ pub fn check(token: &str, keys: &KeySet, rules: &SignedRules, now_ms: i64) -> Re
         thumbprints: [header.text("x5t")?, header.text("x5t#S256")?],
         ..wanted_key(&header)?
     };
-    check_claims(&verified_claims(token, keys, &wanted)?, rules, now_ms / 1000)
+    check_claims(
+        &verified_claims(token, keys, &wanted)?,
+        rules,
+        now_ms / 1000,
+    )
 }
 
 /// Reads the header of a token (RFC 7515). Like the claims, it is an object without repeated keys.
@@ -47,7 +56,8 @@ pub(super) fn header(token: &str) -> Result<Claims, BearerError> {
     Ok(header)
 }
 
-/// Returns the algorithm and the key id of a header, without its thumbprints, which Strimzi's library ignores.
+/// Returns the algorithm and the key id of a header, without its thumbprints, which Strimzi's
+/// library ignores.
 pub(super) fn wanted_key(header: &Claims) -> Result<WantedKey<'_>, BearerError> {
     Ok(WantedKey {
         algorithm: header
@@ -71,7 +81,9 @@ pub(super) fn verified_claims(
         return Err(BearerError::Malformed("expected three parts"));
     };
 
-    let signed = token.get(..header.len() + 1 + claims.len()).unwrap_or_default();
+    let signed = token
+        .get(..header.len() + 1 + claims.len())
+        .unwrap_or_default();
     let signature = BASE64
         .decode(signature)
         .map_err(|_| BearerError::Malformed("signature is not base64url"))?;
@@ -80,14 +92,18 @@ pub(super) fn verified_claims(
 }
 
 fn check_claims(claims: &Claims, rules: &SignedRules, now_s: i64) -> Result<Bearer, BearerError> {
-    let needed = |claim: &str| claim_seconds(claims, claim)?.ok_or(Claims::wrong(claim, "it is missing"));
+    let needed =
+        |claim: &str| claim_seconds(claims, claim)?.ok_or(Claims::wrong(claim, "it is missing"));
     let (ends_s, issued_s) = (needed("exp")?, needed("iat")?);
     let begins_s = claim_seconds(claims, "nbf")?;
     if now_s.saturating_sub(rules.clock_skew_s) >= ends_s {
         return Err(Claims::wrong("exp", "the token has expired"));
     }
     if ends_s < issued_s.max(begins_s.unwrap_or(issued_s)) {
-        return Err(Claims::wrong("exp", "the token expires before it was issued"));
+        return Err(Claims::wrong(
+            "exp",
+            "the token expires before it was issued",
+        ));
     }
     if begins_s.is_some_and(|begins_s| now_s.saturating_add(rules.clock_skew_s) < begins_s) {
         return Err(Claims::wrong("nbf", "the token is not valid yet"));
@@ -109,7 +125,9 @@ fn check_claims(claims: &Claims, rules: &SignedRules, now_s: i64) -> Result<Bear
         .map(java_trim)
         .filter(|subject| !subject.is_empty());
     Ok(Bearer {
-        principal: subject.ok_or(Claims::wrong(claim, "it is missing"))?.to_owned(),
+        principal: subject
+            .ok_or(Claims::wrong(claim, "it is missing"))?
+            .to_owned(),
         ends_ms: ends_s
             .checked_mul(1000)
             .ok_or(Claims::wrong("exp", "out of range"))?,
@@ -163,7 +181,9 @@ fn scopes(claims: &Claims, claim: &str) -> Result<(), BearerError> {
         return Ok(());
     }
     let mut scopes: Vec<&str> = claims.texts(claim)?.unwrap_or_default();
-    scopes.iter_mut().for_each(|scope| *scope = java_trim(scope));
+    scopes
+        .iter_mut()
+        .for_each(|scope| *scope = java_trim(scope));
     scopes.sort_unstable();
     match scopes.first() {
         Some(&"") => Err(Claims::wrong(claim, "a scope is empty")),
@@ -190,7 +210,8 @@ mod tests {
             ("\u{3000}admin", Some("\u{3000}admin")),
             ("\u{1}", None),
         ] {
-            let claims = json!({"sub": subject, "iss": "https://idp", "aud": "kafka", "iat": 1, "exp": 3});
+            let claims =
+                json!({"sub": subject, "iss": "https://idp", "aud": "kafka", "iat": 1, "exp": 3});
             let bearer = check_claims(&serde_json::from_value(claims).unwrap(), &rules(), 2).ok();
             assert_eq!(bearer.map(|bearer| bearer.principal).as_deref(), expected);
         }

@@ -1,4 +1,5 @@
-//! Signed tokens with the rules of Strimzi's OAuth library. Unlike Kafka's validator, it allows no clock skew, and ignores `iat` and `nbf`.
+//! Signed tokens with the rules of Strimzi's OAuth library. Unlike Kafka's validator, it allows no
+//! clock skew, and ignores `iat` and `nbf`.
 
 use ottla_config::sasl::oauth::strimzi::{StrimziRules, UsernameClaim};
 use serde_json::Value;
@@ -7,7 +8,12 @@ use super::keys::KeySet;
 use super::signed::{claim_seconds, header, verified_claims, wanted_key};
 use super::{Bearer, BearerError, Claims};
 
-pub fn check(token: &str, keys: &KeySet, rules: &StrimziRules, now_ms: i64) -> Result<Bearer, BearerError> {
+pub fn check(
+    token: &str,
+    keys: &KeySet,
+    rules: &StrimziRules,
+    now_ms: i64,
+) -> Result<Bearer, BearerError> {
     let header = header(token)?;
     let claims = verified_claims(token, keys, &wanted_key(&header)?)?;
     let ends_s = claim_seconds(&claims, "exp")?.ok_or(Claims::wrong("exp", "it is missing"))?;
@@ -18,7 +24,10 @@ pub fn check(token: &str, keys: &KeySet, rules: &StrimziRules, now_ms: i64) -> R
         return Err(Claims::wrong("exp", "the token has expired"));
     }
     if rules.issuer.is_some() && claims.text("iss")? != rules.issuer.as_deref() {
-        return Err(Claims::wrong("iss", "does not match oauth.valid.issuer.uri"));
+        return Err(Claims::wrong(
+            "iss",
+            "does not match oauth.valid.issuer.uri",
+        ));
     }
     let kind = claims.0.get("typ").or(claims.get("token_type"));
     if rules.checks_type && kind.and_then(Value::as_str) != Some("Bearer") {
@@ -32,7 +41,10 @@ pub fn check(token: &str, keys: &KeySet, rules: &StrimziRules, now_ms: i64) -> R
     {
         return Err(Claims::wrong("aud", "does not contain oauth.client.id"));
     }
-    let principal = rules.usernames.iter().find_map(|name| username(&claims, name));
+    let principal = rules
+        .usernames
+        .iter()
+        .find_map(|name| username(&claims, name));
     let first = rules.usernames.first().map_or("sub", |name| &name.claim);
     let principal = principal.ok_or(Claims::wrong(first, "it is missing"))?;
     Ok(Bearer { principal, ends_ms })

@@ -44,10 +44,17 @@ fn only_supported_algorithms_are_accepted() {
     assert_eq!(keys.len(), 5, "those that verify signatures");
     for token in strings(&data["good"]) {
         let bearer = signed::check(token, &keys, &rules(), NOW_MS).unwrap();
-        assert_eq!((bearer.principal.as_str(), bearer.ends_ms), ("alice", 2_000_000));
+        assert_eq!(
+            (bearer.principal.as_str(), bearer.ends_ms),
+            ("alice", 2_000_000)
+        );
         // Modify one byte each in the header, the claims and the signature.
         for at in [5, token.len() / 2, token.len() - 20] {
-            let other = if token.as_bytes()[at] == b'A' { "B" } else { "A" };
+            let other = if token.as_bytes()[at] == b'A' {
+                "B"
+            } else {
+                "A"
+            };
             let mut broken = token.to_owned();
             broken.replace_range(at..=at, other);
             assert!(
@@ -60,8 +67,8 @@ fn only_supported_algorithms_are_accepted() {
             Err(BearerError::UnknownKey(Some(_)))
         ));
     }
-    // Tokens that are signed with a shared secret, unsigned, or signed with a key that is too short, has another use,
-    // or has another type.
+    // Tokens that are signed with a shared secret, unsigned, or signed with a key that is too
+    // short, has another use, or has another type.
     for token in strings(&data["bad"]) {
         let refusal = signed::check(token, &keys, &rules(), NOW_MS).unwrap_err();
         assert_eq!(
@@ -100,15 +107,22 @@ fn tokens_are_checked_for_lifetime_and_audience() {
         claim("aud"),
         "it is for somebody"
     );
-    assert_eq!(with(|rules| rules.issuer = Some("else".to_owned())), claim("iss"));
+    assert_eq!(
+        with(|rules| rules.issuer = Some("else".to_owned())),
+        claim("iss")
+    );
     assert_eq!(with(|rules| rules.audiences = None), None);
     assert_eq!(with(|rules| rules.issuer = None), None);
     assert_eq!(with(|rules| rules.subject_claim = "iss".to_owned()), None);
-    assert_eq!(with(|rules| rules.subject_claim = "azp".to_owned()), claim("azp"));
+    assert_eq!(
+        with(|rules| rules.subject_claim = "azp".to_owned()),
+        claim("azp")
+    );
     assert_eq!(with(|rules| rules.scope_claim = "azp".to_owned()), None);
 }
 
-/// Returns whether a token with this header and the signature of one of the keys is valid. `fields` are added to the keys.
+/// Returns whether a token with this header and the signature of one of the keys is valid. `fields`
+/// are added to the keys.
 fn accepts(header: &str, signer: u8, fields: &[Value]) -> bool {
     let pair = |seed: u8| Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).unwrap();
     let mut keys = fields.to_vec();
@@ -119,8 +133,13 @@ fn accepts(header: &str, signer: u8, fields: &[Value]) -> bool {
     }
     let keys = KeySet::parse(json!({ "keys": keys }).to_string().as_bytes()).unwrap();
 
-    let claims = json!({"sub": "alice", "iss": "https://idp", "aud": "kafka", "iat": 1000, "exp": 2000});
-    let message = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims.to_string()));
+    let claims =
+        json!({"sub": "alice", "iss": "https://idp", "aud": "kafka", "iat": 1000, "exp": 2000});
+    let message = format!(
+        "{}.{}",
+        BASE64.encode(header),
+        BASE64.encode(claims.to_string())
+    );
     let signature = BASE64.encode(pair(signer).sign(message.as_bytes()));
     signed::check(&format!("{message}.{signature}"), &keys, &rules(), NOW_MS).is_ok()
 }
@@ -129,7 +148,10 @@ fn accepts(header: &str, signer: u8, fields: &[Value]) -> bool {
 fn headers_are_read_as_in_kafka() {
     for (header, expected) in [
         (r#"{"alg":"EdDSA"}"#, true),
-        (r#"{"alg":"EdDSA","cty":"json","b64":true,"crit":null}"#, true),
+        (
+            r#"{"alg":"EdDSA","cty":"json","b64":true,"crit":null}"#,
+            true,
+        ),
         (r#"{"alg":"EdDSA","cty":"JWT"}"#, false),
         (r#"{"alg":"EdDSA","cty":"application/jwt"}"#, false),
         (r#"{"alg":"EdDSA","b64":false}"#, false),
@@ -190,7 +212,10 @@ fn unsigned_tokens_are_validated_as_in_kafka() {
     let check = |claims: Value| unsigned::check(&unsigned(&claims), &rules, NOW_MS);
     let good = json!({ "sub": " x", "iat": 1500.9, "exp": 1600.5, "scope": ["b", "a", "c"] });
     let bearer = check(good.clone()).unwrap();
-    assert_eq!((bearer.principal.as_str(), bearer.ends_ms), (" x", 1_600_500));
+    assert_eq!(
+        (bearer.principal.as_str(), bearer.ends_ms),
+        (" x", 1_600_500)
+    );
     for (claim, value) in [
         ("sub", json!(" ")),
         ("sub", json!(7)),
@@ -222,7 +247,10 @@ fn unsigned_tokens_are_validated_as_in_kafka() {
         format!("{token}."),
         format!("x{token}"),
     ] {
-        assert!(unsigned::check(&broken, &rules, NOW_MS).is_err(), "{broken}");
+        assert!(
+            unsigned::check(&broken, &rules, NOW_MS).is_err(),
+            "{broken}"
+        );
     }
     let (_, data) = data();
     assert!(unsigned::check(strings(&data["good"])[0], &rules, NOW_MS).is_err());

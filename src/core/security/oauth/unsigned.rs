@@ -1,4 +1,5 @@
-//! Unsigned tokens (`alg` is `none`) for development: validation, and creation for connections of this node.
+//! Unsigned tokens (`alg` is `none`) for development: validation, and creation for connections of
+//! this node.
 
 use base64::Engine as _;
 use ottla_config::java_trim;
@@ -15,9 +16,12 @@ struct Header {
 }
 
 pub fn check(token: &str, rules: &UnsignedRules, now_ms: i64) -> Result<Bearer, BearerError> {
-    let unsigned = token.strip_suffix('.').and_then(|parts| parts.split_once('.'));
-    let (header, claims) =
-        unsigned.ok_or(BearerError::Malformed("expected two parts without a signature"))?;
+    let unsigned = token
+        .strip_suffix('.')
+        .and_then(|parts| parts.split_once('.'));
+    let (header, claims) = unsigned.ok_or(BearerError::Malformed(
+        "expected two parts without a signature",
+    ))?;
     let Header { alg } = part(header)?;
     if alg != "none" {
         return Err(BearerError::Algorithm(alg.chars().take(100).collect()));
@@ -39,7 +43,10 @@ pub fn check(token: &str, rules: &UnsignedRules, now_ms: i64) -> Result<Bearer, 
         return Err(Claims::wrong("exp", "the token has expired"));
     }
     if issued_s.is_some_and(|issued_s| ends_s <= issued_s) {
-        return Err(Claims::wrong("exp", "the token expires before it was issued"));
+        return Err(Claims::wrong(
+            "exp",
+            "the token expires before it was issued",
+        ));
     }
     let scopes = claims.texts(&rules.scope_claim)?.unwrap_or_default();
     let has = |required: &String| scopes.iter().any(|scope| java_trim(scope) == required);
@@ -55,7 +62,9 @@ pub fn check(token: &str, rules: &UnsignedRules, now_ms: i64) -> Result<Bearer, 
         reason = "what is too large becomes the largest"
     )]
     Ok(Bearer {
-        principal: principal.ok_or(Claims::wrong(claim, "it is missing"))?.to_owned(),
+        principal: principal
+            .ok_or(Claims::wrong(claim, "it is missing"))?
+            .to_owned(),
         ends_ms: (ends_s * 1000.0).round() as i64,
     })
 }
@@ -75,5 +84,9 @@ pub fn make(claims: &[(String, Claim)], lifetime_s: i64, now_ms: i64) -> String 
     all.insert("iat".to_owned(), json!(now_s));
     all.insert("exp".to_owned(), json!(now_s.saturating_add(lifetime_s)));
     let part = |json: Value| BASE64.encode(json.to_string());
-    format!("{}.{}.", part(json!({ "alg": "none" })), part(Value::Object(all)))
+    format!(
+        "{}.{}.",
+        part(json!({ "alg": "none" })),
+        part(Value::Object(all))
+    )
 }

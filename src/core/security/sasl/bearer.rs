@@ -1,10 +1,12 @@
-//! OAUTHBEARER (RFC 7628, KIP-255): the client sends a token in one message. If the token is rejected, the server sends
-//! the error as a challenge, the client confirms it with a single byte, and the authentication then fails.
+//! OAUTHBEARER (RFC 7628, KIP-255): the client sends a token in one message. If the token is
+//! rejected, the server sends the error as a challenge, the client confirms it with a single byte,
+//! and the authentication then fails.
 //!
 //! ```text
 //! n,a=alice,^Aauth=Bearer TOKEN^Aextension=value^A^A
 //! ```
-//! The same characters are allowed as in Kafka. SASL extensions (KIP-342) are accepted and not used.
+//! The same characters are allowed as in Kafka. SASL extensions (KIP-342) are accepted and not
+//! used.
 
 use super::Failure;
 
@@ -27,7 +29,9 @@ impl<'a> ClientFirst<'a> {
     /// Rejects an authorization id other than the principal of the token.
     pub fn check_is(&self, principal: &str) -> Result<(), Failure> {
         match self.authorization_id {
-            authorization_id if authorization_id.is_empty() || authorization_id == principal => Ok(()),
+            authorization_id if authorization_id.is_empty() || authorization_id == principal => {
+                Ok(())
+            }
             authorization_id => Err(Failure::OtherPrincipal {
                 authorization_id: authorization_id.to_owned(),
                 principal: principal.to_owned(),
@@ -44,7 +48,8 @@ impl<'a> ClientFirst<'a> {
         };
         let pairs = pairs.strip_prefix(SEPARATOR)?.strip_suffix(SEPARATOR)?;
         let mut token = None;
-        // Every key-value pair ends with a separator, in addition to the separator at the end of the message.
+        // Every key-value pair ends with a separator, in addition to the separator at the end of
+        // the message.
         for pair in pairs.strip_suffix(SEPARATOR)?.split(SEPARATOR) {
             let (key, value) = pair.split_once('=')?;
             let is_pair = !key.is_empty()
@@ -72,8 +77,8 @@ impl<'a> ClientFirst<'a> {
     }
 }
 
-/// Returns whether a name is valid: commas are encoded as `=2C` and equals signs as `=3D`. Like Kafka, the broker
-/// compares the name without decoding it.
+/// Returns whether a name is valid: commas are encoded as `=2C` and equals signs as `=3D`. Like
+/// Kafka, the broker compares the name without decoding it.
 fn is_name(name: &str) -> bool {
     let rest = name.replace("=2C", "").replace("=3D", "");
     !name.is_empty()
@@ -110,7 +115,10 @@ mod tests {
                 "n,a=bob,\u{1}x=y z\u{1}auth=bearer   a==\u{1}\u{1}",
                 Some(("bob", "a==")),
             ),
-            ("n,a=b=2Cb,\u{1}auth=Bearer a\u{1}\u{1}", Some(("b=2Cb", "a"))),
+            (
+                "n,a=b=2Cb,\u{1}auth=Bearer a\u{1}\u{1}",
+                Some(("b=2Cb", "a")),
+            ),
             ("n,a=b=b,\u{1}auth=Bearer a\u{1}\u{1}", None),
             ("n,bob,\u{1}auth=Bearer a\u{1}\u{1}", None),
             ("y,,\u{1}auth=Bearer a\u{1}\u{1}", None),

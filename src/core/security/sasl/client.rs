@@ -14,8 +14,8 @@ use thiserror::Error;
 
 use crate::scram::{ITERATIONS_MIN, Mechanism};
 
-/// Maximum number of iterations that this node accepts from a server: more than any Kafka server uses, and about one
-/// second of CPU time.
+/// Maximum number of iterations that this node accepts from a server: more than any Kafka server
+/// uses, and about one second of CPU time.
 const ITERATIONS_DONE_MAX: u32 = 1 << 20;
 /// GS2 header without channel binding and authorization id.
 const GS2_HEADER: &str = "n,,";
@@ -28,7 +28,8 @@ pub enum ServerError {
     #[error("the SCRAM nonce does not match")]
     Nonce,
     #[error(
-        "the server requires {0} SCRAM iterations; supported are {ITERATIONS_MIN} to {ITERATIONS_DONE_MAX}"
+        "the server requires {0} SCRAM iterations; supported are {ITERATIONS_MIN} to \
+         {ITERATIONS_DONE_MAX}"
     )]
     Iterations(u32),
     #[error("authentication failed: {0}")]
@@ -64,7 +65,12 @@ impl Scram {
         Self::start_with(mechanism, id, nonce, ",tokenauth=true")
     }
 
-    fn start_with(mechanism: Mechanism, user: &str, nonce: &str, extension: &str) -> (Self, Vec<u8>) {
+    fn start_with(
+        mechanism: Mechanism,
+        user: &str,
+        nonce: &str,
+        extension: &str,
+    ) -> (Self, Vec<u8>) {
         let user = user.replace('=', "=3D").replace(',', "=2C");
         let bare = format!("n={user},r={nonce}{extension}");
         let message = format!("{GS2_HEADER}{bare}").into_bytes();
@@ -76,8 +82,13 @@ impl Scram {
         (scram, message)
     }
 
-    /// Returns the response to the server's challenge. Hashing the password takes several milliseconds.
-    pub fn prove(self, challenge: &[u8], password: &str) -> Result<(ServerProof, Vec<u8>), ServerError> {
+    /// Returns the response to the server's challenge. Hashing the password takes several
+    /// milliseconds.
+    pub fn prove(
+        self,
+        challenge: &[u8],
+        password: &str,
+    ) -> Result<(ServerProof, Vec<u8>), ServerError> {
         let challenge = text(challenge)?;
         let mut attributes = challenge.split(',');
         let nonce = attribute(attributes.next(), "r=")?;
@@ -97,7 +108,11 @@ impl Scram {
         let signed = format!("{},{challenge},{unproved}", self.bare);
         let client_key = mechanism.hmac(&salted, b"Client Key");
         let signature = mechanism.hmac(&mechanism.hash(&client_key), signed.as_bytes());
-        let proof: Vec<u8> = client_key.iter().zip(&signature).map(|(a, b)| a ^ b).collect();
+        let proof: Vec<u8> = client_key
+            .iter()
+            .zip(&signature)
+            .map(|(a, b)| a ^ b)
+            .collect();
         let server_key = mechanism.hmac(&salted, b"Server Key");
         let expected = ServerProof(mechanism.hmac(&server_key, signed.as_bytes()));
         let message = format!("{unproved},p={}", BASE64.encode(proof));
@@ -122,7 +137,9 @@ impl ServerProof {
 fn text(message: &[u8]) -> Result<&str, ServerError> {
     let text = str::from_utf8(message).map_err(|_| ServerError::Message)?;
     match text.strip_prefix("e=") {
-        Some(error) => Err(ServerError::Refused(error.escape_debug().take(100).collect())),
+        Some(error) => Err(ServerError::Refused(
+            error.escape_debug().take(100).collect(),
+        )),
         None => Ok(text),
     }
 }
@@ -159,7 +176,8 @@ mod tests {
         let (server, last) = scram.prove(CHALLENGE.as_bytes(), "pencil").unwrap();
         assert_eq!(
             String::from_utf8(last).unwrap(),
-            "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="
+            "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
+             p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="
         );
         assert_eq!(
             server.check(b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4="),
@@ -181,7 +199,10 @@ mod tests {
         for (challenge, doubt) in [
             (CHALLENGE.replace("r=r", "r=x"), ServerError::Nonce),
             (format!("r={NONCE},s=AAAA,i=4096"), ServerError::Nonce),
-            (CHALLENGE.replace("4096", "4095"), ServerError::Iterations(4095)),
+            (
+                CHALLENGE.replace("4096", "4095"),
+                ServerError::Iterations(4095),
+            ),
             (
                 CHALLENGE.replace("4096", "4000000000"),
                 ServerError::Iterations(4_000_000_000),

@@ -1,5 +1,5 @@
-//! GSSAPI (RFC 4752) with Kerberos: a ticket establishes a context. Both sides then agree on no security layer, because
-//! TLS provides encryption.
+//! GSSAPI (RFC 4752) with Kerberos: a ticket establishes a context. Both sides then agree on no
+//! security layer, because TLS provides encryption.
 //!
 //! ```text
 //! AP-REQ          -> Context::accept -> AP-REP if the client requests mutual authentication; it answers with an empty message
@@ -53,18 +53,20 @@ pub struct Service<'a> {
 }
 
 impl Context {
-    /// Accepts the client's first token. The response is `None` if the client does not request mutual authentication.
+    /// Accepts the client's first token. The response is `None` if the client does not request
+    /// mutual authentication.
     pub fn accept(
         token: &[u8],
         service: &Service<'_>,
         fresh: &ApReplyRandom,
     ) -> Result<(Self, Option<Vec<u8>>), AcceptError> {
-        let request =
-            unwrap_token(token, REQUEST).map_err(|_| AcceptError::Message("not a Kerberos token"))?;
+        let request = unwrap_token(token, REQUEST)
+            .map_err(|_| AcceptError::Message("not a Kerberos token"))?;
         let login = Login::read(request, service.keytab, service.now_ms, service.skew_ms)?;
         service.replays.check(&login, service.now_ms)?;
         if !login.requires_reply {
-            // Without an AP-REP, the service has no sequence number of its own and uses the client's.
+            // Without an AP-REP, the service has no sequence number of its own and uses the
+            // client's.
             let context = Self {
                 key: login.key().clone(),
                 sequence: login.sequence,
@@ -87,7 +89,13 @@ impl Context {
     /// Returns the supported security layers.
     pub fn offer(&self) -> Vec<u8> {
         let flags = FLAG_SENT_BY_ACCEPTOR | self.key_flag();
-        wrap(&self.key, KG_USAGE_ACCEPTOR_SEAL, flags, self.sequence, &OFFER)
+        wrap(
+            &self.key,
+            KG_USAGE_ACCEPTOR_SEAL,
+            flags,
+            self.sequence,
+            &OFFER,
+        )
     }
 
     /// Accepts the client's choice. Kafka ignores the authorization id that follows it.
@@ -111,7 +119,8 @@ impl Context {
     }
 }
 
-/// Client: answers the offer of the service, which must include no security layer. The authorization id is empty.
+/// Client: answers the offer of the service, which must include no security layer. The
+/// authorization id is empty.
 pub fn choose(
     key: &Key,
     is_acceptor_subkey: bool,
@@ -123,8 +132,13 @@ pub fn choose(
     } else {
         0
     };
-    let offered = unwrap(key, KG_USAGE_ACCEPTOR_SEAL, FLAG_SENT_BY_ACCEPTOR | flag, offer)
-        .ok_or(TicketError::Service)?;
+    let offered = unwrap(
+        key,
+        KG_USAGE_ACCEPTOR_SEAL,
+        FLAG_SENT_BY_ACCEPTOR | flag,
+        offer,
+    )
+    .ok_or(TicketError::Service)?;
     match offered.first() {
         Some(layers) if layers & NO_LAYER != 0 => {
             Ok(wrap(key, KG_USAGE_INITIATOR_SEAL, flag, sequence, &OFFER))
@@ -133,7 +147,8 @@ pub fn choose(
     }
 }
 
-/// Returns the token header as covered by the checksum, with checksum size and rotation set to zero.
+/// Returns the token header as covered by the checksum, with checksum size and rotation set to
+/// zero.
 fn header(flags: u8, sequence: u64) -> [u8; HEADER_BYTES] {
     let mut header = [0; HEADER_BYTES];
     header[..2].copy_from_slice(&WRAP);
@@ -153,8 +168,8 @@ fn unwrap(key: &Key, usage: u32, flags: u8, token: &[u8]) -> Option<Vec<u8>> {
     let (received, rest) = token.split_first_chunk::<HEADER_BYTES>()?;
     let [_, _, _, _, s0, s1, t0, t1, sequence @ ..] = *received;
     let signed = header(flags, u64::from_be_bytes(sequence));
-    // Encrypted messages have an additional flag in the header and are rejected, because no security layer was
-    // negotiated.
+    // Encrypted messages have an additional flag in the header and are rejected, because no
+    // security layer was negotiated.
     if received[..4] != signed[..4] {
         return None;
     }
@@ -174,7 +189,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::kerberos::ap_exchange::tests::{Forged, NOW_MS, SESSION_KEY, SKEW_MS, aes256, keytab};
+    use crate::kerberos::ap_exchange::tests::{
+        Forged, NOW_MS, SESSION_KEY, SKEW_MS, aes256, keytab,
+    };
 
     const FRESH: ApReplyRandom = ApReplyRandom {
         key: [5; 32],
@@ -182,7 +199,10 @@ mod tests {
         sequence: 7,
     };
 
-    fn accept(forged: &Forged, replays: &ReplayCache) -> Result<(Context, Option<Vec<u8>>), AcceptError> {
+    fn accept(
+        forged: &Forged,
+        replays: &ReplayCache,
+    ) -> Result<(Context, Option<Vec<u8>>), AcceptError> {
         let token = wrap_token(REQUEST, &forged.message()).unwrap();
         let service = Service {
             keytab: &keytab(),
@@ -208,7 +228,12 @@ mod tests {
             ..quiet.clone()
         };
         [
-            (Forged::default(), aes256(FRESH.key), FLAG_ACCEPTOR_SUBKEY, 7),
+            (
+                Forged::default(),
+                aes256(FRESH.key),
+                FLAG_ACCEPTOR_SUBKEY,
+                7,
+            ),
             (quiet, aes256(SESSION_KEY), 0, u64::from(u32::MAX - 1)),
             (own, aes256([9; 32]), 0, u64::from(u32::MAX - 1)),
         ]
@@ -221,10 +246,21 @@ mod tests {
             assert_eq!(response.is_some(), flag != 0);
             let offer = context.offer();
             assert_eq!(offer[8..16], sequence.to_be_bytes());
-            let offered = unwrap(&key, KG_USAGE_ACCEPTOR_SEAL, flag | FLAG_SENT_BY_ACCEPTOR, &offer);
+            let offered = unwrap(
+                &key,
+                KG_USAGE_ACCEPTOR_SEAL,
+                flag | FLAG_SENT_BY_ACCEPTOR,
+                &offer,
+            );
             assert_eq!(offered.as_deref(), Some(&[1, 0, 0, 0][..]));
 
-            let mut choice = wrap(&key, KG_USAGE_INITIATOR_SEAL, flag, 3, b"\x01\0\0\0root@REALM");
+            let mut choice = wrap(
+                &key,
+                KG_USAGE_INITIATOR_SEAL,
+                flag,
+                3,
+                b"\x01\0\0\0root@REALM",
+            );
             // Some implementations rotate the data after the header.
             choice[HEADER_BYTES..].rotate_right(12);
             choice[7] = 12;
@@ -249,8 +285,8 @@ mod tests {
             let why = context.finish(&choice).unwrap_err().to_string();
             assert!(why.contains(part), "{why}");
         }
-        // The service must reject its own offer when it is sent back, and a replayed message, which is signed with the
-        // session key of the ticket.
+        // The service must reject its own offer when it is sent back, and a replayed message, which
+        // is signed with the session key of the ticket.
         let (context, _) = accepted(&Forged::default());
         let offer = context.offer();
         assert!(context.finish(&offer).is_err());

@@ -1,7 +1,9 @@
-//! SASL mechanisms of the server: messages of the client in, responses out, and finally a principal or a [`Failure`].
+//! SASL mechanisms of the server: messages of the client in, responses out, and finally a principal
+//! or a [`Failure`].
 //!
-//! [`plain`] and [`bearer`] have one message, [`scram`] two, [`gssapi`] two or three. Neither responses nor timing
-//! reveal whether a user exists. [`client`] contains the mechanisms for connections of this node to others.
+//! [`plain`] and [`bearer`] have one message, [`scram`] two, [`gssapi`] two or three. Neither
+//! responses nor timing reveal whether a user exists. [`client`] contains the mechanisms for
+//! connections of this node to others.
 
 pub mod bearer;
 pub mod client;
@@ -13,8 +15,8 @@ use thiserror::Error;
 
 use crate::kerberos::AcceptError;
 
-/// Reason for a failed authentication. Where Kafka defines an error message for the client, the text is the same. No
-/// text reveals whether a user exists.
+/// Reason for a failed authentication. Where Kafka defines an error message for the client, the
+/// text is the same. No text reveals whether a user exists.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Failure {
     #[error("Invalid SASL/PLAIN response: expected 3 tokens, got {0}")]
@@ -25,7 +27,10 @@ pub enum Failure {
     NoPassword,
     #[error("Authentication failed: Invalid username or password")]
     Password,
-    #[error("Authentication failed: Client requested an authorization id that is different from username")]
+    #[error(
+        "Authentication failed: Client requested an authorization id that is different from \
+         username"
+    )]
     AuthorizationId,
     /// Clients receive the same error for all SCRAM failures.
     #[error("invalid credentials")]
@@ -33,12 +38,13 @@ pub enum Failure {
     /// Malformed OAUTHBEARER message.
     #[error("invalid OAUTHBEARER message")]
     Bearer,
-    /// The token was rejected. The client has already received the error response `response`; the reason `why` is only
-    /// logged.
+    /// The token was rejected. The client has already received the error response `response`; the
+    /// reason `why` is only logged.
     #[error("{response}")]
     Token { response: String, why: String },
     #[error(
-        "Authentication failed: Client requested an authorization id ({authorization_id}) that is different from the token's principal name ({principal})"
+        "Authentication failed: Client requested an authorization id ({authorization_id}) that is \
+         different from the token's principal name ({principal})"
     )]
     OtherPrincipal {
         authorization_id: String,

@@ -1,5 +1,5 @@
-//! PLAIN (RFC 4616): user name and password in one message. Only password hashes are stored. They all have the same
-//! length, so comparing them does not reveal the length of a password.
+//! PLAIN (RFC 4616): user name and password in one message. Only password hashes are stored. They
+//! all have the same length, so comparing them does not reveal the length of a password.
 
 use std::collections::HashMap;
 
@@ -22,7 +22,8 @@ impl<S: Into<String>, P: AsRef<[u8]>> FromIterator<(S, P)> for Users {
 impl Users {
     /// Checks a message and returns the user name.
     pub fn check(&self, message: &[u8]) -> Result<String, Failure> {
-        // A valid message has three parts. Splitting into at most four is sufficient to detect additional ones.
+        // A valid message has three parts. Splitting into at most four is sufficient to detect
+        // additional ones.
         let parts: Vec<&[u8]> = message.splitn(4, |byte| *byte == 0).collect();
         let [authorization_id, user, password] = parts.as_slice() else {
             return Err(Failure::Tokens(parts.len()));
@@ -34,8 +35,8 @@ impl Users {
             return Err(Failure::NoPassword);
         }
         let name = str::from_utf8(user).map_err(|_| Failure::Password)?;
-        // Unknown users are compared with an all-zero hash, which matches no password, so the check takes the same time
-        // as for a wrong password.
+        // Unknown users are compared with an all-zero hash, which matches no password, so the check
+        // takes the same time as for a wrong password.
         let expected = self.0.get(name).copied().unwrap_or([0; 32]);
         if !bool::from(hash(password).ct_eq(&expected)) {
             return Err(Failure::Password);

@@ -1,13 +1,15 @@
-//! SCRAM (RFC 5802, RFC 7677): client and server prove that they know the password without sending it.
+//! SCRAM (RFC 5802, RFC 7677): client and server prove that they know the password without sending
+//! it.
 //!
 //! ```text
 //! ClientFirst::read -> user -> the caller looks up the credential, or creates a decoy
 //!                   -> challenge(credential, nonce) -> Exchange, server-first-message -> finish -> server-final-message
 //! ```
 //!
-//! Unknown users get a constant salt and keys that match no password ([`Credential::unknown_user_credential`]). The
-//! authentication then fails at the end, as with a wrong password; in Kafka it fails at the first message. As in Kafka,
-//! names are ASCII and passwords are not normalized (no SASLprep).
+//! Unknown users get a constant salt and keys that match no password
+//! ([`Credential::unknown_user_credential`]). The authentication then fails at the end, as with a
+//! wrong password; in Kafka it fails at the first message. As in Kafka, names are ASCII and
+//! passwords are not normalized (no SASLprep).
 
 use std::collections::BTreeMap;
 
@@ -20,7 +22,8 @@ use crate::scram::{Credential, Mechanism};
 
 /// First message of the client, with the user name.
 pub struct ClientFirst {
-    /// GS2 header with channel binding and authorization id. The client must repeat it in its last message.
+    /// GS2 header with channel binding and authorization id. The client must repeat it in its last
+    /// message.
     gs2_header: String,
     /// Client's first message without the GS2 header. It is part of the text that both sides sign.
     bare: String,
@@ -34,7 +37,8 @@ pub struct Exchange {
     credential: Credential,
     gs2_header: String,
     nonce: String,
-    /// Text that the client signs, except for the client's last message, which is appended when it arrives.
+    /// Text that the client signs, except for the client's last message, which is appended when it
+    /// arrives.
     signed: String,
 }
 
@@ -54,7 +58,9 @@ impl ClientFirst {
         if nonce.is_empty() || !nonce.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(Failure::Scram);
         }
-        if !authorization_id.is_empty() && attribute(Some(authorization_id), "a=").and_then(name)? != user {
+        if !authorization_id.is_empty()
+            && attribute(Some(authorization_id), "a=").and_then(name)? != user
+        {
             return Err(Failure::AuthorizationId);
         }
 
@@ -103,7 +109,8 @@ impl Exchange {
         let mut attributes = unproved.split(',');
         let binding = attribute(attributes.next(), "c=")?;
         let nonce = attribute(attributes.next(), "r=")?;
-        // Kafka omits extensions from the signed text, so it refuses the correct proof of a message that has any.
+        // Kafka omits extensions from the signed text, so it refuses the correct proof of a message
+        // that has any.
         let has_extensions = attributes.next().is_some();
         if has_extensions || binding != BASE64.encode(&self.gs2_header) || nonce != self.nonce {
             return Err(Failure::Scram);
@@ -115,7 +122,9 @@ impl Exchange {
             return Err(Failure::Scram);
         }
         let client_key: Vec<u8> = proof.iter().zip(&signature).map(|(a, b)| a ^ b).collect();
-        let is_proved = mechanism.hash(&client_key).ct_eq(&self.credential.stored_key);
+        let is_proved = mechanism
+            .hash(&client_key)
+            .ct_eq(&self.credential.stored_key);
         if !bool::from(is_proved) {
             return Err(Failure::Scram);
         }
@@ -129,8 +138,8 @@ impl Exchange {
 }
 
 impl Credential {
-    /// Returns a credential for an unknown user. It is constant for the same `secret` and looks like one created by
-    /// Kafka's tools.
+    /// Returns a credential for an unknown user. It is constant for the same `secret` and looks
+    /// like one created by Kafka's tools.
     pub fn unknown_user_credential(user: &str, mechanism: Mechanism, secret: &[u8]) -> Self {
         let derive = |what: &str| mechanism.hmac(secret, format!("{what} of {user}").as_bytes());
         let digit = |byte: &u8| b"0123456789abcdefghijklmnopqrstuvwxyz"[usize::from(byte % 36)];
@@ -152,11 +161,15 @@ fn text(message: &[u8]) -> Result<&str, Failure> {
 }
 
 fn attribute<'a>(part: Option<&'a str>, key: &str) -> Result<&'a str, Failure> {
-    part.and_then(|part| part.strip_prefix(key)).ok_or(Failure::Scram)
+    part.and_then(|part| part.strip_prefix(key))
+        .ok_or(Failure::Scram)
 }
 
-/// Reads the extensions of the first message. Keys are unique and consist of letters, and values are ASCII.
-fn extensions<'a>(parts: impl Iterator<Item = &'a str>) -> Result<BTreeMap<&'a str, &'a str>, Failure> {
+/// Reads the extensions of the first message. Keys are unique and consist of letters, and values
+/// are ASCII.
+fn extensions<'a>(
+    parts: impl Iterator<Item = &'a str>,
+) -> Result<BTreeMap<&'a str, &'a str>, Failure> {
     let mut extensions = BTreeMap::new();
     for part in parts {
         let (key, value) = part.split_once('=').ok_or(Failure::Scram)?;
@@ -213,13 +226,24 @@ mod tests {
     }
 
     /// Returns the last message of a client with this password.
-    fn prove(bare: &str, challenge: &str, unproved: &str, mechanism: Mechanism, password: &str) -> String {
+    fn prove(
+        bare: &str,
+        challenge: &str,
+        unproved: &str,
+        mechanism: Mechanism,
+        password: &str,
+    ) -> String {
         let salt = attribute(challenge.split(',').nth(1), "s=").unwrap();
-        let salted = mechanism.salted_password(password.as_bytes(), &BASE64.decode(salt).unwrap(), 4096);
+        let salted =
+            mechanism.salted_password(password.as_bytes(), &BASE64.decode(salt).unwrap(), 4096);
         let client_key = mechanism.hmac(&salted, b"Client Key");
         let signed = format!("{bare},{challenge},{unproved}");
         let signature = mechanism.hmac(&mechanism.hash(&client_key), signed.as_bytes());
-        let proof: Vec<u8> = client_key.iter().zip(&signature).map(|(a, b)| a ^ b).collect();
+        let proof: Vec<u8> = client_key
+            .iter()
+            .zip(&signature)
+            .map(|(a, b)| a ^ b)
+            .collect();
         format!("{unproved},p={}", BASE64.encode(proof))
     }
 
@@ -291,14 +315,18 @@ mod tests {
         assert!(finish(&format!("c=biws,r={nonce},ext=1"), "pencil").is_err());
         for (unproved, password) in [
             (format!("c=biws,r={nonce}"), "Pencil"),
-            // Invalid last messages: wrong channel binding, a modified nonce, only the client's part of the nonce, and no
-            // nonce.
+            // Invalid last messages: wrong channel binding, a modified nonce, only the client's
+            // part of the nonce, and no nonce.
             (format!("c=eSws,r={nonce}"), "pencil"),
             (format!("c=biws,r={nonce}x"), "pencil"),
             (format!("c=biws,r={CLIENT_NONCE}"), "pencil"),
             ("c=biws,r=".to_owned(), "pencil"),
         ] {
-            assert_eq!(finish(&unproved, password), Err(Failure::Scram), "{unproved}");
+            assert_eq!(
+                finish(&unproved, password),
+                Err(Failure::Scram),
+                "{unproved}"
+            );
         }
         for last in ["", ",p=", "p=", "c=biws,r=x,p=***"] {
             assert!(begin(&first).0.finish(last.as_bytes()).is_err(), "{last}");
@@ -309,8 +337,9 @@ mod tests {
 
     #[test]
     fn a_decoy_is_like_a_credential_and_no_password_fits() {
-        let decoy =
-            |user: &str, secret: &[u8]| Credential::unknown_user_credential(user, Mechanism::Sha512, secret);
+        let decoy = |user: &str, secret: &[u8]| {
+            Credential::unknown_user_credential(user, Mechanism::Sha512, secret)
+        };
         let (one, again) = (decoy("mallory", b"secret"), decoy("mallory", b"secret"));
         assert!(one == again && one.salt != decoy("eve", b"secret").salt);
         assert!(one.salt != decoy("mallory", b"other").salt);

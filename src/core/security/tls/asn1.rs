@@ -1,5 +1,5 @@
-//! Reads DER without schemas. Java accepts certificates that strict decoders reject, for example for the types of their
-//! strings.
+//! Reads DER without schemas. Java accepts certificates that strict decoders reject, for example
+//! for the types of their strings.
 
 use std::fmt::Write;
 
@@ -55,7 +55,9 @@ fn split_first(der: &[u8]) -> Option<(Element<'_>, &[u8])> {
         ..0x80 => (usize::from(len), rest),
         _ => {
             let (bytes, rest) = rest.split_at_checked(usize::from(len & 0x7f))?;
-            let len = bytes.iter().fold(0, |len, byte| len << 8 | usize::from(*byte));
+            let len = bytes
+                .iter()
+                .fold(0, |len, byte| len << 8 | usize::from(*byte));
             (len, rest)
         }
     };
@@ -98,7 +100,8 @@ pub fn object_identifier(content: &[u8]) -> Result<String, InvalidDer> {
     }
     let (mut text, mut arc) = (String::new(), 0_u128);
     for byte in content {
-        // Arcs have at most 128 bits, those of UUIDs. Longer ones must not wrap around to a known identifier.
+        // Arcs have at most 128 bits, those of UUIDs. Longer ones must not wrap around to a known
+        // identifier.
         arc = arc.saturating_mul(0x80) | u128::from(byte & 0x7f);
         if byte & 0x80 == 0 {
             // The first two arcs are one number. Writing to a String cannot fail.
@@ -140,7 +143,10 @@ mod tests {
     #[test]
     fn elements_with_invalid_lengths_are_rejected() {
         let long = [&[4, 0x82, 1, 0][..], &[7; 256]].concat();
-        assert_eq!(fields(&long).map(|[element]| element.content.len()), Ok(256));
+        assert_eq!(
+            fields(&long).map(|[element]| element.content.len()),
+            Ok(256)
+        );
         for invalid in [
             &[4][..],
             &[4, 2, 0],

@@ -143,8 +143,8 @@ impl<'a> EncodedCertificate<'a> {
         }
     }
 
-    /// Returns the encoded names to which name constraints apply. As in Java, the common name and the email address of
-    /// the subject replace missing alternative names.
+    /// Returns the encoded names to which name constraints apply. As in Java, the common name and
+    /// the email address of the subject replace missing alternative names.
     pub fn constrained_names(&self) -> Result<Vec<u8>, InvalidDer> {
         let names = self.alternative_names()?;
         let attributes = attributes(self.subject)?.concat();
@@ -154,9 +154,14 @@ impl<'a> EncodedCertificate<'a> {
             Ok(IpAddr::V6(address)) => Some((IP_ADDRESS, address.octets().to_vec())),
             Err(_) => is_host_name(&name).then(|| (DNS_NAME, name.into_bytes())),
         });
-        let of_common_name = of_common_name.filter(|(tag, _)| names.iter().all(|name| name.tag != *tag));
+        let of_common_name =
+            of_common_name.filter(|(tag, _)| names.iter().all(|name| name.tag != *tag));
         let email = last(EMAIL_ADDRESS).filter(|_| names.is_empty());
-        let mut encoded: Vec<u8> = names.iter().flat_map(|name| name.encoded).copied().collect();
+        let mut encoded: Vec<u8> = names
+            .iter()
+            .flat_map(|name| name.encoded)
+            .copied()
+            .collect();
         for (tag, name) in of_common_name
             .into_iter()
             .chain(email.map(|email| (EMAIL, email.into_bytes())))
@@ -168,9 +173,16 @@ impl<'a> EncodedCertificate<'a> {
 }
 
 fn is_host_name(name: &str) -> bool {
-    let is_label =
-        |label: &str| !label.is_empty() && label.bytes().all(|c| c.is_ascii_alphanumeric() || c == b'-');
-    name.strip_prefix("*.").unwrap_or(name).split('.').all(is_label)
+    let is_label = |label: &str| {
+        !label.is_empty()
+            && label
+                .bytes()
+                .all(|c| c.is_ascii_alphanumeric() || c == b'-')
+    };
+    name.strip_prefix("*.")
+        .unwrap_or(name)
+        .split('.')
+        .all(is_label)
 }
 
 fn alternative_name(name: Element<'_>) -> String {
@@ -199,7 +211,15 @@ pub(super) fn seconds_since_1970(time: Element<'_>) -> Option<i64> {
     let digits = format!("{century}{digits}00");
     let number = |at| digits.get(at..at + 2)?.parse::<u8>().ok();
     let year = digits.get(..4)?.parse::<u16>().ok()?.max(1970);
-    let time = DateTime::new(year, number(4)?, number(6)?, number(8)?, number(10)?, number(12)?).ok()?;
+    let time = DateTime::new(
+        year,
+        number(4)?,
+        number(6)?,
+        number(8)?,
+        number(10)?,
+        number(12)?,
+    )
+    .ok()?;
     // Hours and minutes, such as +0130.
     let offset: i16 = if zone.ends_with('Z') {
         0
@@ -210,8 +230,8 @@ pub(super) fn seconds_since_1970(time: Element<'_>) -> Option<i64> {
     Some(i64::try_from(time.unix_duration().as_secs()).ok()? - offset_s)
 }
 
-/// Returns whether the common name matches the host, for certificates without alternative names. Java still accepts
-/// them, and existing clusters depend on it.
+/// Returns whether the common name matches the host, for certificates without alternative names.
+/// Java still accepts them, and existing clusters depend on it.
 pub fn common_name_matches(der: &[u8], host: &ServerName<'_>) -> bool {
     let ServerName::DnsName(host) = host else {
         return false;
@@ -231,8 +251,8 @@ fn common_name(der: &[u8]) -> Result<Option<String>, InvalidDer> {
     Ok(common_name.and_then(|(_, value)| text(value)))
 }
 
-/// Returns whether a certificate name matches `host`. "*.example.org" matches "a.example.org", but not "example.org" or
-/// "a.b.example.org".
+/// Returns whether a certificate name matches `host`. "*.example.org" matches "a.example.org", but
+/// not "example.org" or "a.b.example.org".
 fn is_name_of(name: &str, host: &str) -> bool {
     match name.strip_prefix("*.") {
         Some(domain) if domain.contains('.') => host
@@ -243,7 +263,8 @@ fn is_name_of(name: &str, host: &str) -> bool {
     }
 }
 
-/// Attribute types that RFC 2253 abbreviates. All others are written as object identifiers with hexadecimal values.
+/// Attribute types that RFC 2253 abbreviates. All others are written as object identifiers with
+/// hexadecimal values.
 const KEYWORDS: &[(&str, &str)] = &[
     ("2.5.4.3", "CN"),
     ("2.5.4.6", "C"),
@@ -284,7 +305,10 @@ fn attribute((kind, value): (String, Element<'_>)) -> String {
     let keyword = KEYWORDS.iter().find(|(oid, _)| *oid == kind);
     let text = keyword.and_then(|_| text(value));
     let text = text.map_or_else(|| hexadecimal(value.encoded), |text| escaped(&text));
-    format!("{}={text}", keyword.map_or(kind.as_str(), |(_, keyword)| keyword))
+    format!(
+        "{}={text}",
+        keyword.map_or(kind.as_str(), |(_, keyword)| keyword)
+    )
 }
 
 fn hexadecimal(bytes: &[u8]) -> String {
@@ -297,8 +321,8 @@ fn hexadecimal(bytes: &[u8]) -> String {
 
 /// Decodes a string by its type, like Java 25. Java 17 decodes all types as UTF-8.
 ///
-/// Returns `None` for invalid strings. Java inserts replacement characters, which would give different users the same
-/// name.
+/// Returns `None` for invalid strings. Java inserts replacement characters, which would give
+/// different users the same name.
 pub fn text(value: Element<'_>) -> Option<String> {
     const UTF8: u8 = 0x0c;
     const PRINTABLE: u8 = 0x13;
@@ -355,7 +379,11 @@ mod tests {
             (URI, b"urn:a", "uri:urn:a"),
             (0x88, &[0x2a], "#88012a"),
         ] {
-            let encoded = [&[tag, u8::try_from(content.len()).unwrap_or_default()], content].concat();
+            let encoded = [
+                &[tag, u8::try_from(content.len()).unwrap_or_default()],
+                content,
+            ]
+            .concat();
             let [name] = fields(&encoded).expect("an element");
             assert_eq!(alternative_name(name), expected);
         }

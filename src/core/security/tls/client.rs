@@ -1,4 +1,5 @@
-//! TLS settings for connections of this node to others: trusted certificates and its own certificate.
+//! TLS settings for connections of this node to others: trusted certificates and its own
+//! certificate.
 
 use std::sync::Arc;
 
@@ -12,7 +13,8 @@ use super::loaded_stores::{ReadFile, certified, keystore, provider, revocation, 
 use super::revocation::RevocationLists;
 use super::trust::{ServerTrust, Trust};
 
-/// Keys, trusted certificates and revocation lists of a client. It is immutable, so sessions are never resumed after a reload.
+/// Keys, trusted certificates and revocation lists of a client. It is immutable, so sessions are
+/// never resumed after a reload.
 pub struct ClientIdentity {
     config: Arc<ClientConfig>,
     keys: Vec<Arc<CertifiedKey>>,
@@ -26,7 +28,8 @@ impl ClientIdentity {
         Self::load_stores(settings, lists, read)
     }
 
-    /// For HTTPS servers without TLS settings: trusts the certificate authorities of the operating system.
+    /// For HTTPS servers without TLS settings: trusts the certificate authorities of the operating
+    /// system.
     pub fn for_web() -> Result<Self, rustls::Error> {
         let servers = Arc::new(ServerTrust {
             trust: Trust::of_system(false),
@@ -94,14 +97,15 @@ impl ClientIdentity {
             checks_names: settings.checks_names,
         });
 
-        let builder = ClientConfig::builder_with_provider(Arc::new(provider(&settings.cipher_suites)))
-            .with_protocol_versions(&versions(&settings.versions))
-            .map_err(|error| {
-                SettingError::new(
-                    "ssl.cipher.suites",
-                    format!("incompatible with the enabled TLS versions: {error}"),
-                )
-            })?;
+        let builder =
+            ClientConfig::builder_with_provider(Arc::new(provider(&settings.cipher_suites)))
+                .with_protocol_versions(&versions(&settings.versions))
+                .map_err(|error| {
+                    SettingError::new(
+                        "ssl.cipher.suites",
+                        format!("incompatible with the enabled TLS versions: {error}"),
+                    )
+                })?;
         let builder = builder
             .dangerous()
             .with_custom_certificate_verifier(servers.clone());
@@ -124,7 +128,11 @@ impl ClientIdentity {
 struct Keys(Vec<Arc<CertifiedKey>>);
 
 impl ResolvesClientCert for Keys {
-    fn resolve(&self, _issuers: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+    fn resolve(
+        &self,
+        _issuers: &[&[u8]],
+        schemes: &[SignatureScheme],
+    ) -> Option<Arc<CertifiedKey>> {
         let mut fitting = self
             .0
             .iter()

@@ -1,5 +1,5 @@
-//! EC private keys in Java's format. They do not contain the public key, which ring requires, so it is copied from the
-//! certificate.
+//! EC private keys in Java's format. They do not contain the public key, which ring requires, so it
+//! is copied from the certificate.
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivateSec1KeyDer};
 
@@ -10,7 +10,8 @@ const PUBLIC_KEY: u8 = 0xa1;
 /// The integer 1.
 const VERSION: &[u8] = &[0x02, 1, 1];
 
-/// Returns the private key with the public key of its certificate added, or `None` if it is not a PKCS #8 EC key.
+/// Returns the private key with the public key of its certificate added, or `None` if it is not a
+/// PKCS #8 EC key.
 pub fn completed(
     key: &PrivateKeyDer<'_>,
     certificate: &CertificateDer<'_>,
@@ -18,7 +19,8 @@ pub fn completed(
     let PrivateKeyDer::Pkcs8(key) = key else {
         return None;
     };
-    // PrivateKeyInfo: version, algorithm, and an octet string with another version and the private key.
+    // PrivateKeyInfo: version, algorithm, and an octet string with another version and the private
+    // key.
     let [info] = fields(key.secret_pkcs8_der()).ok()?;
     let [_version, _algorithm, octets] = fields(info.content).ok()?;
     let [inner] = fields(octets.content).ok()?;

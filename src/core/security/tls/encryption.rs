@@ -1,4 +1,5 @@
-//! Password-based encryption of private keys and PKCS #12 stores: PBES2 (RFC 8018), and the older methods of RFC 7292.
+//! Password-based encryption of private keys and PKCS #12 stores: PBES2 (RFC 8018), and the older
+//! methods of RFC 7292.
 
 use aes::{Aes128, Aes192, Aes256};
 use cbc::Decryptor;
@@ -102,7 +103,11 @@ fn decrypt_pbes2(
     }
 }
 
-fn derive_pbes2_key(derivation: Element<'_>, password: &[u8], len: usize) -> Result<Vec<u8>, StoreError> {
+fn derive_pbes2_key(
+    derivation: Element<'_>,
+    password: &[u8],
+    len: usize,
+) -> Result<Vec<u8>, StoreError> {
     let [kind, parameters] = fields(derivation.content)?;
     let mut key = vec![0; len];
     match object_identifier(kind.content)?.as_str() {
@@ -155,7 +160,8 @@ fn decrypt_legacy<C: KeyInit + BlockCipherDecrypt>(
 ) -> Result<Vec<u8>, StoreError> {
     let [salt, count] = fields(parameters.content)?;
     let count = iterations(count)?;
-    let derive = |purpose, len| derive_key::<Sha1>(purpose, &password.utf16, salt.content, count, len);
+    let derive =
+        |purpose, len| derive_key::<Sha1>(purpose, &password.utf16, salt.content, count, len);
     let key = derive(Purpose::Encryption, key_len);
     let iv = derive(Purpose::InitializationVector, 8);
     decrypt_cbc::<C>(&key, &iv, data)
@@ -189,7 +195,9 @@ pub fn iterations(count: Element<'_>) -> Result<u32, StoreError> {
 
 fn number(integer: Element<'_>) -> u32 {
     let digits = integer.content.iter();
-    digits.fold(0, |number, digit| number.saturating_mul(256) | u32::from(*digit))
+    digits.fold(0, |number, digit| {
+        number.saturating_mul(256) | u32::from(*digit)
+    })
 }
 
 /// Derives a key from a password (RFC 7292, appendix B.2).
@@ -201,7 +209,8 @@ pub fn derive_key<D: Digest + BlockSizeUser>(
     len: usize,
 ) -> Vec<u8> {
     let block = D::block_size();
-    let repeated = |text: &[u8], len: usize| -> Vec<u8> { text.iter().copied().cycle().take(len).collect() };
+    let repeated =
+        |text: &[u8], len: usize| -> Vec<u8> { text.iter().copied().cycle().take(len).collect() };
     let padded = |text: &[u8]| repeated(text, text.len().next_multiple_of(block));
     let mut input = [padded(salt), padded(password)].concat();
     let mut key = Vec::new();
@@ -212,12 +221,14 @@ pub fn derive_key<D: Digest + BlockSizeUser>(
             hash = D::digest(&hash);
         }
         key.extend_from_slice(&hash);
-        // Each block of the input is a big-endian number, to which the repeated hash and 1 are added.
+        // Each block of the input is a big-endian number, to which the repeated hash and 1 are
+        // added.
         let addend = repeated(&hash, block);
         for number in input.chunks_mut(block) {
             let mut carry = 1;
             for (digit, added) in number.iter_mut().zip(&addend).rev() {
-                [carry, *digit] = (u16::from(*digit) + u16::from(*added) + u16::from(carry)).to_be_bytes();
+                [carry, *digit] =
+                    (u16::from(*digit) + u16::from(*added) + u16::from(carry)).to_be_bytes();
             }
         }
     }
@@ -233,7 +244,8 @@ mod tests {
     fn valid_padding_does_not_prove_the_password() {
         // "not DER", encrypted with a key and an initialization vector of zeros.
         let content = &[
-            0x01, 0xa2, 0xaa, 0x81, 0x4c, 0x54, 0x64, 0x5a, 0x27, 0x76, 0xbc, 0x46, 0x6a, 0xe3, 0xf7, 0x44,
+            0x01, 0xa2, 0xaa, 0x81, 0x4c, 0x54, 0x64, 0x5a, 0x27, 0x76, 0xbc, 0x46, 0x6a, 0xe3,
+            0xf7, 0x44,
         ];
         let data = Element {
             tag: 4,

@@ -1,5 +1,5 @@
-//! TLS identity of a listener: its key, trusted client certificates, and mapping of client names. It is immutable;
-//! changed settings or stores create a new one.
+//! TLS identity of a listener: its key, trusted client certificates, and mapping of client names.
+//! It is immutable; changed settings or stores create a new one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,15 +27,23 @@ pub enum ReplacementError {
     #[error("a trust store cannot be added to a listener that had none")]
     NewTrustStore,
     #[error(
-        "the trust store cannot be removed while ssl.client.auth is set: clients of any public certificate authority would be accepted"
+        "the trust store cannot be removed while ssl.client.auth is set: clients of any public \
+         certificate authority would be accepted"
     )]
     RemovedTrustStore,
     #[error("the key store had {old} entries, the new one has {new}")]
     Entries { old: usize, new: usize },
-    #[error("the distinguished name of {alias} was {old}, the new one is {new} (ssl.allow.dn.changes)")]
-    DistinguishedName { alias: String, old: String, new: String },
     #[error(
-        "the alternative names of {alias} were {old:?}, the new ones are {new:?} (ssl.allow.san.changes)"
+        "the distinguished name of {alias} was {old}, the new one is {new} (ssl.allow.dn.changes)"
+    )]
+    DistinguishedName {
+        alias: String,
+        old: String,
+        new: String,
+    },
+    #[error(
+        "the alternative names of {alias} were {old:?}, the new ones are {new:?} \
+         (ssl.allow.san.changes)"
     )]
     AlternativeNames {
         alias: String,
@@ -52,7 +60,8 @@ pub enum TrustError {
     #[error("other brokers do not trust this client certificate: {0}")]
     Client(rustls::Error),
     #[error(
-        "there is no trust store, and the certificate authorities of the operating system do not verify this certificate: {0}; set ssl.truststore.location"
+        "there is no trust store, and the certificate authorities of the operating system do not \
+         verify this certificate: {0}; set ssl.truststore.location"
     )]
     NoTrustStore(rustls::Error),
 }
@@ -119,7 +128,9 @@ impl Identity {
             .certificates()
             .filter_map(|(alias, der)| Some((alias.to_owned(), Certificate::read(der)?)))
             .collect();
-        let client_trust = trust.clone().filter(|_| settings.client_auth != ClientAuth::None);
+        let client_trust = trust
+            .clone()
+            .filter(|_| settings.client_auth != ClientAuth::None);
         Ok(Self {
             server: Arc::new(server(settings, provider, client_trust, keys.clone())?),
             rules: Arc::new(rules),
@@ -131,8 +142,8 @@ impl Identity {
         })
     }
 
-    /// Reads only the revocation lists again. `settings` are those of this identity. Earlier session tickets are not valid
-    /// for the result.
+    /// Reads only the revocation lists again. `settings` are those of this identity. Earlier
+    /// session tickets are not valid for the result.
     pub fn with_reloaded_lists(
         &self,
         settings: &TlsSettings,
@@ -169,15 +180,16 @@ impl Identity {
 
     /// Returns the user name of a client certificate. It depends only on the subject.
     pub fn user(&self, certificate: &CertificateDer<'_>) -> Result<String, UnmappedName> {
-        let subject = subject(certificate).map_err(|_| UnmappedName("<invalid subject>".to_owned()))?;
+        let subject =
+            subject(certificate).map_err(|_| UnmappedName("<invalid subject>".to_owned()))?;
         match self.rules.name(&subject) {
             Ok(name) => name.ok_or(UnmappedName(subject)),
             Err(error) => Err(UnmappedName(format!("{subject}: {error}"))),
         }
     }
 
-    /// Returns the user name of a node that connects with the certificate of this listener; `None` if the listener
-    /// requests no certificates.
+    /// Returns the user name of a node that connects with the certificate of this listener; `None`
+    /// if the listener requests no certificates.
     pub fn own_user(&self) -> Option<Result<String, UnmappedName>> {
         let certificate = self.chain.first().filter(|_| self.requests_certificates)?;
         Some(self.user(certificate))
@@ -191,7 +203,8 @@ impl Identity {
         }
     }
 
-    /// Returns a warning for each certificate of the trust store whose key is too weak or not supported.
+    /// Returns a warning for each certificate of the trust store whose key is too weak or not
+    /// supported.
     pub fn warnings(&self) -> Vec<String> {
         let unusable = self.trust.iter().flat_map(|trust| trust.unusable_keys());
         unusable
@@ -205,15 +218,19 @@ impl Identity {
         lists.map(|lists| lists.warnings(now_s)).unwrap_or_default()
     }
 
-    /// Checks whether a broker with this identity and one with `other` can connect to each other. The check
-    /// is skipped for an identity without a trust store.
+    /// Checks whether a broker with this identity and one with `other` can connect to each other.
+    /// The check is skipped for an identity without a trust store.
     pub fn check_mutual_trust(&self, other: &Self, now: UnixTime) -> Result<(), TrustError> {
         for (client, server) in [(self, other), (other, self)] {
             let Some(trust) = &client.trust else { continue };
             trust
                 .check_chain(&server.chain, Side::Server, now)
                 .map_err(TrustError::Server)?;
-            if let Some(trust) = server.trust.as_ref().filter(|trust| trust.needs_certificate()) {
+            if let Some(trust) = server
+                .trust
+                .as_ref()
+                .filter(|trust| trust.needs_certificate())
+            {
                 trust
                     .check_chain(&client.chain, Side::Client, now)
                     .map_err(TrustError::Client)?;
@@ -222,7 +239,8 @@ impl Identity {
         Ok(())
     }
 
-    /// Checks that the revocation lists accept the certificate of this listener, which [`Self::check_mutual_trust`] skips.
+    /// Checks that the revocation lists accept the certificate of this listener, which
+    /// [`Self::check_mutual_trust`] skips.
     pub fn check_revocation(&self, now: UnixTime) -> Result<(), TrustError> {
         let check = |trust: &Arc<Trust>| trust.check_handshake(&self.chain, Side::Server, now);
         self.trust
@@ -231,8 +249,8 @@ impl Identity {
             .map_err(TrustError::Server)
     }
 
-    /// Checks that a node without a trust store accepts this certificate, which [`Self::check_mutual_trust`] skips. Blocks on
-    /// file I/O.
+    /// Checks that a node without a trust store accepts this certificate, which
+    /// [`Self::check_mutual_trust`] skips. Blocks on file I/O.
     pub fn check_default_trust(&self, now: UnixTime) -> Result<(), rustls::Error> {
         match self.trust {
             Some(_) => Ok(()),
@@ -240,14 +258,20 @@ impl Identity {
         }
     }
 
-    /// Kafka's conditions for replacing a key store at runtime: same aliases and subjects, and no alternative name
-    /// removed.
-    pub fn check_replaces(&self, before: &Self, settings: &TlsSettings) -> Result<(), ReplacementError> {
+    /// Kafka's conditions for replacing a key store at runtime: same aliases and subjects, and no
+    /// alternative name removed.
+    pub fn check_replaces(
+        &self,
+        before: &Self,
+        settings: &TlsSettings,
+    ) -> Result<(), ReplacementError> {
         if before.trust.is_none() && self.trust.is_some() {
             return Err(ReplacementError::NewTrustStore);
         }
         let (new, old) = (&self.certificates, &before.certificates);
-        if (settings.allows_dn_changes && settings.allows_san_changes) || (new.is_empty() && old.is_empty()) {
+        if (settings.allows_dn_changes && settings.allows_san_changes)
+            || (new.is_empty() && old.is_empty())
+        {
             return Ok(());
         }
         if new.len() != old.len() {
@@ -264,7 +288,9 @@ impl Identity {
                     new: new.subject.clone(),
                 });
             }
-            if !settings.allows_san_changes && !new.alternative_names.is_superset(&old.alternative_names) {
+            if !settings.allows_san_changes
+                && !new.alternative_names.is_superset(&old.alternative_names)
+            {
                 return Err(ReplacementError::AlternativeNames {
                     alias: alias.clone(),
                     old: old.alternative_names.clone(),
@@ -296,7 +322,8 @@ fn server(
     };
     let mut config = builder.with_cert_resolver(Arc::new(Keys(keys)));
     // Clients resume sessions with tickets; the server stores no sessions.
-    config.ticketer = Ticketer::new().map_err(|error| SettingError::new("ssl.keystore.location", error))?;
+    config.ticketer =
+        Ticketer::new().map_err(|error| SettingError::new("ssl.keystore.location", error))?;
     Ok(config)
 }
 

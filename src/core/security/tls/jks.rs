@@ -1,5 +1,6 @@
-//! JKS, Java's proprietary key store format: a list of entries and a digest of password and content. Keys are encrypted
-//! with a digest-based stream cipher. Both are weak; this format is only read.
+//! JKS, Java's proprietary key store format: a list of entries and a digest of password and
+//! content. Keys are encrypted with a digest-based stream cipher. Both are weak; this format is
+//! only read.
 //!
 //! ```text
 //! magic u32, version u32, count u32, then for each entry: tag u32, alias, time u64, and
@@ -21,8 +22,8 @@ pub fn is_jks(bytes: &[u8]) -> bool {
     bytes.starts_with(&MAGIC)
 }
 
-/// Reads a store. As in Java, certificates can be read without a password, but the integrity of the store is then not
-/// verified.
+/// Reads a store. As in Java, certificates can be read without a password, but the integrity of the
+/// store is then not verified.
 pub fn read(
     bytes: &[u8],
     password: Option<&str>,

@@ -1,9 +1,12 @@
-//! RSA signatures that Java accepts and rustls does not: those with keys of less than 2,048 bits, and those with SHA-1.
+//! RSA signatures that Java accepts and rustls does not: those with keys of less than 2,048 bits,
+//! and those with SHA-1.
 
 use std::io;
 use std::sync::Arc;
 
-use ring::signature::{RSA_PKCS1_1024_8192_SHA1_FOR_LEGACY_USE_ONLY as RSA_SHA1, UnparsedPublicKey};
+use ring::signature::{
+    RSA_PKCS1_1024_8192_SHA1_FOR_LEGACY_USE_ONLY as RSA_SHA1, UnparsedPublicKey,
+};
 use rsa::rand_core::{TryCryptoRng, TryRng};
 use rsa::{BoxedUint, Pkcs1v15Sign, PrivateKey, Pss, PublicKey};
 use rustls::pki_types::{PrivateKeyDer, SubjectPublicKeyInfoDer, alg_id};
@@ -29,7 +32,12 @@ pub fn key_bits(public_key: &[u8]) -> Option<usize> {
 }
 
 /// Returns whether `signature` is a valid signature of `message` by an encoded RSAPublicKey.
-pub fn is_valid(scheme: SignatureScheme, public_key: &[u8], message: &[u8], signature: &[u8]) -> bool {
+pub fn is_valid(
+    scheme: SignatureScheme,
+    public_key: &[u8],
+    message: &[u8],
+    signature: &[u8],
+) -> bool {
     if scheme == SignatureScheme::RSA_PKCS1_SHA1 {
         return UnparsedPublicKey::new(&RSA_SHA1, public_key)
             .verify(message, signature)
@@ -41,15 +49,21 @@ pub fn is_valid(scheme: SignatureScheme, public_key: &[u8], message: &[u8], sign
         .and_then(|[n, e]| PublicKey::new(number(n), number(e)).ok());
     let Some(key) = key else { return false };
     let verified = match scheme {
-        SignatureScheme::RSA_PKCS1_SHA256 => {
-            key.verify(Pkcs1v15Sign::new::<Sha256>(), &Sha256::digest(message), signature)
-        }
-        SignatureScheme::RSA_PKCS1_SHA384 => {
-            key.verify(Pkcs1v15Sign::new::<Sha384>(), &Sha384::digest(message), signature)
-        }
-        SignatureScheme::RSA_PKCS1_SHA512 => {
-            key.verify(Pkcs1v15Sign::new::<Sha512>(), &Sha512::digest(message), signature)
-        }
+        SignatureScheme::RSA_PKCS1_SHA256 => key.verify(
+            Pkcs1v15Sign::new::<Sha256>(),
+            &Sha256::digest(message),
+            signature,
+        ),
+        SignatureScheme::RSA_PKCS1_SHA384 => key.verify(
+            Pkcs1v15Sign::new::<Sha384>(),
+            &Sha384::digest(message),
+            signature,
+        ),
+        SignatureScheme::RSA_PKCS1_SHA512 => key.verify(
+            Pkcs1v15Sign::new::<Sha512>(),
+            &Sha512::digest(message),
+            signature,
+        ),
         SignatureScheme::RSA_PSS_SHA256 => {
             key.verify(Pss::<Sha256>::new(), &Sha256::digest(message), signature)
         }
@@ -65,8 +79,15 @@ pub fn is_valid(scheme: SignatureScheme, public_key: &[u8], message: &[u8], sign
 }
 
 fn number(integer: Element<'_>) -> BoxedUint {
-    let zeros = integer.content.iter().take_while(|byte| **byte == 0).count();
-    let digits = integer.content.get(zeros..).filter(|digits| !digits.is_empty());
+    let zeros = integer
+        .content
+        .iter()
+        .take_while(|byte| **byte == 0)
+        .count();
+    let digits = integer
+        .content
+        .get(zeros..)
+        .filter(|digits| !digits.is_empty());
     BoxedUint::from_be_slice_vartime(digits.unwrap_or(&[0]))
 }
 
@@ -95,7 +116,12 @@ impl ShortKey {
         let [_version, n, e, d, p, q] = fields(encoded.content).ok()?;
         let public_key = encode(SEQUENCE, &[n.encoded, e.encoded])?;
         key_bits(&public_key).filter(|bits| (BITS_MIN..RING_BITS_MIN).contains(bits))?;
-        let key = PrivateKey::from_components(number(n), number(e), number(d), vec![number(p), number(q)]);
+        let key = PrivateKey::from_components(
+            number(n),
+            number(e),
+            number(d),
+            vec![number(p), number(q)],
+        );
         Some(Self {
             key: Arc::new(key.ok()?),
             public_key: public_key_to_spki(&alg_id::RSA_ENCRYPTION, public_key),
@@ -105,8 +131,13 @@ impl ShortKey {
 
 impl SigningKey for ShortKey {
     fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
-        let schemes = [SignatureScheme::RSA_PSS_SHA256, SignatureScheme::RSA_PKCS1_SHA256];
-        let scheme = schemes.into_iter().find(|scheme| offered.contains(scheme))?;
+        let schemes = [
+            SignatureScheme::RSA_PSS_SHA256,
+            SignatureScheme::RSA_PKCS1_SHA256,
+        ];
+        let scheme = schemes
+            .into_iter()
+            .find(|scheme| offered.contains(scheme))?;
         Some(Box::new(ShortKeySigner(self.clone(), scheme)))
     }
 
@@ -130,7 +161,8 @@ impl Signer for ShortKeySigner {
         } else {
             key.sign_with_rng(&mut SystemRandom, Pkcs1v15Sign::new::<Sha256>(), &hash)
         };
-        signature.map_err(|error| Error::General(format!("failed to sign with the RSA key: {error}")))
+        signature
+            .map_err(|error| Error::General(format!("failed to sign with the RSA key: {error}")))
     }
 
     fn scheme(&self) -> SignatureScheme {
@@ -145,11 +177,15 @@ impl TryRng for SystemRandom {
     type Error = io::Error;
 
     fn try_next_u32(&mut self) -> io::Result<u32> {
-        random().map(u32::from_ne_bytes).ok_or_else(no_random_numbers)
+        random()
+            .map(u32::from_ne_bytes)
+            .ok_or_else(no_random_numbers)
     }
 
     fn try_next_u64(&mut self) -> io::Result<u64> {
-        random().map(u64::from_ne_bytes).ok_or_else(no_random_numbers)
+        random()
+            .map(u64::from_ne_bytes)
+            .ok_or_else(no_random_numbers)
     }
 
     fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> io::Result<()> {

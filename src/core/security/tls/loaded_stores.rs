@@ -55,16 +55,30 @@ pub(super) fn certified(store: &Store) -> Result<Vec<Arc<CertifiedKey>>, Setting
 }
 
 fn certified_one(entry: &KeyEntry) -> Result<Arc<CertifiedKey>, SettingError> {
-    let fail = |why: &str| SettingError::new("ssl.keystore.location", format!("key {}: {why}", entry.alias));
-    let der = entry.chain.first().ok_or_else(|| fail("it has no certificate"))?;
-    let certificate = EncodedCertificate::read(der).map_err(|_| fail("its certificate is damaged"))?;
+    let fail = |why: &str| {
+        SettingError::new(
+            "ssl.keystore.location",
+            format!("key {}: {why}", entry.alias),
+        )
+    };
+    let der = entry
+        .chain
+        .first()
+        .ok_or_else(|| fail("it has no certificate"))?;
+    let certificate =
+        EncodedCertificate::read(der).map_err(|_| fail("its certificate is damaged"))?;
     profile::check_key(&certificate)
         .map_err(|reason| fail(&UnusableCertificate::of(&certificate, reason).to_string()))?;
     let key = any_supported_type(&entry.key)
         .ok()
         .or_else(|| any_supported_type(&ec::completed(&entry.key, der)?).ok())
         .or_else(|| Some(Arc::new(ShortKey::read(&entry.key)?)))
-        .ok_or_else(|| fail("unsupported key; supported are RSA with 1024 to 4096 bits, EC on P-256 and P-384, and Ed25519"))?;
+        .ok_or_else(|| {
+            fail(
+                "unsupported key; supported are RSA with 1024 to 4096 bits, EC on P-256 and \
+                 P-384, and Ed25519",
+            )
+        })?;
     if key
         .public_key()
         .is_some_and(|key| *key != *certificate.public_key.encoded)
@@ -111,8 +125,8 @@ pub(super) fn keystore(
     })
 }
 
-/// Reads the trust store, or the certificates of the operating system if there is none. With `needs_certificate`, clients
-/// must present a certificate.
+/// Reads the trust store, or the certificates of the operating system if there is none. With
+/// `needs_certificate`, clients must present a certificate.
 pub(super) fn trust(
     location: Option<&StoreLocation>,
     read: ReadFile<'_>,
@@ -125,7 +139,10 @@ pub(super) fn trust(
     let (store, key) = match location {
         StoreLocation::Java { path, password } => {
             let bytes = file(LOCATION, path, read)?;
-            (Store::trusted_from_java(&bytes, password.as_deref()), LOCATION)
+            (
+                Store::trusted_from_java(&bytes, password.as_deref()),
+                LOCATION,
+            )
         }
         StoreLocation::Pem(path) => {
             let bytes = file(LOCATION, path, read)?;

@@ -1,9 +1,10 @@
-//! TLS with Kafka's settings: key stores and trust stores in Java's formats or PEM ([`store`], `trust`), client names
-//! from certificates ([`certificate`], [`principals`]), the [`identity`] of a listener, and the [`client`] side of
-//! connections to other nodes.
+//! TLS with Kafka's settings: key stores and trust stores in Java's formats or PEM ([`store`],
+//! `trust`), client names from certificates ([`certificate`], [`principals`]), the [`identity`] of
+//! a listener, and the [`client`] side of connections to other nodes.
 //!
-//! The protocol is implemented by rustls with the cryptography of ring. Certificates are accepted by the rules of Java
-//! (decision 16): `profile` checks each one, and webpki validates the path of their copies from `normalize`.
+//! The protocol is implemented by rustls with the cryptography of ring. Certificates are accepted
+//! by the rules of Java (decision 16): `profile` checks each one, and webpki validates the path of
+//! their copies from `normalize`.
 
 mod asn1;
 pub mod certificate;
@@ -30,7 +31,8 @@ pub use trust::{Trust, check_name};
 /// The cryptography provider for all TLS connections.
 #[expect(
     deprecated,
-    reason = "it has no key exchange that outlives quantum computers; what has one needs CMake to build"
+    reason = "it has no key exchange that outlives quantum computers; what has one needs CMake to \
+              build"
 )]
 pub fn cryptography() -> CryptoProvider {
     rustls::crypto::ring::default_provider()

@@ -1,11 +1,14 @@
-//! Copies of certificates in the form that webpki requires, and the verification of their signatures.
+//! Copies of certificates in the form that webpki requires, and the verification of their
+//! signatures.
 //!
-//! webpki builds the path and checks validity periods, path lengths and name constraints. It parses only certificates
-//! that follow the rules of the public web, so it receives copies: version 3, names in a canonical form, and only the
-//! extensions that it has to evaluate. [`super::profile`] checks the other extensions.
+//! webpki builds the path and checks validity periods, path lengths and name constraints. It parses
+//! only certificates that follow the rules of the public web, so it receives copies: version 3,
+//! names in a canonical form, and only the extensions that it has to evaluate. [`super::profile`]
+//! checks the other extensions.
 //!
-//! The signature field of a copy contains the complete original, and [`Algorithm`] verifies that. This is sound because
-//! every field of a copy derives from the signed part of its original. webpki must never receive anything but copies.
+//! The signature field of a copy contains the complete original, and [`Algorithm`] verifies that.
+//! This is sound because every field of a copy derives from the signed part of its original. webpki
+//! must never receive anything but copies.
 
 use rustls::SignatureScheme;
 use rustls::pki_types::{
@@ -63,8 +66,8 @@ pub fn original(copy: &[u8]) -> Result<EncodedCertificate<'_>, InvalidDer> {
     EncodedCertificate::read(bits(signature)?)
 }
 
-/// Returns a name in a form that does not depend on case and string types. Java ignores both when it looks for an issuer,
-/// and webpki compares bytes.
+/// Returns a name in a form that does not depend on case and string types. Java ignores both when
+/// it looks for an issuer, and webpki compares bytes.
 pub fn canonical_name(name: Element<'_>) -> Result<Vec<u8>, InvalidDer> {
     Ok(distinguished_name(name)?.to_lowercase().into_bytes())
 }
@@ -126,12 +129,15 @@ impl SignatureVerificationAlgorithm for Algorithm {
         if (algorithm.tag, algorithm.content) != (SEQUENCE, &*self.signature) {
             return Err(InvalidSignature);
         }
-        let is_short = legacy_rsa::key_bits(public_key).is_some_and(|bits| bits < legacy_rsa::RING_BITS_MIN);
+        let is_short =
+            legacy_rsa::key_bits(public_key).is_some_and(|bits| bits < legacy_rsa::RING_BITS_MIN);
         match (self.ring, self.rsa_scheme()) {
             (Some(ring), scheme) if !is_short || scheme.is_none() => {
                 ring.verify_signature(public_key, signed.encoded, signature)
             }
-            (_, Some(scheme)) if legacy_rsa::is_valid(scheme, public_key, signed.encoded, signature) => {
+            (_, Some(scheme))
+                if legacy_rsa::is_valid(scheme, public_key, signed.encoded, signature) =>
+            {
                 Ok(())
             }
             _ => Err(InvalidSignature),

@@ -1,5 +1,5 @@
-//! PEM with Kafka's rules: sections may be anywhere in a text, and the text may be a single line, as in
-//! `server.properties`.
+//! PEM with Kafka's rules: sections may be anywhere in a text, and the text may be a single line,
+//! as in `server.properties`.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -10,7 +10,8 @@ pub struct Section {
     pub bytes: Vec<u8>,
 }
 
-/// Returns the sections whose label ends with `what`, such as `CERTIFICATE`, or `None` if one is invalid.
+/// Returns the sections whose label ends with `what`, such as `CERTIFICATE`, or `None` if one is
+/// invalid.
 pub fn sections(text: &str, what: &str) -> Option<Vec<Section>> {
     let mut sections = Vec::new();
     let mut rest = text;
@@ -41,9 +42,10 @@ mod tests {
 
     #[test]
     fn pem_sections_may_be_a_single_line() {
-        let text = "Bag Attributes: x\n-----BEGIN CERTIFICATE-----\nAQ\nID\n-----END CERTIFICATE-----\n\
-                    -----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\n\nBAUG\n-----END RSA PRIVATE KEY-----\n\
-                    -----BEGIN TRUSTED CERTIFICATE----- BwgJ -----END TRUSTED CERTIFICATE-----";
+        let text = "Bag Attributes: x\n-----BEGIN CERTIFICATE-----\nAQ\nID\n-----END \
+                    CERTIFICATE-----\n-----BEGIN RSA PRIVATE KEY-----\nProc-Type: \
+                    4,ENCRYPTED\n\nBAUG\n-----END RSA PRIVATE KEY-----\n-----BEGIN TRUSTED \
+                    CERTIFICATE----- BwgJ -----END TRUSTED CERTIFICATE-----";
         let bytes = |what: &str| -> Vec<Vec<u8>> {
             let found = sections(text, what).expect("whole sections");
             found.into_iter().map(|section| section.bytes).collect()

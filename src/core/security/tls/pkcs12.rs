@@ -1,7 +1,9 @@
-//! PKCS #12 (RFC 7292), the default format of Java's key stores: groups of entries, called safes, and a message
-//! authentication code. Each safe and each key can be encrypted, usually with the password of the store.
+//! PKCS #12 (RFC 7292), the default format of Java's key stores: groups of entries, called safes,
+//! and a message authentication code. Each safe and each key can be encrypted, usually with the
+//! password of the store.
 //!
-//! A key and its certificate usually have the same key ID. Java marks trusted certificates with an attribute of its own.
+//! A key and its certificate usually have the same key ID. Java marks trusted certificates with an
+//! attribute of its own.
 
 use hmac::{KeyInit, Mac, SimpleHmac};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
@@ -152,7 +154,8 @@ impl Safes {
         Ok(())
     }
 
-    /// Keys without a certificate and certificates that are neither trusted nor in the chain of a key are ignored.
+    /// Keys without a certificate and certificates that are neither trusted nor in the chain of a
+    /// key are ignored.
     fn into_store(self) -> Store {
         let mut store = Store::default();
         let is_only_key = self.keys.len() == 1;
@@ -178,8 +181,9 @@ impl Safes {
     }
 }
 
-/// Finds the certificate of a key like Java: by key ID and alias, otherwise by key ID, otherwise by alias. Keys that
-/// were created in the same millisecond have the same ID. In a store with one key, the ID may be missing.
+/// Finds the certificate of a key like Java: by key ID and alias, otherwise by key ID, otherwise by
+/// alias. Keys that were created in the same millisecond have the same ID. In a store with one key,
+/// the ID may be missing.
 fn own_certificate<'a>(
     key: &Attributes,
     is_only_key: bool,
@@ -195,7 +199,8 @@ fn own_certificate<'a>(
     let candidates = all
         .iter()
         .filter(|found| !found.attributes.is_trusted && rank(found) != (false, false));
-    // Certificates precede their issuers, so the first of several is chosen. `max_by_key` returns the last.
+    // Certificates precede their issuers, so the first of several is chosen. `max_by_key` returns
+    // the last.
     candidates.rev().max_by_key(rank)
 }
 
@@ -233,7 +238,11 @@ impl Attributes {
 }
 
 /// Verifies the message authentication code of the store.
-fn authenticate(mac: Element<'_>, content: &[u8], password: &Password<'_>) -> Result<(), StoreError> {
+fn authenticate(
+    mac: Element<'_>,
+    content: &[u8],
+    password: &Password<'_>,
+) -> Result<(), StoreError> {
     let [digest, salt] = fields(mac.content)?;
     let [algorithm, expected] = fields(digest.content)?;
     let [algorithm] = fields(algorithm.content)?;

@@ -1,4 +1,5 @@
-//! `ssl.principal.mapping.rules`: maps the distinguished name of a client certificate to a user name for ACLs.
+//! `ssl.principal.mapping.rules`: maps the distinguished name of a client certificate to a user
+//! name for ACLs.
 //!
 //! ```text
 //! RULE:^CN=(.*?),OU=ServiceUsers.*$/$1/, RULE:^CN=(.*?),OU=(.*?),.*$/$1@$2/L, DEFAULT
@@ -9,7 +10,9 @@
 use ottla_config::java_trim;
 use ottla_pattern::{JavaPattern, MatchError};
 
-use crate::mapping_rules::{Case, MissingGroup, Replacement, RuleError, RuleProblem, compile_full_match};
+use crate::mapping_rules::{
+    Case, MissingGroup, Replacement, RuleError, RuleProblem, compile_full_match,
+};
 
 /// The rules in order.
 #[derive(Clone, Debug)]
@@ -25,8 +28,8 @@ enum Rule {
 struct Mapping {
     /// Pattern that the complete name must match for the rule to apply.
     full_match: JavaPattern,
-    /// Replacement for every match in the name. As in Java, `.*` also matches the empty string at the end of the name
-    /// and is therefore replaced twice.
+    /// Replacement for every match in the name. As in Java, `.*` also matches the empty string at
+    /// the end of the name and is therefore replaced twice.
     replacement: Replacement,
     case: Option<Case>,
 }
@@ -38,7 +41,8 @@ impl Rules {
         while !rest.is_empty() {
             let end = match rest.strip_prefix("RULE:") {
                 Some(body) => {
-                    let (rule, behind) = Mapping::parse(body).map_err(|problem| problem.in_rule(rest))?;
+                    let (rule, behind) =
+                        Mapping::parse(body).map_err(|problem| problem.in_rule(rest))?;
                     rules.push(Rule::Replace(Box::new(rule)));
                     behind
                 }
@@ -66,8 +70,8 @@ impl Rules {
         Ok(Self(rules))
     }
 
-    /// Returns the user name for a distinguished name, or `None` if no rule matches. Fails if it is unknown whether a rule
-    /// matches, because a later rule could grant other permissions.
+    /// Returns the user name for a distinguished name, or `None` if no rule matches. Fails if it is
+    /// unknown whether a rule matches, because a later rule could grant other permissions.
     pub fn name(&self, distinguished_name: &str) -> Result<Option<String>, MatchError> {
         for rule in &self.0 {
             match rule {
@@ -86,7 +90,8 @@ impl Rules {
 impl Mapping {
     /// Parses a rule after `RULE:` and returns the remaining text.
     fn parse(text: &str) -> Result<(Self, &str), RuleProblem> {
-        let halves = until_slash(text).and_then(|(pattern, rest)| Some((pattern, until_slash(rest)?)));
+        let halves =
+            until_slash(text).and_then(|(pattern, rest)| Some((pattern, until_slash(rest)?)));
         let (pattern, (replacement, rest)) =
             halves.ok_or(RuleProblem::Syntax("RULE:pattern/replacement/"))?;
         let (case, rest) = Case::strip(rest);
@@ -140,14 +145,21 @@ mod tests {
             ("DEFAULT", NAME),
             ("RULE:^CN=(.*?),OU=ServiceUsers.*$/$1/", "Kafka-User"),
             ("RULE:^CN=(.*?),OU=ServiceUsers.*$/$1/L", "kafka-user"),
-            ("RULE:^CN=(.*?),OU=(.*?),.*$/$1@$2/U", "KAFKA-USER@SERVICEUSERS"),
-            (" RULE:^OU=.*$/x/ ,\n RULE:^CN=(\\w*).*$/$1/L , DEFAULT", "kafka"),
+            (
+                "RULE:^CN=(.*?),OU=(.*?),.*$/$1@$2/U",
+                "KAFKA-USER@SERVICEUSERS",
+            ),
+            (
+                " RULE:^OU=.*$/x/ ,\n RULE:^CN=(\\w*).*$/$1/L , DEFAULT",
+                "kafka",
+            ),
             (
                 "RULE:CN=(.*?),.*/a\\/$1$2$0x/",
                 "a/Kafka-User$2CN=Kafka-User,OU=ServiceUsers,O=Acme,C=FRx",
             ),
             ("RULE:CN=(.*?),.*/$12/", "Kafka-User2"),
-            // As in Java, `.*` also matches the empty string at the end, so the replacement appears twice.
+            // As in Java, `.*` also matches the empty string at the end, so the replacement appears
+            // twice.
             ("RULE:.*/any/", "anyany"),
             (", ,DEFAULT,", NAME),
         ] {
@@ -169,7 +181,11 @@ mod tests {
             (r"^CN=(\p{Alnum}+)$/$1/", "CN=usér", None),
             ("^CN=(?!admin)([^,]+).*$/$1/", "CN=alice,O=x", Some("alice")),
             ("^CN=(?!admin)([^,]+).*$/$1/", "CN=admin,O=x", None),
-            ("^CN=(?<user>[^,]+),O=(.*)$/${user}@$2/", "CN=a,O=b", Some("a@b")),
+            (
+                "^CN=(?<user>[^,]+),O=(.*)$/${user}@$2/",
+                "CN=a,O=b",
+                Some("a@b"),
+            ),
             // The Kelvin sign is a K only in Unicode's case folding.
             ("(?i)^CN=kafka$/admin/", "CN=KAFKA", Some("admin")),
             ("(?i)^CN=kafka$/admin/", "CN=\u{212a}afka", None),
@@ -186,9 +202,13 @@ mod tests {
 
     #[test]
     fn no_later_rule_applies_if_matching_is_aborted() {
-        let rules = Rules::parse("RULE:^CN=(?:a(?=a)|a)*b?(?<!a)$/guest/, RULE:^.*$/admin/").unwrap();
+        let rules =
+            Rules::parse("RULE:^CN=(?:a(?=a)|a)*b?(?<!a)$/guest/, RULE:^.*$/admin/").unwrap();
         assert_eq!(rules.name("CN=a"), Ok(Some("admin".to_owned())));
-        assert_eq!(rules.name(&format!("CN={}", "a".repeat(60))), Err(MatchError));
+        assert_eq!(
+            rules.name(&format!("CN={}", "a".repeat(60))),
+            Err(MatchError)
+        );
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Java's rules for a single certificate, by its role in a chain: key, signature algorithm and extensions.
+//! Java's rules for a single certificate, by its role in a chain: key, signature algorithm and
+//! extensions.
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,7 +21,8 @@ const POLICY_CONSTRAINTS: &str = "2.5.29.36";
 const EXTENDED_KEY_USAGE: &str = "2.5.29.37";
 const INHIBIT_ANY_POLICY: &str = "2.5.29.54";
 const NETSCAPE_TYPE: &str = "2.16.840.1.113730.1.1";
-/// Extensions that may be critical. Policies have no effect unless a certificate requires an explicit one.
+/// Extensions that may be critical. Policies have no effect unless a certificate requires an
+/// explicit one.
 const KNOWN_EXTENSIONS: [&str; 9] = [
     KEY_USAGE,
     ALTERNATIVE_NAMES,
@@ -88,7 +90,9 @@ pub enum Reason {
     Signature(String),
     #[error("has the unknown critical extension {0}")]
     CriticalExtension(String),
-    #[error("requires an explicit policy or has critical policy qualifiers, which are not supported")]
+    #[error(
+        "requires an explicit policy or has critical policy qualifiers, which are not supported"
+    )]
     Policy,
     #[error("is not that of a certificate authority, but has signed another certificate")]
     NotAuthority,
@@ -98,8 +102,8 @@ pub enum Reason {
     Purpose(&'static str),
 }
 
-/// Checks the certificate of a client or server, and returns its copy for webpki. As in Java, it may be that of a
-/// certificate authority.
+/// Checks the certificate of a client or server, and returns its copy for webpki. As in Java, it
+/// may be that of a certificate authority.
 pub fn end_entity(
     certificate: &EncodedCertificate<'_>,
     side: Side,
@@ -116,7 +120,8 @@ pub fn end_entity(
     let is_purpose = |id: &Element<'_>| {
         object_identifier(id.content).is_ok_and(|id| id == purpose || id == ANY_EXTENDED_KEY_USAGE)
     };
-    let has_purpose = list(&extensions, EXTENDED_KEY_USAGE)?.is_none_or(|ids| ids.iter().any(is_purpose));
+    let has_purpose =
+        list(&extensions, EXTENDED_KEY_USAGE)?.is_none_or(|ids| ids.iter().any(is_purpose));
     if !has_purpose || !allows(&extensions, NETSCAPE_TYPE, netscape_type)? {
         return Err(Reason::Purpose(name));
     }
@@ -127,8 +132,8 @@ pub fn end_entity(
     )?)
 }
 
-/// Checks the certificate of an intermediate authority, and returns its copy for webpki. As in Java, its extended key
-/// usage does not matter.
+/// Checks the certificate of an intermediate authority, and returns its copy for webpki. As in
+/// Java, its extended key usage does not matter.
 pub fn intermediate(
     certificate: &EncodedCertificate<'_>,
     algorithms: &[Algorithm],
@@ -148,8 +153,8 @@ pub fn intermediate(
     )?)
 }
 
-/// Checks whether a trusted certificate may act as a certificate authority. As in Java, version 1 certificates may, and
-/// the validity period, signature and constraints are ignored.
+/// Checks whether a trusted certificate may act as a certificate authority. As in Java, version 1
+/// certificates may, and the validity period, signature and constraints are ignored.
 pub fn anchor(certificate: &EncodedCertificate<'_>) -> Result<TrustAnchor<'static>, Reason> {
     check_key(certificate)?;
     if certificate.is_version_3 {
@@ -187,7 +192,8 @@ fn checked_extensions<'a>(
     algorithms: &[Algorithm],
 ) -> Result<Vec<Extension<'a>>, Reason> {
     check_key(certificate)?;
-    let is_used = |algorithm: &Algorithm| *algorithm.signature_alg_id() == *certificate.algorithm.content;
+    let is_used =
+        |algorithm: &Algorithm| *algorithm.signature_alg_id() == *certificate.algorithm.content;
     if !algorithms.iter().any(is_used) {
         return Err(Reason::Signature(algorithm_name(certificate.algorithm)?));
     }
@@ -224,7 +230,8 @@ pub fn is_authority(extensions: &[Extension<'_>]) -> Result<bool, InvalidDer> {
         .is_some_and(|flag| flag.tag == BOOLEAN && flag.content != [0]))
 }
 
-/// Returns whether an intermediate authority may sign revocation lists. Java requires a key usage that says so.
+/// Returns whether an intermediate authority may sign revocation lists. Java requires a key usage
+/// that says so.
 pub fn may_sign_lists(extensions: &[Extension<'_>]) -> Result<bool, InvalidDer> {
     Ok(find(extensions, KEY_USAGE).is_some() && allows(extensions, KEY_USAGE, SIGNS_LISTS)?)
 }
@@ -255,12 +262,18 @@ fn find<'a, 'der>(extensions: &'a [Extension<'der>], id: &str) -> Option<&'a Ext
 }
 
 /// Returns the elements of an extension whose value is a sequence.
-pub fn list<'a>(extensions: &[Extension<'a>], id: &str) -> Result<Option<Vec<Element<'a>>>, InvalidDer> {
-    let list = |extension: &Extension<'a>| fields(extension.value).and_then(|[list]| elements(list.content));
+pub fn list<'a>(
+    extensions: &[Extension<'a>],
+    id: &str,
+) -> Result<Option<Vec<Element<'a>>>, InvalidDer> {
+    let list = |extension: &Extension<'a>| {
+        fields(extension.value).and_then(|[list]| elements(list.content))
+    };
     find(extensions, id).map(list).transpose()
 }
 
-/// Returns whether an extension whose value is a bit string is missing, or has this bit in its first byte.
+/// Returns whether an extension whose value is a bit string is missing, or has this bit in its
+/// first byte.
 fn allows(extensions: &[Extension<'_>], id: &str, bit: u8) -> Result<bool, InvalidDer> {
     let Some(extension) = find(extensions, id) else {
         return Ok(true);

@@ -1,8 +1,8 @@
-//! Certificate revocation lists (RFC 5280, section 5), with the rule of Java: each certificate below the trusted one needs
-//! a current list of its issuer that covers it and does not contain it.
+//! Certificate revocation lists (RFC 5280, section 5), with the rule of Java: each certificate
+//! below the trusted one needs a current list of its issuer that covers it and does not contain it.
 //!
-//! webpki parses the lists and builds the path. It cannot match lists and certificates itself, because it receives copies
-//! of the certificates with canonical names ([`super::normalize`]).
+//! webpki parses the lists and builds the path. It cannot match lists and certificates itself,
+//! because it receives copies of the certificates with canonical names ([`super::normalize`]).
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -37,7 +37,8 @@ pub enum ListError {
     #[error("a revocation list is damaged")]
     Damaged(#[from] InvalidDer),
     #[error(
-        "a revocation list is invalid ({0}); supported are complete lists of version 2, with extensions such as a CRL number"
+        "a revocation list is invalid ({0}); supported are complete lists of version 2, with \
+         extensions such as a CRL number"
     )]
     Invalid(webpki::Error),
 }
@@ -57,11 +58,13 @@ struct List {
     scope: Option<Scope>,
     this_update: UnixTime,
     next_update: UnixTime,
-    /// The key that has verified the signature. Without it, each handshake would hash the whole list.
+    /// The key that has verified the signature. Without it, each handshake would hash the whole
+    /// list.
     signer: OnceLock<Vec<u8>>,
 }
 
-/// The issuing distribution point of a list. webpki refuses those without a full name, and those for only some reasons.
+/// The issuing distribution point of a list. webpki refuses those without a full name, and those
+/// for only some reasons.
 #[derive(Debug)]
 struct Scope {
     names: Vec<PointName>,
@@ -95,7 +98,10 @@ impl RevocationLists {
 
     /// Returns a warning for each list that has expired or expires soon.
     pub fn warnings(&self, now_s: u64) -> Vec<String> {
-        self.0.iter().filter_map(|list| list.warning(now_s)).collect()
+        self.0
+            .iter()
+            .filter_map(|list| list.warning(now_s))
+            .collect()
     }
 
     /// Checks all certificates of a path, except the trusted one.
@@ -131,13 +137,15 @@ impl RevocationLists {
         algorithms: &[Algorithm],
         now: UnixTime,
     ) -> Result<(), webpki::Error> {
-        let is_of_issuer =
-            |list: &&List| list.issuer == certificate.issuer() && list.is_signed_by(issuer_key, algorithms);
+        let is_of_issuer = |list: &&List| {
+            list.issuer == certificate.issuer() && list.is_signed_by(issuer_key, algorithms)
+        };
 
         let copy = certificate.der();
         let original = normalize::original(&copy).map_err(|_| webpki::Error::BadDer)?;
 
-        // An issuer can divide its certificates among several lists. Its serial numbers are unique across all of them.
+        // An issuer can divide its certificates among several lists. Its serial numbers are unique
+        // across all of them.
         let mut latest = None;
         for list in self.0.iter().filter(is_of_issuer) {
             if list.entries.find_serial(certificate.serial())?.is_some() {
@@ -188,7 +196,8 @@ impl List {
     }
 
     fn warning(&self, now_s: u64) -> Option<String> {
-        // Many lists are valid for only a few days, so a fixed notice period would warn about new ones.
+        // Many lists are valid for only a few days, so a fixed notice period would warn about new
+        // ones.
         let period_s = self
             .next_update
             .as_secs()
@@ -201,7 +210,8 @@ impl List {
             _ => return None,
         };
         Some(format!(
-            "a revocation list of {:?} {state}; certificates without a current list are refused (ottla.ssl.crl.location)",
+            "a revocation list of {:?} {state}; certificates without a current list are refused \
+             (ottla.ssl.crl.location)",
             self.shown_issuer
         ))
     }
@@ -231,7 +241,11 @@ impl Scope {
     fn parse(der: &[u8]) -> Result<Self, InvalidDer> {
         let [point] = fields(der)?;
         let parts = elements(point.content)?;
-        let is_set = |tag: u8| parts.iter().any(|part| part.tag == tag && part.content != [0]);
+        let is_set = |tag: u8| {
+            parts
+                .iter()
+                .any(|part| part.tag == tag && part.content != [0])
+        };
 
         Ok(Self {
             names: full_names(
@@ -256,7 +270,8 @@ impl Scope {
         let mut names = Vec::new();
         if let Some(points) = profile::list(&extensions, DISTRIBUTION_POINTS)? {
             for point in points {
-                // A point with further fields has another issuer, or only some reasons for a revocation.
+                // A point with further fields has another issuer, or only some reasons for a
+                // revocation.
                 if let [name] = elements(point.content)?.as_slice()
                     && name.tag == POINT_NAME
                 {
@@ -309,8 +324,8 @@ fn unix_time(time: Element<'_>) -> Result<UnixTime, InvalidDer> {
 mod tests {
     use rcgen::{
         BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer,
-        CrlDistributionPoint, CrlIssuingDistributionPoint, CrlScope, DnType, IsCa, KeyIdMethod, KeyPair,
-        KeyUsagePurpose, RevokedCertParams, date_time_ymd,
+        CrlDistributionPoint, CrlIssuingDistributionPoint, CrlScope, DnType, IsCa, KeyIdMethod,
+        KeyPair, KeyUsagePurpose, RevokedCertParams, date_time_ymd,
     };
     use rustls::CertificateError;
 
@@ -333,7 +348,12 @@ mod tests {
         issue_for(usages, name, serial, issuer)
     }
 
-    fn issue_for(usages: Vec<KeyUsagePurpose>, name: &str, serial: u64, issuer: Option<&Holder>) -> Holder {
+    fn issue_for(
+        usages: Vec<KeyUsagePurpose>,
+        name: &str,
+        serial: u64,
+        issuer: Option<&Holder>,
+    ) -> Holder {
         let mut parameters = CertificateParams::default();
         parameters.key_usages = usages;
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -379,24 +399,27 @@ mod tests {
             let lists = RevocationLists::parse(String::from_iter(file).as_bytes()).unwrap();
             let trust = Trust::new(&Store::trusted_from_pem(&root.pem()).unwrap(), true).unwrap();
             let chain = [&client, &lower, &upper].map(|holder| holder.der().clone());
-            match trust
-                .with_revocation(Some(lists.into()))
-                .check_handshake(&chain, Side::Client, NOW)
-            {
+            match trust.with_revocation(Some(lists.into())).check_handshake(
+                &chain,
+                Side::Client,
+                NOW,
+            ) {
                 Ok(()) => "accepted",
                 Err(rustls::Error::InvalidCertificate(CertificateError::Revoked)) => "revoked",
-                Err(rustls::Error::InvalidCertificate(CertificateError::UnknownRevocationStatus)) => {
-                    "unknown"
-                }
-                Err(rustls::Error::InvalidCertificate(CertificateError::ExpiredRevocationListContext {
-                    ..
-                })) => "expired",
+                Err(rustls::Error::InvalidCertificate(
+                    CertificateError::UnknownRevocationStatus,
+                )) => "unknown",
+                Err(rustls::Error::InvalidCertificate(
+                    CertificateError::ExpiredRevocationListContext { .. },
+                )) => "expired",
                 Err(other) => panic!("{other}"),
             }
         };
 
-        // Each list has a serial number that another issuer has given to a certificate of the chain.
-        let [of_root, of_upper, of_lower] = [(&root, 200, 2040), (&upper, 2, 2040), (&lower, 3, 2040)];
+        // Each list has a serial number that another issuer has given to a certificate of the
+        // chain.
+        let [of_root, of_upper, of_lower] =
+            [(&root, 200, 2040), (&upper, 2, 2040), (&lower, 3, 2040)];
         assert_eq!(check(&[of_root, of_upper, of_lower]), "accepted");
         assert_eq!(
             check(&[of_root, of_upper, of_lower, (&lower, 200, 2040)]),
@@ -419,11 +442,15 @@ mod tests {
         let trust = Trust::new(&Store::trusted_from_pem(&root.pem()).unwrap(), true).unwrap();
 
         let chain = [&client, &intermediate].map(|holder| holder.der().clone());
-        let checked = trust
-            .with_revocation(Some(lists.into()))
-            .check_handshake(&chain, Side::Client, NOW);
+        let checked =
+            trust
+                .with_revocation(Some(lists.into()))
+                .check_handshake(&chain, Side::Client, NOW);
 
-        assert_eq!(checked, Err(CertificateError::UnknownRevocationStatus.into()));
+        assert_eq!(
+            checked,
+            Err(CertificateError::UnknownRevocationStatus.into())
+        );
     }
 
     #[test]
@@ -472,7 +499,11 @@ mod tests {
         for (case, file, expected) in [
             ("own part", part("own", None, current), true),
             ("other part", other.clone(), false),
-            ("own part expired", part("own", None, [-60, -16]) + &other, false),
+            (
+                "own part expired",
+                part("own", None, [-60, -16]) + &other,
+                false,
+            ),
             (
                 "only users",
                 part("own", Some(CrlScope::UserCertsOnly), current),

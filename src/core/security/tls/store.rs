@@ -59,10 +59,11 @@ pub struct Store {
 }
 
 impl Store {
-    /// Reads JKS or PKCS12. Like Java, it detects the format from the content and ignores the configured type.
+    /// Reads JKS or PKCS12. Like Java, it detects the format from the content and ignores the
+    /// configured type.
     ///
-    /// Without a password, the integrity of the store is not verified, and encrypted entries are skipped. The default
-    /// password of keys is that of the store.
+    /// Without a password, the integrity of the store is not verified, and encrypted entries are
+    /// skipped. The default password of keys is that of the store.
     pub fn from_java(
         bytes: &[u8],
         password: Option<&str>,
@@ -71,8 +72,8 @@ impl Store {
         Self::read_java(bytes, password, key_password, KeyAccess::Decrypt)
     }
 
-    /// Reads JKS or PKCS12 as a trust store. As in Java, the certificates of keys are trusted too. The keys are not
-    /// decrypted, because they can have another password.
+    /// Reads JKS or PKCS12 as a trust store. As in Java, the certificates of keys are trusted too.
+    /// The keys are not decrypted, because they can have another password.
     pub fn trusted_from_java(bytes: &[u8], password: Option<&str>) -> Result<Self, StoreError> {
         let store = Self::read_java(bytes, password, None, KeyAccess::CertificatesOnly)?;
         let trusted = store
@@ -98,11 +99,15 @@ impl Store {
     }
 
     /// Reads a key and its certificates, which may be in the same text.
-    pub fn from_pem(certificates: &str, key: &str, key_password: Option<&str>) -> Result<Self, StoreError> {
-        let keys =
-            pem::sections(key, "PRIVATE KEY").ok_or(StoreError::Pem("a section of the PEM is damaged"))?;
-        let [key] =
-            <[_; 1]>::try_from(keys).map_err(|_| StoreError::Pem("the PEM has to hold one private key"))?;
+    pub fn from_pem(
+        certificates: &str,
+        key: &str,
+        key_password: Option<&str>,
+    ) -> Result<Self, StoreError> {
+        let keys = pem::sections(key, "PRIVATE KEY")
+            .ok_or(StoreError::Pem("a section of the PEM is damaged"))?;
+        let [key] = <[_; 1]>::try_from(keys)
+            .map_err(|_| StoreError::Pem("the PEM has to hold one private key"))?;
         let entry = KeyEntry {
             alias: "kafka".to_owned(),
             key: pem_key(key, key_password)?,
@@ -150,13 +155,18 @@ fn pem_certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, StoreErr
     }
 }
 
-fn pem_key(key: pem::Section, password: Option<&str>) -> Result<PrivateKeyDer<'static>, StoreError> {
+fn pem_key(
+    key: pem::Section,
+    password: Option<&str>,
+) -> Result<PrivateKeyDer<'static>, StoreError> {
     let is_encrypted = key.label.starts_with("ENCRYPTED");
     Ok(match (is_encrypted, password) {
         (true, Some(password)) => {
             let info = fields(&key.bytes).map_err(StoreError::from);
             let key = match info.and_then(|[info]| decrypt_key(info, &Password::new(password))) {
-                Err(StoreError::Damaged) => return Err(StoreError::Pem("the encrypted key is damaged")),
+                Err(StoreError::Damaged) => {
+                    return Err(StoreError::Pem("the encrypted key is damaged"));
+                }
                 key => key?,
             };
             PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key))

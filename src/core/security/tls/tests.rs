@@ -1,5 +1,5 @@
-//! Tests with stores created by keytool and openssl (`tests/golden/tls/make.sh`), Java's notation of names, and
-//! replacement of key stores.
+//! Tests with stores created by keytool and openssl (`tests/golden/tls/make.sh`), Java's notation
+//! of names, and replacement of key stores.
 
 use std::fs;
 use std::io;
@@ -52,7 +52,10 @@ fn replaced(bytes: &[u8], from: &[u8], to: &[u8]) -> Vec<u8> {
 fn key(store: Result<Store, StoreError>) -> (Vec<u8>, usize) {
     let store = store.expect("a readable store");
     assert_eq!(store.keys.len(), 1);
-    (store.keys[0].key.secret_der().to_vec(), store.keys[0].chain.len())
+    (
+        store.keys[0].key.secret_der().to_vec(),
+        store.keys[0].chain.len(),
+    )
 }
 
 #[test]
@@ -110,7 +113,10 @@ fn trusted_certificates_are_found() {
         assert_eq!(store.trusted[0].1, ca.trusted[0].1);
     }
     let encrypted = Store::from_java(&golden("trust.p12"), None, None);
-    assert_eq!(encrypted.expect_err("a refusal"), StoreError::MissingPassword);
+    assert_eq!(
+        encrypted.expect_err("a refusal"),
+        StoreError::MissingPassword
+    );
 }
 
 #[test]
@@ -140,7 +146,10 @@ fn keys_with_the_same_name_have_their_own_certificates() {
     assert!(expected.iter().all(|(_, chain)| chain.len() == 1));
     assert_ne!(expected[0].1, expected[1].1);
     // Java's key IDs are times.
-    let mut ids: Vec<&[u8]> = store.windows(18).filter(|id| id.starts_with(b"Time ")).collect();
+    let mut ids: Vec<&[u8]> = store
+        .windows(18)
+        .filter(|id| id.starts_with(b"Time "))
+        .collect();
     ids.dedup();
     assert_ne!(ids[0], ids[1]);
     assert_eq!(chains(&replaced(&store, ids[1], ids[0])), expected);
@@ -167,7 +176,10 @@ fn wrong_passwords_and_damaged_stores_are_distinguished() {
     assert_eq!(java("kafka.p12", "wrong", None), StoreError::Password);
     assert_eq!(java("kafka.jks", "wrong", None), StoreError::Password);
     assert_eq!(java("kafka.jks", "secret", None), StoreError::KeyPassword);
-    assert_eq!(java("key-password.p12", "secret", None), StoreError::KeyPassword);
+    assert_eq!(
+        java("key-password.p12", "secret", None),
+        StoreError::KeyPassword
+    );
     assert_eq!(
         java("key-password.p12", "secret", Some("wrong")),
         StoreError::KeyPassword
@@ -178,12 +190,17 @@ fn wrong_passwords_and_damaged_stores_are_distinguished() {
     );
     assert_eq!(java("encrypted.pem", "secret", None), StoreError::Damaged);
     let pem = text("encrypted.pem");
-    let refused = |key: &str, password| Store::from_pem(&pem, key, password).expect_err("a refusal");
+    let refused =
+        |key: &str, password| Store::from_pem(&pem, key, password).expect_err("a refusal");
     assert_eq!(refused(&pem, Some("wrong")), StoreError::KeyPassword);
     assert!(matches!(refused(&pem, None), StoreError::Pem(_)));
     assert!(matches!(refused(&text("ca.pem"), None), StoreError::Pem(_)));
-    let damaged = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nMAUw\n-----END ENCRYPTED PRIVATE KEY-----";
-    assert!(matches!(refused(damaged, Some("secret")), StoreError::Pem(_)));
+    let damaged =
+        "-----BEGIN ENCRYPTED PRIVATE KEY-----\nMAUw\n-----END ENCRYPTED PRIVATE KEY-----";
+    assert!(matches!(
+        refused(damaged, Some("secret")),
+        StoreError::Pem(_)
+    ));
 }
 
 #[test]
@@ -200,8 +217,7 @@ fn truncated_stores_are_rejected() {
 /// Names encoded by Java, and the text that `X500Principal.getName()` of Java 25 returns.
 const NAMES: &[(&str, &str)] = &[
     (
-        "305f310b3009060355040613024652310c300a06035504081303496c65310e300c06035504071305506172697331133011060355040a130a41636d\
-         652c20496e632e310d300b060355040b130444617461310e300c06035504031305616c696365",
+        "305f310b3009060355040613024652310c300a06035504081303496c65310e300c06035504071305506172697331133011060355040a130a41636d652c20496e632e310d300b060355040b130444617461310e300c06035504031305616c696365",
         "CN=alice,OU=Data,O=Acme\\, Inc.,L=Paris,ST=Ile,C=FR",
     ),
     (
@@ -213,8 +229,7 @@ const NAMES: &[(&str, &str)] = &[
         "O=back\\\\slash\\\"quote,CN=z",
     ),
     (
-        "305c310d300b060355040913044d61696e31133011060a0992268993f22c64011916036f726731173015060a0992268993f22c6401191607657861\
-         6d706c65311d300a06035504031303626f62300f060a0992268993f22c640101130137",
+        "305c310d300b060355040913044d61696e31133011060a0992268993f22c64011916036f726731173015060a0992268993f22c64011916076578616d706c65311d300a06035504031303626f62300f060a0992268993f22c640101130137",
         "CN=bob+UID=7,DC=example,DC=org,STREET=Main",
     ),
     (
@@ -247,8 +262,9 @@ const INVALID_NAMES: &[(&str, &str)] = &[
 fn names_are_written_as_java_writes_them() {
     for (encoded, expected) in NAMES.iter().chain(INVALID_NAMES) {
         let digits: Vec<char> = encoded.chars().collect();
-        let byte =
-            |pair: &[char]| u8::from_str_radix(&pair.iter().collect::<String>(), 16).expect("hexadecimal");
+        let byte = |pair: &[char]| {
+            u8::from_str_radix(&pair.iter().collect::<String>(), 16).expect("hexadecimal")
+        };
         let der: Vec<u8> = digits.chunks(2).map(byte).collect();
         let written = fields(&der).and_then(|[name]| distinguished_name(name));
         assert_eq!(written.as_deref(), Ok(*expected));
@@ -257,7 +273,9 @@ fn names_are_written_as_java_writes_them() {
 
 #[test]
 fn damaged_certificates_do_not_panic() {
-    let certificates = Store::trusted_from_pem(&text("ca.pem")).expect("PEM").trusted;
+    let certificates = Store::trusted_from_pem(&text("ca.pem"))
+        .expect("PEM")
+        .trusted;
     let host = ServerName::try_from("localhost").expect("a name");
     for at in 0..certificates[0].1.len() {
         for byte in [0, 0x30, 0x7f, 0x80, 0x84, 0xff] {
@@ -299,7 +317,9 @@ fn load(settings: &TlsSettings) -> Result<Identity, String> {
 fn self_signed(owner: &str, names: &[&str]) -> StoreLocation {
     let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
     let mut parameters = CertificateParams::new(names).expect("names");
-    parameters.distinguished_name.push(DnType::CommonName, owner);
+    parameters
+        .distinguished_name
+        .push(DnType::CommonName, owner);
     let key = KeyPair::generate().expect("a key");
     let certificate = parameters.self_signed(&key).expect("a certificate");
     StoreLocation::Text {
@@ -364,7 +384,9 @@ fn keys_of_java_stores_match_their_certificates() {
 
 #[test]
 fn another_store_must_have_the_same_owner_and_no_name_less() {
-    let of = |owner: &str, names: &[&str]| load(&settings(self_signed(owner, names))).expect("an identity");
+    let of = |owner: &str, names: &[&str]| {
+        load(&settings(self_signed(owner, names))).expect("an identity")
+    };
     let before = of("a", &["one", "two"]);
     let mut rules = settings(self_signed("a", &[]));
     let check = |next: &Identity, rules: &TlsSettings| {
@@ -372,7 +394,9 @@ fn another_store_must_have_the_same_owner_and_no_name_less() {
         refused.map_or(String::new(), |error| error.to_string())
     };
     assert_eq!(check(&of("A", &["one", "two", "three"]), &rules), "");
-    assert!(check(&of("b", &["one", "two"]), &rules).contains("distinguished name of kafka was CN=a"));
+    assert!(
+        check(&of("b", &["one", "two"]), &rules).contains("distinguished name of kafka was CN=a")
+    );
     assert!(check(&of("a", &["one"]), &rules).contains("alternative names"));
     rules.allows_dn_changes = true;
     assert_eq!(check(&of("b", &["one", "two"]), &rules), "");
@@ -398,7 +422,12 @@ fn the_common_name_is_used_without_alternative_names() {
     let (plain, wildcard) = (of("Kafka-1", &[]), of("*.example.org", &[]));
     assert!(fits(&plain, "kafka-1") && !fits(&plain, "kafka-2"));
     assert!(fits(&wildcard, "a.example.org"));
-    for other in ["example.org", "a.b.example.org", "a.example.com", "127.0.0.1"] {
+    for other in [
+        "example.org",
+        "a.b.example.org",
+        "a.example.com",
+        "127.0.0.1",
+    ] {
         assert!(!fits(&wildcard, other), "{other}");
     }
     assert!(!fits(&of("*.org", &[]), "example.org"));

@@ -1,16 +1,19 @@
-//! Trusted certificates: those signed by a certificate in the trust store and, as in Java, the certificates in the
-//! trust store themselves.
+//! Trusted certificates: those signed by a certificate in the trust store and, as in Java, the
+//! certificates in the trust store themselves.
 
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, SignatureVerificationAlgorithm, TrustAnchor, UnixTime};
+use rustls::pki_types::{
+    CertificateDer, ServerName, SignatureVerificationAlgorithm, TrustAnchor, UnixTime,
+};
 use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
+    SignatureScheme,
 };
 use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 
@@ -32,7 +35,8 @@ const RSA_SCHEMES: [SignatureScheme; 6] = [
     SignatureScheme::RSA_PKCS1_SHA512,
 ];
 
-/// The default of Java's `jdk.tls.maxCertificateChainLength`. It limits the work of building a path.
+/// The default of Java's `jdk.tls.maxCertificateChainLength`. It limits the work of building a
+/// path.
 const CHAIN_LENGTH_MAX: usize = 10;
 /// The default of Java's `jdk.tls.maxHandshakeMessageSize`.
 const MESSAGE_BYTES_MAX: usize = 32_768;
@@ -57,7 +61,9 @@ impl Trust {
     /// Trusts the certificates of a store. Returns `None` if it has none.
     pub fn new(store: &Store, needs_certificate: bool) -> Option<Self> {
         let own: Vec<_> = store.certificates().map(|(_, der)| der.clone()).collect();
-        let subjects = own.iter().filter_map(|der| EncodedCertificate::read(der).ok());
+        let subjects = own
+            .iter()
+            .filter_map(|der| EncodedCertificate::read(der).ok());
         let subjects: Vec<_> = subjects
             .map(|certificate| certificate.subject.encoded.to_vec().into())
             .collect();
@@ -69,9 +75,9 @@ impl Trust {
         })
     }
 
-    /// Trusts the certificate authorities of the operating system, or those of Mozilla if it has none, as in an empty
-    /// container. `SSL_CERT_FILE` and `SSL_CERT_DIR` replace the default locations. Like Java with its `cacerts`, it accepts
-    /// no SHA-1. Blocks on file I/O.
+    /// Trusts the certificate authorities of the operating system, or those of Mozilla if it has
+    /// none, as in an empty container. `SSL_CERT_FILE` and `SSL_CERT_DIR` replace the default
+    /// locations. Like Java with its `cacerts`, it accepts no SHA-1. Blocks on file I/O.
     pub fn of_system(needs_certificate: bool) -> Self {
         let installed = rustls_native_certs::load_native_certs().certs;
         let mut trust = Self::with_roots(&installed, Algorithm::all(false), needs_certificate);
@@ -137,9 +143,14 @@ impl Trust {
         refusals.filter(is_key).filter(|_| !self.own.is_empty())
     }
 
-    /// Checks a certificate chain that starts with the certificate of a client or server. Revocation lists do not apply,
-    /// so that an expired one cannot prevent its own replacement.
-    pub fn check_chain(&self, chain: &[CertificateDer<'_>], side: Side, now: UnixTime) -> Result<(), Error> {
+    /// Checks a certificate chain that starts with the certificate of a client or server.
+    /// Revocation lists do not apply, so that an expired one cannot prevent its own replacement.
+    pub fn check_chain(
+        &self,
+        chain: &[CertificateDer<'_>],
+        side: Side,
+        now: UnixTime,
+    ) -> Result<(), Error> {
         let (end_entity, others) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
         self.verify(end_entity, others, side, None, now)
     }
@@ -170,7 +181,8 @@ impl Trust {
         if self.own.contains(end_entity) {
             return profile::check_key(&certificate).map_err(refuse);
         }
-        let copy = profile::end_entity(&certificate, side, &self.path_algorithms).map_err(refuse)?;
+        let copy =
+            profile::end_entity(&certificate, side, &self.path_algorithms).map_err(refuse)?;
         let (intermediates, unusable) = usable(others, |other| {
             profile::intermediate(other, &self.path_algorithms)
         });
@@ -178,18 +190,32 @@ impl Trust {
         let algorithms: Vec<_> = algorithms
             .map(|algorithm| algorithm as &dyn SignatureVerificationAlgorithm)
             .collect();
-        // The copies have no extended key usage, so the function for servers applies to clients as well.
+        // The copies have no extended key usage, so the function for servers applies to clients as
+        // well.
         let parsed = ParsedCertificate::try_from(&copy)?;
-        let verified =
-            verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, &intermediates, now, &algorithms);
+        let verified = verify_server_cert_signed_by_trust_anchor(
+            &parsed,
+            &self.roots,
+            &intermediates,
+            now,
+            &algorithms,
+        );
         if let (Ok(()), Some(lists)) = (&verified, revocation) {
-            // rustls does not return the path, so webpki builds it again. It tries other paths if the lists refuse one.
+            // rustls does not return the path, so webpki builds it again. It tries other paths if
+            // the lists refuse one.
             let check = |path: &VerifiedPath<'_>| lists.check(path, &self.path_algorithms, now);
             let roots = &self.roots.roots;
             let usage = KeyUsage::client_auth();
             let checked = EndEntityCert::try_from(&copy).and_then(|copy| {
-                let path =
-                    copy.verify_for_usage(&algorithms, roots, &intermediates, now, usage, None, Some(&check));
+                let path = copy.verify_for_usage(
+                    &algorithms,
+                    roots,
+                    &intermediates,
+                    now,
+                    usage,
+                    None,
+                    Some(&check),
+                );
                 path.map(drop)
             });
             return checked.map_err(revocation_error);
@@ -199,7 +225,8 @@ impl Trust {
         }
         // If an issuer is known but unusable, the error names the reason.
         let chain = [end_entity].into_iter().chain(others);
-        let issuers = chain.filter_map(|der| canonical_name(EncodedCertificate::read(der).ok()?.issuer).ok());
+        let issuers =
+            chain.filter_map(|der| canonical_name(EncodedCertificate::read(der).ok()?.issuer).ok());
         let issuers: Vec<_> = issuers.collect();
         let mut unusable = self.unusable_roots.iter().chain(&unusable);
         match unusable.find(|(subject, _)| issuers.contains(subject)) {
@@ -216,8 +243,9 @@ impl Trust {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let certificate = EncodedCertificate::read(certificate).map_err(bad_encoding)?;
-        let is_short =
-            |key: &&[u8]| legacy_rsa::key_bits(key).is_some_and(|bits| bits < legacy_rsa::RING_BITS_MIN);
+        let is_short = |key: &&[u8]| {
+            legacy_rsa::key_bits(key).is_some_and(|bits| bits < legacy_rsa::RING_BITS_MIN)
+        };
         if let Some(key) = profile::rsa_key(&certificate).filter(is_short) {
             let mut schemes = RSA_SCHEMES.iter().take(if is_tls13 { 3 } else { 6 });
             let is_valid = schemes.any(|scheme| *scheme == signed.scheme)
@@ -396,7 +424,8 @@ impl ServerCertVerifier for ServerTrust {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.trust.verify_tls12_signature(message, certificate, signature)
+        self.trust
+            .verify_tls12_signature(message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -405,7 +434,8 @@ impl ServerCertVerifier for ServerTrust {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.trust.verify_tls13_signature(message, certificate, signature)
+        self.trust
+            .verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -1,4 +1,5 @@
-//! Handshakes with the certificate chains of `tests/golden/tls/chains`, compared with the verdicts of Java 17.
+//! Handshakes with the certificate chains of `tests/golden/tls/chains`, compared with the verdicts
+//! of Java 17.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -63,7 +64,12 @@ fn identity(keystore: StoreLocation, version: TlsVersion) -> Result<Identity, Se
 }
 
 /// Connects a client and a server that have these chains.
-fn handshake(client: &str, server: &str, host: &'static str, version: TlsVersion) -> Result<(), String> {
+fn handshake(
+    client: &str,
+    server: &str,
+    host: &'static str,
+    version: TlsVersion,
+) -> Result<(), String> {
     let settings = TlsClientSettings {
         keystore: Some(keystore(client)),
         key_password: None,
@@ -80,7 +86,8 @@ fn handshake(client: &str, server: &str, host: &'static str, version: TlsVersion
     client.time_provider = Arc::new(FixedTime);
     server.time_provider = Arc::new(FixedTime);
     let host = ServerName::try_from(host).expect("a name");
-    let mut from = Connection::from(ClientConnection::new(Arc::new(client), host).expect("a client"));
+    let mut from =
+        Connection::from(ClientConnection::new(Arc::new(client), host).expect("a client"));
     let mut to = Connection::from(ServerConnection::new(Arc::new(server)).expect("a server"));
     while from.wants_write() {
         let mut bytes = Vec::new();
@@ -88,7 +95,8 @@ fn handshake(client: &str, server: &str, host: &'static str, version: TlsVersion
         let mut rest = &bytes[..];
         while !rest.is_empty() {
             to.read_tls(&mut rest).expect("read");
-            to.process_new_packets().map_err(|error| error.to_string())?;
+            to.process_new_packets()
+                .map_err(|error| error.to_string())?;
         }
         std::mem::swap(&mut from, &mut to);
     }
@@ -155,7 +163,10 @@ fn a_certificate_of_version_1_must_belong_to_the_key() {
         key: text("rsa-1024.key"),
     };
     let refusal = identity(store, TlsVersion::Tls13).err().expect("a refusal");
-    assert!(refusal.problem.contains("belongs to another key"), "{refusal}");
+    assert!(
+        refusal.problem.contains("belongs to another key"),
+        "{refusal}"
+    );
 }
 
 #[test]
@@ -163,12 +174,15 @@ fn no_byte_of_a_certificate_can_be_changed() {
     let store = |name| Store::trusted_from_pem(&text(name)).expect(name);
     let trust = Trust::new(&store("roots.pem"), true).expect("certificates");
     let original = store("v3.pem").trusted.remove(0).1;
-    // The signature does not cover the tag and the length of the outer sequence, which have four bytes.
+    // The signature does not cover the tag and the length of the outer sequence, which have four
+    // bytes.
     for at in 4..original.len() {
         let mut changed = original.to_vec();
         changed[at] ^= 1;
         assert!(
-            trust.check_chain(&[changed.into()], Side::Client, NOW).is_err(),
+            trust
+                .check_chain(&[changed.into()], Side::Client, NOW)
+                .is_err(),
             "{at}"
         );
     }
@@ -179,15 +193,24 @@ fn signatures_of_short_keys_are_verified() {
     use rustls::SignatureScheme::{RSA_PKCS1_SHA256, RSA_PSS_SHA256};
     use rustls::sign::SigningKey as _;
 
-    let entry = Store::from_pem(&text("rsa-1024.pem"), &text("rsa-1024.key"), None).expect("a store");
+    let entry =
+        Store::from_pem(&text("rsa-1024.pem"), &text("rsa-1024.key"), None).expect("a store");
     let entry = &entry.keys[0];
-    let certificate = super::certificate::EncodedCertificate::read(&entry.chain[0]).expect("a certificate");
+    let certificate =
+        super::certificate::EncodedCertificate::read(&entry.chain[0]).expect("a certificate");
     let public_key = super::profile::rsa_key(&certificate).expect("an RSA key");
     for scheme in [RSA_PSS_SHA256, RSA_PKCS1_SHA256] {
         let signer = ShortKey::read(&entry.key).and_then(|key| key.choose_scheme(&[scheme]));
-        let signature = signer.expect("a signer").sign(b"message").expect("a signature");
-        assert!(legacy_rsa::is_valid(scheme, public_key, b"message", &signature));
-        assert!(!legacy_rsa::is_valid(scheme, public_key, b"another", &signature));
+        let signature = signer
+            .expect("a signer")
+            .sign(b"message")
+            .expect("a signature");
+        assert!(legacy_rsa::is_valid(
+            scheme, public_key, b"message", &signature
+        ));
+        assert!(!legacy_rsa::is_valid(
+            scheme, public_key, b"another", &signature
+        ));
     }
 }
 
@@ -195,7 +218,8 @@ fn signatures_of_short_keys_are_verified() {
 fn the_chain_of_a_client_must_fit_into_a_handshake_message_of_java() {
     let mut parameters = rcgen::CertificateParams::default();
     parameters.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-    let root = rcgen::CertifiedIssuer::self_signed(parameters, rcgen::KeyPair::generate().unwrap()).unwrap();
+    let root = rcgen::CertifiedIssuer::self_signed(parameters, rcgen::KeyPair::generate().unwrap())
+        .unwrap();
     let trust = Trust::new(&Store::trusted_from_pem(&root.pem()).unwrap(), true).unwrap();
 
     for (padding, expected) in [(32_000, true), (33_000, false)] {

@@ -66,7 +66,8 @@ impl BatchBuilder {
         }
     }
 
-    /// Returns a batch without records that covers the offsets from the base offset to `last_offset_delta`.
+    /// Returns a batch without records that covers the offsets from the base offset to
+    /// `last_offset_delta`.
     pub fn empty(options: BatchOptions, last_offset_delta: i32) -> Bytes {
         Self {
             last_offset_delta,
@@ -106,7 +107,8 @@ impl BatchBuilder {
         HEADER_BYTES + self.records.out.len()
     }
 
-    /// Returns the batch. If the codec does not support the requested level, the batch is stored uncompressed.
+    /// Returns the batch. If the codec does not support the requested level, the batch is stored
+    /// uncompressed.
     pub fn build(self) -> Bytes {
         let options = self.options;
         let target = Compression {
@@ -141,9 +143,9 @@ impl BatchBuilder {
     }
 }
 
-/// Rewrites a batch with the records that compaction retains. Everything else that producers and consumers depend on is
-/// preserved: base offset, last offset, sequence, producer id and epoch, leader epoch, codec, timestamp type.
-/// `delete_horizon_ms`, if given, replaces the base timestamp.
+/// Rewrites a batch with the records that compaction retains. Everything else that producers and
+/// consumers depend on is preserved: base offset, last offset, sequence, producer id and epoch,
+/// leader epoch, codec, timestamp type. `delete_horizon_ms`, if given, replaces the base timestamp.
 ///
 /// Without records, the result is an empty batch that preserves the last sequence of the producer.
 pub fn rewrite(
@@ -181,12 +183,15 @@ pub fn rewrite(
     }
     let mut records = RecordWriter::default();
     for record in kept {
-        let offset_delta =
-            i32::try_from(record.offset - original.base_offset).map_err(|_| BatchError::BadCount)?;
+        let offset_delta = i32::try_from(record.offset - original.base_offset)
+            .map_err(|_| BatchError::BadCount)?;
         let timestamp_delta = record.timestamp.wrapping_sub(header.base_timestamp);
         records.put_again(timestamp_delta, offset_delta, record);
     }
-    let body = compression::compress(Compression::of(original.codec()?), &mut records.out.as_slice())?;
+    let body = compression::compress(
+        Compression::of(original.codec()?),
+        &mut records.out.as_slice(),
+    )?;
     Ok(seal(header, &body))
 }
 

@@ -1,7 +1,8 @@
 //! Control batches: transaction markers, and the control records of the metadata log.
 //!
-//! The key of a control record is `i16 version, i16 type`. Values follow Kafka's schemas: EndTxnMarker (fixed layout),
-//! LeaderChangeMessage, SnapshotHeaderRecord, SnapshotFooterRecord, KRaftVersionRecord and VotersRecord (flexible).
+//! The key of a control record is `i16 version, i16 type`. Values follow Kafka's schemas:
+//! EndTxnMarker (fixed layout), LeaderChangeMessage, SnapshotHeaderRecord, SnapshotFooterRecord,
+//! KRaftVersionRecord and VotersRecord (flexible).
 
 #![deny(clippy::indexing_slicing)]
 
@@ -15,9 +16,14 @@ use super::{BatchError, BatchHeader};
 /// A control record by type. Readers must skip unknown types, so these are preserved as they are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ControlRecord {
-    EndTxn { kind: EndTxn, coordinator_epoch: i32 },
+    EndTxn {
+        kind: EndTxn,
+        coordinator_epoch: i32,
+    },
     LeaderChange(LeaderChange),
-    SnapshotHeader { last_contained_log_timestamp: i64 },
+    SnapshotHeader {
+        last_contained_log_timestamp: i64,
+    },
     SnapshotFooter,
     KRaftVersion(i16),
     KRaftVoters(Vec<Voter>),
@@ -31,8 +37,8 @@ pub enum EndTxn {
     Commit,
 }
 
-/// First record of each leader epoch of the metadata log. From version 1 on, it contains the directory ids of the
-/// voters.
+/// First record of each leader epoch of the metadata log. From version 1 on, it contains the
+/// directory ids of the voters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaderChange {
     pub version: i16,
@@ -161,10 +167,12 @@ impl ControlRecord {
     fn encode_key(&self) -> [u8; 4] {
         let kind: i16 = match self {
             Self::EndTxn {
-                kind: EndTxn::Abort, ..
+                kind: EndTxn::Abort,
+                ..
             } => 0,
             Self::EndTxn {
-                kind: EndTxn::Commit, ..
+                kind: EndTxn::Commit,
+                ..
             } => 1,
             Self::LeaderChange(_) => 2,
             Self::SnapshotHeader { .. } => 3,
@@ -183,7 +191,8 @@ impl ControlRecord {
             _ => vec![0, 0],
         };
         match self {
-            // The value of a transaction marker is not a flexible message, so it has no tagged fields.
+            // The value of a transaction marker is not a flexible message, so it has no tagged
+            // fields.
             Self::EndTxn {
                 coordinator_epoch, ..
             } => {
@@ -211,7 +220,11 @@ impl LeaderChange {
         let leader_id = value.i32()?;
         let voter = |value: &mut Cursor<'_>| {
             let id = value.i32()?;
-            let directory = if version >= 1 { uuid(value)? } else { Uuid::nil() };
+            let directory = if version >= 1 {
+                uuid(value)?
+            } else {
+                Uuid::nil()
+            };
             skip_tags(value).map(|()| (id, directory))
         };
         Ok(Self {
@@ -273,7 +286,8 @@ impl Voter {
         });
         out.extend_from_slice(&self.kraft_version_min.to_be_bytes());
         out.extend_from_slice(&self.kraft_version_max.to_be_bytes());
-        // Empty tagged field sections, one for the supported `kraft.version` range and one for the voter.
+        // Empty tagged field sections, one for the supported `kraft.version` range and one for the
+        // voter.
         out.extend_from_slice(&[NO_TAGS, NO_TAGS]);
     }
 }
@@ -292,7 +306,10 @@ fn array<T>(
     value: &mut Cursor<'_>,
     item: impl Fn(&mut Cursor<'_>) -> Result<T, BatchError>,
 ) -> Result<Vec<T>, BatchError> {
-    let count = value.uvarint()?.checked_sub(1).ok_or(BatchError::BadCount)?;
+    let count = value
+        .uvarint()?
+        .checked_sub(1)
+        .ok_or(BatchError::BadCount)?;
     // Each element has at least one byte, so the count cannot cause a large allocation.
     if count > value.rest().len() {
         return Err(BatchError::BadCount);

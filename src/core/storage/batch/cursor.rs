@@ -4,7 +4,8 @@
 
 use super::BatchError;
 
-/// Maximum length of a zigzag varint for `i32` and `i64`. Like Kafka, the reader rejects longer ones.
+/// Maximum length of a zigzag varint for `i32` and `i64`. Like Kafka, the reader rejects longer
+/// ones.
 const VARINT_BYTES_MAX: u32 = 5;
 const VARLONG_BYTES_MAX: u32 = 10;
 
@@ -29,14 +30,20 @@ impl<'a> Cursor<'a> {
 
     #[inline]
     pub fn take(&mut self, len: usize) -> Result<&'a [u8], BatchError> {
-        let (taken, rest) = self.rest.split_at_checked(len).ok_or(BatchError::Truncated)?;
+        let (taken, rest) = self
+            .rest
+            .split_at_checked(len)
+            .ok_or(BatchError::Truncated)?;
         self.rest = rest;
         Ok(taken)
     }
 
     #[inline]
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], BatchError> {
-        let (taken, rest) = self.rest.split_first_chunk::<N>().ok_or(BatchError::Truncated)?;
+        let (taken, rest) = self
+            .rest
+            .split_first_chunk::<N>()
+            .ok_or(BatchError::Truncated)?;
         self.rest = rest;
         Ok(*taken)
     }
@@ -78,11 +85,12 @@ impl<'a> Cursor<'a> {
 
     /// Reads an unsigned varint, as used in flexible messages.
     pub fn uvarint(&mut self) -> Result<usize, BatchError> {
-        self.base128(VARINT_BYTES_MAX).map(|raw| raw as u32 as usize)
+        self.base128(VARINT_BYTES_MAX)
+            .map(|raw| raw as u32 as usize)
     }
 
-    /// Reads an unsigned varint of at most `bytes_max` bytes. As on the JVM, bits that exceed the integer type are
-    /// dropped.
+    /// Reads an unsigned varint of at most `bytes_max` bytes. As on the JVM, bits that exceed the
+    /// integer type are dropped.
     #[inline]
     fn base128(&mut self, bytes_max: u32) -> Result<u64, BatchError> {
         // Most lengths and deltas have one byte.
@@ -108,7 +116,8 @@ impl<'a> Cursor<'a> {
         Err(BatchError::OverlongVarint)
     }
 
-    /// Reads a length and that many bytes. −1 means null; like Kafka, the reader accepts any negative length.
+    /// Reads a length and that many bytes. −1 means null; like Kafka, the reader accepts any
+    /// negative length.
     #[inline]
     pub fn nullable_bytes(&mut self) -> Result<Option<&'a [u8]>, BatchError> {
         match usize::try_from(self.varint()?) {

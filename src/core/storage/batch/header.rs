@@ -6,8 +6,8 @@
 //! 27 i64 baseTimestamp    35 i64 maxTimestamp          43 i64 producerId             51 i16 producerEpoch
 //! 53 i32 baseSequence     57 i32 recordCount           61 records
 //! ```
-//! The checksum does not cover base offset, length and leader epoch, so the leader can assign offsets without
-//! recomputing it.
+//! The checksum does not cover base offset, length and leader epoch, so the leader can assign
+//! offsets without recomputing it.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -17,7 +17,8 @@ use super::cursor::Cursor;
 
 /// Header size of a batch of magic 2.
 pub const HEADER_BYTES: usize = 61;
-/// Size of the offset and length fields, which the batch length does not include. It is the same in all formats.
+/// Size of the offset and length fields, which the batch length does not include. It is the same in
+/// all formats.
 pub const LENGTH_PREFIX_BYTES: usize = 12;
 /// Start of the range covered by the checksum.
 pub const CRC_FROM: usize = 21;
@@ -69,7 +70,8 @@ pub enum BatchError {
     #[error("decompressed records exceed {0} bytes")]
     DecompressedTooLarge(usize),
     #[error(
-        "a record has {size_bytes} bytes when decompressed; the topic accepts at most {max_bytes} (max.decompressed.message.bytes)"
+        "a record has {size_bytes} bytes when decompressed; the topic accepts at most {max_bytes} \
+         (max.decompressed.message.bytes)"
     )]
     RecordTooLarge { size_bytes: usize, max_bytes: usize },
     #[error("malformed control record: {0}")]
@@ -148,8 +150,9 @@ pub struct BatchHeader {
 }
 
 impl BatchHeader {
-    /// Parses the header at the start of `bytes`; the records may be missing. Only magic 2 is accepted; see
-    /// [`super::legacy`] for older formats. The checksum is not verified: see [`crc_is_valid`].
+    /// Parses the header at the start of `bytes`; the records may be missing. Only magic 2 is
+    /// accepted; see [`super::legacy`] for older formats. The checksum is not verified: see
+    /// [`crc_is_valid`].
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchError> {
         if let Some(magic) = bytes.get(MAGIC_AT).map(|b| *b as i8)
             && magic != 2
@@ -173,7 +176,9 @@ impl BatchHeader {
             record_count: cursor.i32()?,
         };
         // With a smaller length, iterating over a log would move backwards or never end.
-        if usize::try_from(header.length).map_or(true, |len| len + LENGTH_PREFIX_BYTES < HEADER_BYTES) {
+        if usize::try_from(header.length)
+            .map_or(true, |len| len + LENGTH_PREFIX_BYTES < HEADER_BYTES)
+        {
             return Err(BatchError::BadLength(header.length));
         }
         Ok(header)
@@ -185,7 +190,8 @@ impl BatchHeader {
     }
 
     pub fn last_offset(&self) -> i64 {
-        self.base_offset.saturating_add(i64::from(self.last_offset_delta))
+        self.base_offset
+            .saturating_add(i64::from(self.last_offset_delta))
     }
 
     pub fn next_offset(&self) -> i64 {
@@ -252,8 +258,9 @@ impl BatchHeader {
         self.producer_id > NO_PRODUCER_ID
     }
 
-    /// Returns the time after which compaction may remove the tombstones or the transaction marker of the batch. The
-    /// time is stored as the base timestamp, so the timestamps of the records are relative to it.
+    /// Returns the time after which compaction may remove the tombstones or the transaction marker
+    /// of the batch. The time is stored as the base timestamp, so the timestamps of the records are
+    /// relative to it.
     pub fn delete_horizon_ms(&self) -> Option<i64> {
         (self.attributes & DELETE_HORIZON != 0).then_some(self.base_timestamp)
     }
@@ -284,8 +291,8 @@ impl BatchHeader {
         out
     }
 
-    /// Sets the batch length for a body of this size. Sizes above 2 GiB are stored as `i32::MAX`, and the log then
-    /// rejects the batch as too large.
+    /// Sets the batch length for a body of this size. Sizes above 2 GiB are stored as `i32::MAX`,
+    /// and the log then rejects the batch as too large.
     pub(crate) fn set_body_bytes(&mut self, body_bytes: usize) {
         let length = (HEADER_BYTES - LENGTH_PREFIX_BYTES).saturating_add(body_bytes);
         self.length = i32::try_from(length).unwrap_or(i32::MAX);
@@ -303,7 +310,12 @@ impl BatchHeader {
 }
 
 /// Attributes of a new batch.
-pub(crate) fn attributes(codec: Codec, timestamps: TimestampType, transactional: bool, control: bool) -> i16 {
+pub(crate) fn attributes(
+    codec: Codec,
+    timestamps: TimestampType,
+    transactional: bool,
+    control: bool,
+) -> i16 {
     let mut bits = codec.bits();
     if timestamps == TimestampType::LogAppendTime {
         bits |= TIMESTAMP_TYPE;
@@ -354,8 +366,8 @@ mod tests {
         }
     }
 
-    /// Compares with a bitwise implementation for many lengths, because the optimized code has different branches for
-    /// them.
+    /// Compares with a bitwise implementation for many lengths, because the optimized code has
+    /// different branches for them.
     #[test]
     fn the_checksum_is_crc32c_whatever_the_length() {
         let bytes: Vec<u8> = (0u32..20_000)
@@ -364,7 +376,11 @@ mod tests {
         let mut expected = u32::MAX;
         for (len, byte) in bytes.iter().enumerate() {
             if len < 2000 || len % 997 == 0 {
-                assert_eq!(crc_fast::crc32_iscsi(&bytes[..len]), !expected, "{len} bytes");
+                assert_eq!(
+                    crc_fast::crc32_iscsi(&bytes[..len]),
+                    !expected,
+                    "{len} bytes"
+                );
             }
             expected ^= u32::from(*byte);
             for _ in 0..8 {
@@ -380,7 +396,10 @@ mod tests {
             let mut bytes = [0u8; HEADER_BYTES];
             bytes[8..12].copy_from_slice(&length.to_be_bytes());
             bytes[MAGIC_AT] = 2;
-            assert_eq!(BatchHeader::parse(&bytes), Err(BatchError::BadLength(length)));
+            assert_eq!(
+                BatchHeader::parse(&bytes),
+                Err(BatchError::BadLength(length))
+            );
         }
     }
 

@@ -4,8 +4,9 @@
 //!  0 i64 offset    8 i32 size (total - 12)   12 u32 crc32 over the bytes from 16   16 i8 magic   17 i8 attributes
 //! 18 i64 timestamp (magic 1 only), then i32 keyLength (-1 null) key, i32 valueLength (-1 null) value
 //! ```
-//! A compressed message set is a message whose value contains the set and whose offset is that of the last inner
-//! message. These formats are served and replicated unchanged, but not accepted from producers.
+//! A compressed message set is a message whose value contains the set and whose offset is that of
+//! the last inner message. These formats are served and replicated unchanged, but not accepted from
+//! producers.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -79,18 +80,22 @@ impl LegacyHeader {
         }
     }
 
-    /// Returns the offset of the first record of the complete `message`. This decompresses a compressed message set. If its
-    /// inner offsets are unreadable or inconsistent, the result is the offset of the set itself.
+    /// Returns the offset of the first record of the complete `message`. This decompresses a
+    /// compressed message set. If its inner offsets are unreadable or inconsistent, the result is
+    /// the offset of the set itself.
     pub fn first_offset(&self, message: &[u8]) -> i64 {
         let records = records(self, message, DECOMPRESSED_BATCH_BYTES_MAX).unwrap_or_default();
         match (records.first(), records.last()) {
-            (Some(first), Some(last)) if last.offset == self.offset => first.offset.min(self.offset),
+            (Some(first), Some(last)) if last.offset == self.offset => {
+                first.offset.min(self.offset)
+            }
             _ => self.offset,
         }
     }
 
-    /// Describes the message as a batch without a producer and a leader epoch, which starts at the offset of the message. The
-    /// result is only for the bookkeeping of the log, and must not be encoded.
+    /// Describes the message as a batch without a producer and a leader epoch, which starts at the
+    /// offset of the message. The result is only for the bookkeeping of the log, and must not be
+    /// encoded.
     pub(crate) fn as_batch_header(&self) -> BatchHeader {
         BatchHeader {
             base_offset: self.offset,
@@ -128,7 +133,9 @@ pub(super) fn records(
     message: &[u8],
     bytes_max: usize,
 ) -> Result<Vec<Record>, BatchError> {
-    let whole = message.get(..header.size_bytes()).ok_or(BatchError::Truncated)?;
+    let whole = message
+        .get(..header.size_bytes())
+        .ok_or(BatchError::Truncated)?;
     let (_, outer) = read_message(&Bytes::copy_from_slice(whole))?;
     let codec = header.codec()?;
     if codec == Codec::None {
@@ -157,11 +164,14 @@ pub(super) fn records(
 }
 
 /// Inner offsets of magic 1 are relative, and the outer offset is that of the last message.
-fn resolve_inner_offsets(header: &LegacyHeader, mut inner: Vec<Record>) -> Result<Vec<Record>, BatchError> {
+fn resolve_inner_offsets(
+    header: &LegacyHeader,
+    mut inner: Vec<Record>,
+) -> Result<Vec<Record>, BatchError> {
     let last = inner.last().ok_or(BatchError::BadCount)?.offset;
     if header.magic == 1 {
-        // Some versions of librdkafka wrote compressed message sets with outer offset 0. Their inner offsets are used
-        // unchanged.
+        // Some versions of librdkafka wrote compressed message sets with outer offset 0. Their
+        // inner offsets are used unchanged.
         let base = if header.offset == 0 {
             0
         } else {
@@ -244,7 +254,8 @@ mod tests {
         let set = [message(1, 0, 0, b"a"), message(1, 0, 1, b"b")].concat();
         for (codec, bits) in [(Codec::Gzip, 1), (Codec::Snappy, 2), (Codec::Lz4, 3)] {
             let packed =
-                compression::compress(compression::Compression::of(codec), &mut set.as_slice()).unwrap();
+                compression::compress(compression::Compression::of(codec), &mut set.as_slice())
+                    .unwrap();
             assert_eq!(
                 offsets_and_times(&message(1, bits, 41, &packed)),
                 [(40, 1000), (41, 1001)]
@@ -260,8 +271,11 @@ mod tests {
     #[test]
     fn lz4_of_magic_0_may_have_its_wrong_checksum() {
         let set = message(0, 0, 5, b"a");
-        let mut packed =
-            compression::compress(compression::Compression::of(Codec::Lz4), &mut set.as_slice()).unwrap();
+        let mut packed = compression::compress(
+            compression::Compression::of(Codec::Lz4),
+            &mut set.as_slice(),
+        )
+        .unwrap();
         packed[6] ^= 0x55;
         assert_eq!(offsets_and_times(&message(0, 3, 5, &packed)), [(5, -1)]);
     }

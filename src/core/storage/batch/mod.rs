@@ -1,9 +1,9 @@
 //! Record batches (magic 2): the unit of Produce requests, of the log and of Fetch responses.
 //!
-//! Reading order: [`header`], [`record`], `records` (all records of a batch, decompressed), [`views`] (the same
-//! without copying), [`builder`], [`control`] (transaction markers and control records of the metadata log),
-//! [`compression`], `validate` (checks before the leader appends) with [`work_budget`], [`legacy`] (magic 0 and 1,
-//! which only old logs contain).
+//! Reading order: [`header`], [`record`], `records` (all records of a batch, decompressed),
+//! [`views`] (the same without copying), [`builder`], [`control`] (transaction markers and control
+//! records of the metadata log), [`compression`], `validate` (checks before the leader appends)
+//! with [`work_budget`], [`legacy`] (magic 0 and 1, which only old logs contain).
 
 pub mod builder;
 pub mod compression;
@@ -24,7 +24,9 @@ pub use header::{BatchError, BatchHeader, Codec, HEADER_BYTES, TimestampType, cr
 pub use legacy::LegacyHeader;
 pub use record::{Record, RecordHeader, RecordHeaders};
 pub use records::{Records, find_record, records, records_of_front, records_shared};
-pub use validate::{RecordError, ValidBatch, ValidationError, ValidationRules, only_batch, validate};
+pub use validate::{
+    RecordError, ValidBatch, ValidationError, ValidationRules, only_batch, validate,
+};
 pub(crate) use views::PlainRecords;
 pub use views::{RecordView, visit_records};
 pub use work_budget::{AtOnce, LongWork, WorkBudget};
@@ -37,8 +39,8 @@ pub enum AnyBatch {
 }
 
 impl AnyBatch {
-    /// Parses the header at the start of `bytes`. 61 bytes are always sufficient; the last message of an old log may be
-    /// shorter. The checksum is not verified: see [`AnyBatch::crc_is_valid`].
+    /// Parses the header at the start of `bytes`. 61 bytes are always sufficient; the last message
+    /// of an old log may be shorter. The checksum is not verified: see [`AnyBatch::crc_is_valid`].
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchError> {
         match bytes.get(header::MAGIC_AT) {
             Some(0 | 1) => LegacyHeader::parse(bytes).map(Self::Legacy),

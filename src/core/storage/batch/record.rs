@@ -15,8 +15,8 @@ use super::{BatchError, BatchHeader};
 /// A record header: key and nullable value.
 pub type RecordHeader = (Bytes, Option<Bytes>);
 
-/// Encoded headers of a record. A header can have as few as two bytes, so they are decoded one at a time to save
-/// memory.
+/// Encoded headers of a record. A header can have as few as two bytes, so they are decoded one at a
+/// time to save memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecordHeaders {
     count: i32,
@@ -24,7 +24,8 @@ pub struct RecordHeaders {
 }
 
 impl RecordHeaders {
-    /// Iterates over the headers. Decoding cannot fail, because `encoded` was validated when the record was parsed.
+    /// Iterates over the headers. Decoding cannot fail, because `encoded` was validated when the
+    /// record was parsed.
     pub fn iter(&self) -> impl Iterator<Item = RecordHeader> {
         let part = |part| self.encoded.slice_ref(part);
         self.slices()
@@ -43,7 +44,8 @@ fn next_header<'a>(from: &mut Cursor<'a>) -> Result<(&'a [u8], Option<&'a [u8]>)
     Ok((key, from.nullable_bytes()?))
 }
 
-/// A record with absolute offset and timestamp. Key, value and headers share the memory of the batch.
+/// A record with absolute offset and timestamp. Key, value and headers share the memory of the
+/// batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     pub offset: i64,
@@ -73,10 +75,12 @@ impl Record {
         size(&self.key) + size(&self.value) + self.headers.encoded.len()
     }
 
-    /// Parses the record at the start of `blob`, which belongs to the batch with this header. Also returns its size.
+    /// Parses the record at the start of `blob`, which belongs to the batch with this header. Also
+    /// returns its size.
     pub(super) fn parse(header: &BatchHeader, blob: &Bytes) -> Result<(Self, usize), BatchError> {
         let mut outer = Cursor::new(blob);
-        let body_bytes = usize::try_from(outer.varint()?).map_err(|_| BatchError::NegativeLength)?;
+        let body_bytes =
+            usize::try_from(outer.varint()?).map_err(|_| BatchError::NegativeLength)?;
         let mut body = Cursor::new(outer.take(body_bytes)?);
         let _attributes = body.i8()?;
         let record = Self {
@@ -95,8 +99,8 @@ impl Record {
     /// Parses the headers in the rest of `body`.
     fn parse_headers(blob: &Bytes, body: &mut Cursor<'_>) -> Result<RecordHeaders, BatchError> {
         let count = body.varint()?;
-        // Like Kafka, reject a header count that exceeds the number of remaining bytes. Each header has at least two
-        // bytes, so a stricter limit would be possible.
+        // Like Kafka, reject a header count that exceeds the number of remaining bytes. Each header
+        // has at least two bytes, so a stricter limit would be possible.
         if usize::try_from(count).map_or(true, |count| count > body.rest().len()) {
             return Err(BatchError::BadCount);
         }

@@ -9,8 +9,8 @@ use super::legacy;
 use super::scan::Scanner;
 use super::{AnyBatch, BatchError, BatchHeader, Codec, HEADER_BYTES, PlainRecords, Record};
 
-/// Iterates over the records of a complete batch. The checksum is not verified. `bytes_max` limits the decompressed
-/// size.
+/// Iterates over the records of a complete batch. The checksum is not verified. `bytes_max` limits
+/// the decompressed size.
 pub fn records(batch: &[u8], bytes_max: usize) -> Result<Records, BatchError> {
     match AnyBatch::parse(batch)? {
         AnyBatch::Current(header) => PlainRecords::of(&header, batch, bytes_max)?.into_records(),
@@ -30,8 +30,9 @@ pub fn records_shared(batch: &Bytes, bytes_max: usize) -> Result<Records, BatchE
     }
 }
 
-/// Iterates over the records at the start of an incomplete batch. The iteration ends with an error at the truncated
-/// record. Returns `None` for compressed batches and old formats, which must be complete.
+/// Iterates over the records at the start of an incomplete batch. The iteration ends with an error
+/// at the truncated record. Returns `None` for compressed batches and old formats, which must be
+/// complete.
 pub fn records_of_front(front: &[u8]) -> Result<Option<Records>, BatchError> {
     match AnyBatch::parse(front)? {
         AnyBatch::Current(header) if header.codec()? == Codec::None => {
@@ -42,11 +43,12 @@ pub fn records_of_front(front: &[u8]) -> Result<Option<Records>, BatchError> {
     }
 }
 
-/// Returns offset and timestamp of the first record of `batch` for which `wanted` returns true. `wanted` receives the
-/// same two values.
+/// Returns offset and timestamp of the first record of `batch` for which `wanted` returns true.
+/// `wanted` receives the same two values.
 ///
-/// A compressed batch of magic 2 is decompressed as a stream and only as far as needed, so memory use does not depend
-/// on the decompressed size. `bytes_max` limits the decompressed bytes that are read.
+/// A compressed batch of magic 2 is decompressed as a stream and only as far as needed, so memory
+/// use does not depend on the decompressed size. `bytes_max` limits the decompressed bytes that are
+/// read.
 pub fn find_record(
     batch: &[u8],
     bytes_max: usize,
@@ -56,13 +58,16 @@ pub fn find_record(
         AnyBatch::Current(header) => header,
         AnyBatch::Legacy(header) => {
             let records = legacy::records(&header, batch, bytes_max)?;
-            let mut records = records.iter().map(|record| (record.offset, record.timestamp));
+            let mut records = records
+                .iter()
+                .map(|record| (record.offset, record.timestamp));
             return Ok(records.find(|(offset, timestamp)| wanted(*offset, *timestamp)));
         }
     };
     let blob = header.body_of(batch)?;
     let stream = compression::decoder(header.codec()?, blob, bytes_max);
-    let mut scanner = Scanner::unlimited(stream.map_err(|error| compression::stream_error(&error))?);
+    let mut scanner =
+        Scanner::unlimited(stream.map_err(|error| compression::stream_error(&error))?);
     for _ in 0..header.record_count {
         let Some(record) = scanner.next_record()? else {
             break;
@@ -89,7 +94,8 @@ enum Inner {
 }
 
 impl Records {
-    /// Returns the memory of the records that have not been returned yet, including memory that they share with their batch.
+    /// Returns the memory of the records that have not been returned yet, including memory that
+    /// they share with their batch.
     pub fn memory_bytes(&self) -> usize {
         match &self.0 {
             Inner::Current { blob, .. } => blob.len(),
@@ -156,7 +162,9 @@ mod tests {
                 builder.append(timestamp, None, Some(&[0; VALUE_BYTES]), &[]);
             }
             let batch = builder.build();
-            let find = |from: i64| find_record(&batch, SEARCHED_BYTES_MAX, |_, timestamp| timestamp >= from);
+            let find = |from: i64| {
+                find_record(&batch, SEARCHED_BYTES_MAX, |_, timestamp| timestamp >= from)
+            };
             assert_eq!(find(1001), Ok(Some((101, 1001))), "{codec:?}");
             assert_eq!(
                 find(1009),

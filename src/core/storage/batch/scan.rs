@@ -1,6 +1,7 @@
-//! Validates the records of a batch without storing them. It reads from a stream, so that compressed batches are never
-//! decompressed into memory as a whole. Records that are complete and valid in the buffer of the stream, which is the
-//! common case, take a fast path; all others are read byte by byte.
+//! Validates the records of a batch without storing them. It reads from a stream, so that
+//! compressed batches are never decompressed into memory as a whole. Records that are complete and
+//! valid in the buffer of the stream, which is the common case, take a fast path; all others are
+//! read byte by byte.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -17,19 +18,21 @@ pub(crate) struct ScannedRecord {
     pub has_key: bool,
 }
 
-/// Reads records from a stream and checks their sizes. `IS_LIMITED` is a constant so that the limit on the record size
-/// adds nothing to the fast path of uncompressed batches.
+/// Reads records from a stream and checks their sizes. `IS_LIMITED` is a constant so that the limit
+/// on the record size adds nothing to the fast path of uncompressed batches.
 pub(crate) struct Scanner<R, const IS_LIMITED: bool> {
     stream: R,
     /// Maximum size of a record without its length field.
     body_bytes_max: usize,
     /// Number of bytes read.
     read: usize,
-    /// Number of bytes after which the scanner pauses, so that the caller can continue on another thread.
+    /// Number of bytes after which the scanner pauses, so that the caller can continue on another
+    /// thread.
     pause_at: usize,
     /// Size of the current record, if the scanner has read its length field but not its body.
     announced: Option<usize>,
-    /// Remaining bytes of the current record. A field that extends beyond them makes the record invalid.
+    /// Remaining bytes of the current record. A field that extends beyond them makes the record
+    /// invalid.
     left: usize,
 }
 
@@ -41,8 +44,8 @@ impl<R: BufRead> Scanner<R, false> {
 }
 
 impl<R: BufRead> Scanner<R, true> {
-    /// Creates a scanner that pauses before a record that would exceed `pause_at` bytes. It rejects a record larger
-    /// than `body_bytes_max` without reading it.
+    /// Creates a scanner that pauses before a record that would exceed `pause_at` bytes. It rejects
+    /// a record larger than `body_bytes_max` without reading it.
     pub fn limited(stream: R, pause_at: usize, body_bytes_max: usize) -> Self {
         Self::new(stream, pause_at, body_bytes_max)
     }
@@ -67,9 +70,13 @@ impl<R: BufRead, const IS_LIMITED: bool> Scanner<R, IS_LIMITED> {
             return Ok(None);
         }
         if self.announced.is_none() {
-            let mut available = self.stream.fill_buf().map_err(|error| stream_error(&error))?;
+            let mut available = self
+                .stream
+                .fill_buf()
+                .map_err(|error| stream_error(&error))?;
             if IS_LIMITED {
-                // A record that may exceed the limit appears incomplete, so the slow path checks its size.
+                // A record that may exceed the limit appears incomplete, so the slow path checks
+                // its size.
                 available = available.get(..self.body_bytes_max).unwrap_or(available);
             }
             if let Some((record, behind)) = sound_record(available) {
@@ -182,7 +189,10 @@ impl<R: BufRead, const IS_LIMITED: bool> Scanner<R, IS_LIMITED> {
 
     fn byte(&mut self) -> Result<u8, BatchError> {
         self.left = self.left.checked_sub(1).ok_or(BatchError::RecordSize)?;
-        let available = self.stream.fill_buf().map_err(|error| stream_error(&error))?;
+        let available = self
+            .stream
+            .fill_buf()
+            .map_err(|error| stream_error(&error))?;
         let byte = *available.first().ok_or(BatchError::Truncated)?;
         self.stream.consume(1);
         Ok(byte)
@@ -211,9 +221,9 @@ impl<R: BufRead, const IS_LIMITED: bool> Scanner<R, IS_LIMITED> {
     }
 }
 
-/// Fast path: returns the record at the start of `bytes` and the remaining bytes, if the record is complete and valid.
-/// For all other records, the slow path determines the error. Everything is inlined and returned by value to stay in
-/// registers.
+/// Fast path: returns the record at the start of `bytes` and the remaining bytes, if the record is
+/// complete and valid. For all other records, the slow path determines the error. Everything is
+/// inlined and returned by value to stay in registers.
 #[inline(always)]
 fn sound_record(bytes: &[u8]) -> Option<(ScannedRecord, &[u8])> {
     let (body_bytes, bytes) = varint(bytes)?;

@@ -5,12 +5,19 @@ use proptest::prelude::*;
 use super::control::{ControlRecord, EndTxn};
 use super::*;
 
-pub(super) const CODECS: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
+pub(super) const CODECS: [Codec; 5] = [
+    Codec::None,
+    Codec::Gzip,
+    Codec::Snappy,
+    Codec::Lz4,
+    Codec::Zstd,
+];
 
 type Headers = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 pub(super) type SourceRecord = (i64, Option<Vec<u8>>, Option<Vec<u8>>, Headers);
 
-/// Random records as sent by producers: recent timestamps, null and empty keys and values, some headers.
+/// Random records as sent by producers: recent timestamps, null and empty keys and values, some
+/// headers.
 pub(super) fn arbitrary_records() -> impl Strategy<Value = Vec<SourceRecord>> {
     let bytes = || proptest::collection::vec(any::<u8>(), 0..40);
     let header = (bytes(), proptest::option::of(bytes()));
@@ -44,7 +51,10 @@ pub(super) fn golden(text: &str) -> Vec<u8> {
         .filter_map(|byte| (byte as char).to_digit(16))
         .map(|digit| digit as u8)
         .collect();
-    digits.chunks(2).map(|pair| pair[0] << 4 | pair[1]).collect()
+    digits
+        .chunks(2)
+        .map(|pair| pair[0] << 4 | pair[1])
+        .collect()
 }
 
 #[test]
@@ -53,11 +63,18 @@ fn kafkas_abort_marker_is_read_and_written() {
     assert!(crc_is_valid(&bytes));
     let header = BatchHeader::parse(&bytes).unwrap();
     assert_eq!(
-        (header.base_offset, header.producer_id, header.producer_epoch),
+        (
+            header.base_offset,
+            header.producer_id,
+            header.producer_epoch
+        ),
         (6, 8, 1)
     );
     assert!(header.is_control() && header.is_transactional());
-    assert_eq!(control::end_txn_of(&header, &bytes), Ok(Some((EndTxn::Abort, 0))));
+    assert_eq!(
+        control::end_txn_of(&header, &bytes),
+        Ok(Some((EndTxn::Abort, 0)))
+    );
 
     let ours = control::end_txn_marker(EndTxn::Abort, 8, 1, 0, header.base_timestamp);
     let mut ours = ValidBatch::trusted(&ours).unwrap();
@@ -67,20 +84,29 @@ fn kafkas_abort_marker_is_read_and_written() {
 
 #[test]
 fn kafkas_cleaned_marker_has_its_horizon() {
-    let bytes = golden(include_str!("../../../../tests/golden/cleaned_abort_marker.hex"));
+    let bytes = golden(include_str!(
+        "../../../../tests/golden/cleaned_abort_marker.hex"
+    ));
     assert!(crc_is_valid(&bytes));
     let header = BatchHeader::parse(&bytes).unwrap();
     assert_eq!(header.delete_horizon_ms(), Some(0x01a1_fda8_7593));
-    let kept: Vec<Record> = records(&bytes, 1 << 10).unwrap().map(Result::unwrap).collect();
+    let kept: Vec<Record> = records(&bytes, 1 << 10)
+        .unwrap()
+        .map(Result::unwrap)
+        .collect();
     assert_eq!(kept[0].timestamp, header.max_timestamp);
     assert_eq!(
-        ControlRecord::parse(kept[0].key.as_ref().unwrap(), kept[0].value.as_ref().unwrap()),
+        ControlRecord::parse(
+            kept[0].key.as_ref().unwrap(),
+            kept[0].value.as_ref().unwrap()
+        ),
         Ok(ControlRecord::EndTxn {
             kind: EndTxn::Abort,
             coordinator_epoch: 4
         })
     );
-    // Compacting the original batch with this implementation produces the same bytes as Apache Kafka.
+    // Compacting the original batch with this implementation produces the same bytes as Apache
+    // Kafka.
     let uncleaned = BatchHeader {
         attributes: 0x30,
         base_timestamp: kept[0].timestamp,

@@ -1,11 +1,12 @@
-//! Validation of produced batches: checks records, and adjusts timestamps, compression and inner offsets.
+//! Validation of produced batches: checks records, and adjusts timestamps, compression and inner
+//! offsets.
 //!
-//! Validation runs before the log is locked, because it needs no offsets. A valid batch is not copied: only its header
-//! changes, and its checksum remains valid. Base offset and leader epoch are set later, under the lock; the checksum
-//! does not cover them.
+//! Validation runs before the log is locked, because it needs no offsets. A valid batch is not
+//! copied: only its header changes, and its checksum remains valid. Base offset and leader epoch
+//! are set later, under the lock; the checksum does not cover them.
 //!
-//! Decompression can take hundreds of times longer than receiving the batch, so the caller limits the work on the
-//! current thread with a [`WorkBudget`].
+//! Decompression can take hundreds of times longer than receiving the batch, so the caller limits
+//! the work on the current thread with a [`WorkBudget`].
 
 #![deny(clippy::indexing_slicing)]
 
@@ -21,8 +22,8 @@ use super::scan::Scanner;
 use super::work_budget::{LongWork, WorkBudget};
 use super::{BatchError, BatchHeader, Codec, HEADER_BYTES, TimestampType};
 
-/// Maximum number of record errors in a response. Without a limit, a small compressed batch could cause a huge
-/// response.
+/// Maximum number of record errors in a response. Without a limit, a small compressed batch could
+/// cause a huge response.
 const RECORD_ERRORS_MAX: usize = 10_000;
 
 const MISSING_KEY: &str = "Compacted topic cannot accept message without key";
@@ -46,7 +47,10 @@ pub struct ValidationRules {
 pub enum ValidationError {
     #[error("the batch checksum does not match")]
     Corrupt,
-    #[error("the batch has {size_bytes} bytes; the topic accepts at most {max_bytes} (max.message.bytes)")]
+    #[error(
+        "the batch has {size_bytes} bytes; the topic accepts at most {max_bytes} \
+         (max.message.bytes)"
+    )]
     TooLarge { size_bytes: usize, max_bytes: usize },
     #[error("the batch has more than {0} bytes when decompressed")]
     DecompressedTooLarge(usize),
@@ -60,13 +64,14 @@ pub enum ValidationError {
         errors: Vec<RecordError>,
         message: String,
     },
-    /// The offsets, the record count or the sequence number in the header are invalid, or the batch is a control batch.
+    /// The offsets, the record count or the sequence number in the header are invalid, or the batch
+    /// is a control batch.
     #[error("{0}")]
     InvalidHeader(String),
     #[error("unknown compression codec")]
     UnsupportedCompression,
-    /// The validation was too expensive for the current thread and [`LongWork::run`] rejected it, so the caller must
-    /// validate the batch again later.
+    /// The validation was too expensive for the current thread and [`LongWork::run`] rejected it,
+    /// so the caller must validate the batch again later.
     #[error("validation of the batch was postponed")]
     Postponed,
 }
@@ -84,8 +89,8 @@ impl RecordError {
     }
 }
 
-/// A validated batch: `header` is the adjusted copy, `body` the original or rebuilt records. Both are written with one
-/// system call.
+/// A validated batch: `header` is the adjusted copy, `body` the original or rebuilt records. Both
+/// are written with one system call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValidBatch {
     pub header: BatchHeader,
@@ -120,7 +125,8 @@ impl ValidBatch {
     }
 }
 
-/// Validates the batch of a Produce request for one partition and converts it to the form that the log stores.
+/// Validates the batch of a Produce request for one partition and converts it to the form that the
+/// log stores.
 pub fn validate(
     mut batch: Bytes,
     rules: &ValidationRules,
@@ -162,8 +168,9 @@ pub fn validate(
     Ok(valid)
 }
 
-/// Returns the header of the only batch, which must have magic 2. Like Kafka, removes an incomplete batch after it:
-/// some tools produce the unchanged bytes of a Fetch response, whose last batch may be truncated by the size limit.
+/// Returns the header of the only batch, which must have magic 2. Like Kafka, removes an incomplete
+/// batch after it: some tools produce the unchanged bytes of a Fetch response, whose last batch may
+/// be truncated by the size limit.
 pub fn only_batch(batch: &mut Bytes) -> Result<BatchHeader, ValidationError> {
     let header = BatchHeader::parse(batch).map_err(|error| malformed(&error))?;
     match batch.len().cmp(&header.size_bytes()) {
@@ -175,7 +182,9 @@ pub fn only_batch(batch: &mut Bytes) -> Result<BatchHeader, ValidationError> {
             batch.truncate(header.size_bytes());
             Ok(header)
         }
-        std::cmp::Ordering::Greater => Err(invalid("a partition takes exactly one batch per request".into())),
+        std::cmp::Ordering::Greater => Err(invalid(
+            "a partition takes exactly one batch per request".into(),
+        )),
     }
 }
 
@@ -186,9 +195,13 @@ fn is_incomplete(batch: &[u8]) -> bool {
     }
 }
 
-/// Checks everything that does not depend on the records. The order of the checks matches Apache Kafka, so that clients
-/// see the same error.
-fn check_frame(batch: &[u8], header: &BatchHeader, rules: &ValidationRules) -> Result<(), ValidationError> {
+/// Checks everything that does not depend on the records. The order of the checks matches Apache
+/// Kafka, so that clients see the same error.
+fn check_frame(
+    batch: &[u8],
+    header: &BatchHeader,
+    rules: &ValidationRules,
+) -> Result<(), ValidationError> {
     if header.base_offset != 0 {
         return Err(invalid(format!(
             "the base offset of a batch that is produced must be 0, not {}",
@@ -240,8 +253,8 @@ struct Found {
     /// Decompressed size.
     records_bytes: usize,
     max_timestamp: i64,
-    /// Whether the offset deltas are 0..n-1. Some old clients send others. Kafka corrects them only for compressed
-    /// batches, this implementation always.
+    /// Whether the offset deltas are 0..n-1. Some old clients send others. Kafka corrects them only
+    /// for compressed batches, this implementation always.
     is_sequential: bool,
 }
 
@@ -261,7 +274,11 @@ fn check_records(
     }
     let stream = compression::decoder(source, body, DECOMPRESSED_BATCH_BYTES_MAX)
         .map_err(|error| malformed(&compression::stream_error(&error)))?;
-    let scanner = Scanner::limited(stream, budget.quick_bytes(), rules.max_decompressed_message_bytes);
+    let scanner = Scanner::limited(
+        stream,
+        budget.quick_bytes(),
+        rules.max_decompressed_message_bytes,
+    );
     let mut pass = Pass::new(header, scanner, rules, now_ms);
     let is_over = pass.check_up_to_pause()?;
     budget.spend(pass.scanner.read_bytes());
@@ -311,7 +328,11 @@ impl<'a, R: BufRead, const IS_LIMITED: bool> Pass<'a, R, IS_LIMITED> {
     fn finish(mut self) -> Result<Found, ValidationError> {
         self.scanner.resume();
         self.check_up_to_pause()?;
-        if !self.scanner.is_at_end().map_err(|error| malformed(&error))? {
+        if !self
+            .scanner
+            .is_at_end()
+            .map_err(|error| malformed(&error))?
+        {
             return Err(malformed(&BatchError::TrailingBytes));
         }
         self.found.records_bytes = self.scanner.read_bytes();
@@ -322,7 +343,10 @@ impl<'a, R: BufRead, const IS_LIMITED: bool> Pass<'a, R, IS_LIMITED> {
     fn check_up_to_pause(&mut self) -> Result<bool, ValidationError> {
         let (header, times, found) = (self.header, &self.times, &mut self.found);
         for index in self.checked..header.record_count {
-            let record = self.scanner.next_record().map_err(|error| malformed(&error))?;
+            let record = self
+                .scanner
+                .next_record()
+                .map_err(|error| malformed(&error))?;
             let Some(record) = record else {
                 self.checked = index;
                 return Ok(false);
@@ -359,7 +383,8 @@ impl Times {
         let earliest = now_ms.saturating_sub(rules.before_max_ms);
         let latest = now_ms.saturating_add(rules.after_max_ms);
         Self {
-            range: (rules.timestamp_type == TimestampType::CreateTime).then_some((earliest, latest)),
+            range: (rules.timestamp_type == TimestampType::CreateTime)
+                .then_some((earliest, latest)),
             are_brokers: header.timestamp_type() == TimestampType::LogAppendTime,
         }
     }
@@ -379,7 +404,8 @@ impl Times {
         match self.range {
             Some((earliest, latest)) if timestamp != NO_TIMESTAMP => {
                 format!(
-                    "Timestamp {timestamp} is out of range. The timestamp should be within [{earliest}, {latest}]"
+                    "Timestamp {timestamp} is out of range. The timestamp should be within \
+                     [{earliest}, {latest}]"
                 )
             }
             _ => "a producer may not set the timestamp type to LogAppendTime".into(),
@@ -420,7 +446,8 @@ impl Refused {
     }
 }
 
-/// Returns the maximum size for recompressing on the current thread, which then takes about 100 microseconds.
+/// Returns the maximum size for recompressing on the current thread, which then takes about 100
+/// microseconds.
 fn rebuilt_at_once_bytes_max(target: Codec) -> usize {
     match target {
         Codec::Gzip => 2 << 10,
@@ -461,7 +488,8 @@ fn renumber(plain: &[u8], record_count: i32) -> Result<Vec<u8>, BatchError> {
     let mut out = Vec::with_capacity(plain.len());
     let (mut cursor, mut scratch) = (Cursor::new(plain), Vec::new());
     for index in 0..record_count {
-        let body_bytes = usize::try_from(cursor.varint()?).map_err(|_| BatchError::NegativeLength)?;
+        let body_bytes =
+            usize::try_from(cursor.varint()?).map_err(|_| BatchError::NegativeLength)?;
         let mut body = Cursor::new(cursor.take(body_bytes)?);
         scratch.clear();
         scratch.extend_from_slice(&body.i8()?.to_be_bytes());
@@ -478,10 +506,13 @@ fn renumber(plain: &[u8], record_count: i32) -> Result<Vec<u8>, BatchError> {
 fn malformed(error: &BatchError) -> ValidationError {
     match error {
         BatchError::BadCrc => ValidationError::Corrupt,
-        // No format has this magic, so the bytes are damaged. CORRUPT_MESSAGE makes clients send the batch again.
+        // No format has this magic, so the bytes are damaged. CORRUPT_MESSAGE makes clients send
+        // the batch again.
         BatchError::UnsupportedMagic(magic) if !(0..=2).contains(magic) => ValidationError::Corrupt,
         BatchError::UnknownCodec(_) => ValidationError::UnsupportedCompression,
-        BatchError::DecompressedTooLarge(bytes_max) => ValidationError::DecompressedTooLarge(*bytes_max),
+        BatchError::DecompressedTooLarge(bytes_max) => {
+            ValidationError::DecompressedTooLarge(*bytes_max)
+        }
         other => invalid(other.to_string()),
     }
 }
@@ -508,8 +539,17 @@ mod tests {
     const NOW_MS: i64 = 1_000_000_000;
 
     /// Runs [`super::validate`] with an unlimited [`WorkBudget`].
-    fn validate(batch: Bytes, rules: &ValidationRules, now_ms: i64) -> Result<ValidBatch, ValidationError> {
-        super::validate(batch, rules, now_ms, &mut WorkBudget::new(usize::MAX, Nowhere))
+    fn validate(
+        batch: Bytes,
+        rules: &ValidationRules,
+        now_ms: i64,
+    ) -> Result<ValidBatch, ValidationError> {
+        super::validate(
+            batch,
+            rules,
+            now_ms,
+            &mut WorkBudget::new(usize::MAX, Nowhere),
+        )
     }
 
     /// A [`LongWork`] that always rejects the work.
@@ -569,14 +609,18 @@ mod tests {
     }
 
     fn read(batch: &[u8]) -> Vec<Record> {
-        records(batch, 1 << 24).unwrap().map(Result::unwrap).collect()
+        records(batch, 1 << 24)
+            .unwrap()
+            .map(Result::unwrap)
+            .collect()
     }
 
     fn message(result: Result<ValidBatch, ValidationError>) -> String {
         match result {
-            Err(ValidationError::InvalidRecord { message, .. } | ValidationError::InvalidHeader(message)) => {
-                message
-            }
+            Err(
+                ValidationError::InvalidRecord { message, .. }
+                | ValidationError::InvalidHeader(message),
+            ) => message,
             other => panic!("expected InvalidRecord, found {other:?}"),
         }
     }
@@ -596,18 +640,22 @@ mod tests {
             builder.build()
         };
         for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
-            // One and two batches of three quarters of the limit, many small records, and one large record. The last number
-            // is the expected number of calls of `LongWork::run`.
+            // One and two batches of three quarters of the limit, many small records, and one large
+            // record. The last number is the expected number of calls of `LongWork::run`.
             for (count, value_bytes, batches, long) in [
                 (3, value.len() - 10, 1, 0),
                 (3, value.len() - 10, 2, 1),
                 (QUICK_BYTES / 50, 100, 1, 1),
                 (5, value.len(), 1, 1),
             ] {
-                let (sent, counter) = (of_records(codec, count, value_bytes), LongWorkCounter::default());
+                let (sent, counter) = (
+                    of_records(codec, count, value_bytes),
+                    LongWorkCounter::default(),
+                );
                 let mut budget = WorkBudget::new(QUICK_BYTES, &counter);
                 for _ in 0..batches {
-                    let valid = super::validate(sent.clone(), &rules(), NOW_MS, &mut budget).unwrap();
+                    let valid =
+                        super::validate(sent.clone(), &rules(), NOW_MS, &mut budget).unwrap();
                     assert_eq!(whole(&valid), sent);
                 }
                 assert_eq!(counter.0.get(), long, "{codec:?} {count} x {value_bytes}");
@@ -621,7 +669,13 @@ mod tests {
         for (count, long) in [(1, 0), (20, 1)] {
             let counter = LongWorkCounter::default();
             let mut budget = WorkBudget::new(QUICK_BYTES, &counter);
-            super::validate(of_records(Codec::None, count, 1000), &zstd, NOW_MS, &mut budget).unwrap();
+            super::validate(
+                of_records(Codec::None, count, 1000),
+                &zstd,
+                NOW_MS,
+                &mut budget,
+            )
+            .unwrap();
             assert_eq!(counter.0.get(), long, "{count}");
         }
     }
@@ -663,7 +717,9 @@ mod tests {
         let good = batch(Codec::None, &[NOW_MS]);
         let mut other_magic = good.to_vec();
         other_magic[16] = 1;
-        assert!(message(validate(other_magic.clone().into(), &rules(), NOW_MS)).contains("magic 1"));
+        assert!(
+            message(validate(other_magic.clone().into(), &rules(), NOW_MS)).contains("magic 1")
+        );
         other_magic[16] = 3;
         assert_eq!(
             validate(other_magic.into(), &rules(), NOW_MS),
@@ -671,7 +727,9 @@ mod tests {
         );
         let two = [good.as_ref(), good.as_ref()].concat();
         assert!(message(validate(two.into(), &rules(), NOW_MS)).contains("exactly one"));
-        assert!(message(validate(good.slice(..good.len() - 1), &rules(), NOW_MS)).contains("truncated"));
+        assert!(
+            message(validate(good.slice(..good.len() - 1), &rules(), NOW_MS)).contains("truncated")
+        );
         assert!(message(validate(Bytes::new(), &rules(), NOW_MS)).contains("truncated"));
 
         let mut flipped = good.to_vec();
@@ -694,8 +752,9 @@ mod tests {
     #[test]
     fn headers_that_contradict_themselves_are_refused() {
         let good = batch(Codec::None, &[NOW_MS, NOW_MS]);
-        let refused =
-            |change: fn(&mut BatchHeader)| message(validate(changed(&good, change), &rules(), NOW_MS));
+        let refused = |change: fn(&mut BatchHeader)| {
+            message(validate(changed(&good, change), &rules(), NOW_MS))
+        };
         assert!(refused(|h| h.base_offset = 3).contains("base offset"));
         assert!(refused(|h| h.record_count = 0).contains("0 records"));
         assert!(refused(|h| h.record_count = -1).contains("-1 records"));
@@ -704,7 +763,8 @@ mod tests {
         assert!(refused(|h| h.attributes |= 0x20).contains("control"));
         // The record count in the header does not match the records.
         assert!(
-            refused(|h| (h.record_count, h.last_offset_delta) = (1, 0)).contains("unexpected bytes after")
+            refused(|h| (h.record_count, h.last_offset_delta) = (1, 0))
+                .contains("unexpected bytes after")
         );
         assert!(refused(|h| (h.record_count, h.last_offset_delta) = (3, 2)).contains("truncated"));
         let unknown = changed(&good, |h| h.attributes |= 7);
@@ -718,7 +778,13 @@ mod tests {
     fn timestamps_out_of_range_are_listed_one_by_one() {
         let sent = batch(
             Codec::Lz4,
-            &[NOW_MS, NOW_MS + 3_600_001, NOW_MS + 3_600_000, -1, NOW_MS - 11],
+            &[
+                NOW_MS,
+                NOW_MS + 3_600_001,
+                NOW_MS + 3_600_000,
+                -1,
+                NOW_MS - 11,
+            ],
         );
         let narrow = ValidationRules {
             before_max_ms: 10,
@@ -882,8 +948,9 @@ mod tests {
     #[test]
     fn records_in_a_second_lz4_frame_are_rejected() {
         let (first, both) = (batch(Codec::None, &[1]), batch(Codec::None, &[1, 2]));
-        let frames = [&both[HEADER_BYTES..first.len()], &both[first.len()..]]
-            .map(|mut records| compression::compress(Compression::of(Codec::Lz4), &mut records).unwrap());
+        let frames = [&both[HEADER_BYTES..first.len()], &both[first.len()..]].map(|mut records| {
+            compression::compress(Compression::of(Codec::Lz4), &mut records).unwrap()
+        });
         let header = BatchHeader::parse(&batch(Codec::Lz4, &[1, 2])).unwrap();
         let sent = crate::batch::builder::seal(header, &frames.concat());
         assert_eq!(

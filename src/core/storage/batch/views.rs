@@ -1,5 +1,5 @@
-//! Passes keys and values of a batch to a callback without copying them, for the log cleaner and for loading
-//! coordinators.
+//! Passes keys and values of a batch to a callback without copying them, for the log cleaner and
+//! for loading coordinators.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -46,7 +46,11 @@ pub(crate) struct PlainRecords<'a> {
 }
 
 impl<'a> PlainRecords<'a> {
-    pub fn of(header: &'a BatchHeader, batch: &'a [u8], bytes_max: usize) -> Result<Self, BatchError> {
+    pub fn of(
+        header: &'a BatchHeader,
+        batch: &'a [u8],
+        bytes_max: usize,
+    ) -> Result<Self, BatchError> {
         let blob = header.body_of(batch)?;
         let blob = match header.codec()? {
             Codec::None => Cow::Borrowed(blob),
@@ -62,7 +66,8 @@ impl<'a> PlainRecords<'a> {
     pub fn visit(&self, mut visit: impl FnMut(RecordView<'_>)) -> Result<(), BatchError> {
         let (header, mut rest) = (self.header, Cursor::new(&self.blob));
         for _ in 0..usize::try_from(header.record_count).map_err(|_| BatchError::BadCount)? {
-            let body_bytes = usize::try_from(rest.varint()?).map_err(|_| BatchError::NegativeLength)?;
+            let body_bytes =
+                usize::try_from(rest.varint()?).map_err(|_| BatchError::NegativeLength)?;
             let mut body = Cursor::new(rest.take(body_bytes)?);
             let _attributes = body.i8()?;
             let _timestamp_delta = body.varlong()?;

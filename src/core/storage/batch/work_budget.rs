@@ -1,7 +1,7 @@
 //! Limits the validation work on a reactor thread.
 
-/// Budget for validating the batches of one request: the number of bytes that may be decompressed on the current
-/// thread. Further work is passed to `long_work`.
+/// Budget for validating the batches of one request: the number of bytes that may be decompressed
+/// on the current thread. Further work is passed to `long_work`.
 pub struct WorkBudget<L> {
     quick_bytes: usize,
     long_work: L,

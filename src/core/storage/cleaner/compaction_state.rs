@@ -34,8 +34,8 @@ impl CompactionState {
         self.cleaned_to.store(offset, Ordering::Release);
     }
 
-    /// Must be called after the log was truncated to `offset`, because records appended from there on are not compacted
-    /// yet.
+    /// Must be called after the log was truncated to `offset`, because records appended from there
+    /// on are not compacted yet.
     pub fn truncated(&self, offset: i64) {
         self.cleaned_to.fetch_min(offset, Ordering::AcqRel);
     }
@@ -60,14 +60,16 @@ impl CompactionState {
             .map(|_| CompactionClaim(self))
     }
 
-    /// Like [`CompactionState::claim`], also after a failed compaction, which the repair may make possible again.
+    /// Like [`CompactionState::claim`], also after a failed compaction, which the repair may make
+    /// possible again.
     pub fn claim_for_repair(&self) -> Option<CompactionClaim<'_>> {
-        (self.state.swap(IN_PROGRESS, Ordering::AcqRel) != IN_PROGRESS).then(|| CompactionClaim(self))
+        (self.state.swap(IN_PROGRESS, Ordering::AcqRel) != IN_PROGRESS)
+            .then(|| CompactionClaim(self))
     }
 }
 
-/// Exclusive right to compact a log. If the thread panics, the log is excluded from further compactions, because the
-/// same panic would occur again.
+/// Exclusive right to compact a log. If the thread panics, the log is excluded from further
+/// compactions, because the same panic would occur again.
 pub(crate) struct CompactionClaim<'a>(&'a CompactionState);
 
 impl CompactionClaim<'_> {

@@ -1,11 +1,12 @@
 //! Compaction of a single batch: it is retained, loses records, becomes empty, or is removed.
 //!
-//! A record is retained if no later record has its key, unless it is a tombstone past its delete horizon. The first
-//! compaction that retains a tombstone sets the horizon, so that consumers have `delete.retention.ms` to read it. The
-//! same applies to transaction markers without remaining records.
+//! A record is retained if no later record has its key, unless it is a tombstone past its delete
+//! horizon. The first compaction that retains a tombstone sets the horizon, so that consumers have
+//! `delete.retention.ms` to read it. The same applies to transaction markers without remaining
+//! records.
 //!
-//! If all records of a batch are removed, an empty batch may remain. It preserves the producer state that is needed to
-//! validate later batches: the last sequence, or the epoch of a marker.
+//! If all records of a batch are removed, an empty batch may remain. It preserves the producer
+//! state that is needed to validate later batches: the last sequence, or the epoch of a marker.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -17,8 +18,8 @@ use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
 
 use super::transactions::{MarkerUse, TransactionsInPass};
 use crate::batch::{
-    self, AnyBatch, BatchError, BatchHeader, LegacyHeader, PlainRecords, Record, RecordView, Records,
-    control, header, rewrite, visit_records,
+    self, AnyBatch, BatchError, BatchHeader, LegacyHeader, PlainRecords, Record, RecordView,
+    Records, control, header, rewrite, visit_records,
 };
 use crate::log::LastRecord;
 use crate::offset_map::OffsetMap;
@@ -41,17 +42,19 @@ pub(super) struct Filter<'a> {
     pub delete_retention_ms: i64,
     /// Whether tombstones and markers are retained beyond their delete horizon.
     pub retains_expired: bool,
-    /// A batch that ends at the high watermark is retained at least as an empty batch. Otherwise, consumers would never
-    /// reach the high watermark. Any other compacted segment may end before the base offset of the next one.
+    /// A batch that ends at the high watermark is retained at least as an empty batch. Otherwise,
+    /// consumers would never reach the high watermark. Any other compacted segment may end before
+    /// the base offset of the next one.
     pub high_watermark: i64,
-    /// Whether tombstones of magic 0 and 1 are retained in the current segment. They have no delete horizon, so the age
-    /// of the segment decides.
+    /// Whether tombstones of magic 0 and 1 are retained in the current segment. They have no delete
+    /// horizon, so the age of the segment decides.
     pub keeps_legacy_tombstones: bool,
     /// Base offset of the new segment.
     pub segment_base: i64,
     /// First offset in the offset map.
     pub first_dirty: i64,
-    /// Lowered to the first tombstone that no compaction has applied although it is before `first_dirty`. The checkpoint is then wrong.
+    /// Lowered to the first tombstone that no compaction has applied although it is before
+    /// `first_dirty`. The checkpoint is then wrong.
     pub cleaned_to: &'a Cell<i64>,
 }
 
@@ -64,8 +67,8 @@ struct Choice {
 }
 
 impl Filter<'_> {
-    /// Determines whether a complete batch is retained, rewritten or removed. For the marker of an aborted transaction,
-    /// also returns the entry for the new transaction index.
+    /// Determines whether a complete batch is retained, rewritten or removed. For the marker of an
+    /// aborted transaction, also returns the entry for the new transaction index.
     pub fn filter_batch(
         &self,
         batch: &AnyBatch,
@@ -101,7 +104,8 @@ impl Filter<'_> {
         }
         let mut sets_horizon = choice.keeps_tombstone && header.delete_horizon_ms().is_none();
         if sets_horizon && header.last_offset() < self.first_dirty {
-            self.cleaned_to.update(|offset| offset.min(header.base_offset));
+            self.cleaned_to
+                .update(|offset| offset.min(header.base_offset));
             sets_horizon = false;
         }
         if choice.kept_count == choice.kept.len() && !sets_horizon {
@@ -130,9 +134,13 @@ impl Filter<'_> {
         }
     }
 
-    /// Handles a transaction marker that is no longer needed. It first gets a delete horizon, and a later compaction
-    /// removes it.
-    fn without_use(&self, header: &BatchHeader, bytes: &[u8]) -> Result<BatchRetention, BatchError> {
+    /// Handles a transaction marker that is no longer needed. It first gets a delete horizon, and a
+    /// later compaction removes it.
+    fn without_use(
+        &self,
+        header: &BatchHeader,
+        bytes: &[u8],
+    ) -> Result<BatchRetention, BatchError> {
         if header.record_count == 0 {
             return self.emptied(header);
         }
@@ -140,7 +148,8 @@ impl Filter<'_> {
             Some(horizon_ms) if self.is_expired(horizon_ms) => self.emptied(header),
             Some(_) => Ok(BatchRetention::Keep),
             None => {
-                let records: Vec<Record> = batch::records(bytes, bytes.len())?.collect::<Result<_, _>>()?;
+                let records: Vec<Record> =
+                    batch::records(bytes, bytes.len())?.collect::<Result<_, _>>()?;
                 Ok(BatchRetention::Replace(rewrite(
                     header,
                     &records,
@@ -173,7 +182,11 @@ impl Filter<'_> {
         is_last_of_producer || header.next_offset() == self.high_watermark
     }
 
-    fn filter_legacy(&self, legacy: &LegacyHeader, bytes: &[u8]) -> Result<BatchRetention, BatchError> {
+    fn filter_legacy(
+        &self,
+        legacy: &LegacyHeader,
+        bytes: &[u8],
+    ) -> Result<BatchRetention, BatchError> {
         let (keeps_tombstones, mut choice) = (
             self.keeps_legacy_tombstones || self.retains_expired,
             Choice::default(),
@@ -182,7 +195,11 @@ impl Filter<'_> {
             self.choose(&record, keeps_tombstones, &mut choice)
         })?;
         let records = batch::records(bytes, DECOMPRESSED_BATCH_BYTES_MAX)?;
-        convert_legacy(legacy, retained_records(records, &choice)?, self.segment_base)
+        convert_legacy(
+            legacy,
+            retained_records(records, &choice)?,
+            self.segment_base,
+        )
     }
 
     fn choose(&self, record: &RecordView<'_>, keeps_tombstones: bool, choice: &mut Choice) {
@@ -222,8 +239,9 @@ pub(super) fn convert_legacy(
     mut kept: Vec<Record>,
     segment_base: i64,
 ) -> Result<BatchRetention, BatchError> {
-    // If a replica of Apache Kafka starts inside a compressed message set, its first segment contains the whole set. Recovery
-    // would treat a converted batch that starts before its segment as damaged.
+    // If a replica of Apache Kafka starts inside a compressed message set, its first segment
+    // contains the whole set. Recovery would treat a converted batch that starts before its segment
+    // as damaged.
     kept.retain(|record| record.offset >= segment_base);
     let Some(first) = kept.first() else {
         return Ok(BatchRetention::Drop);

@@ -1,5 +1,5 @@
-//! Compaction of one log: the first pass builds an offset map of the dirty range, the second rewrites all segments up
-//! to its end.
+//! Compaction of one log: the first pass builds an offset map of the dirty range, the second
+//! rewrites all segments up to its end.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -58,7 +58,9 @@ impl<'a> LogCompaction<'a> {
 
     pub fn run(mut self) -> Result<Cleaned, CleanError> {
         let map = self.map_keys()?;
-        let cleaned_to = map.latest_offset().map_or(self.dirty.start, |latest| latest + 1);
+        let cleaned_to = map
+            .latest_offset()
+            .map_or(self.dirty.start, |latest| latest + 1);
         if cleaned_to <= self.dirty.start {
             return Err(CleanError::BufferTooSmall(self.memory.dedupe_buffer_bytes));
         }
@@ -74,7 +76,10 @@ impl<'a> LogCompaction<'a> {
         for group in groups {
             let cleaned = self.clean_group(&group, &map, legacy_horizon_ms, &mut transactions);
             if cleaned.is_err() {
-                Output::discard(self.log, group.first().map_or(0, |first| first.base_offset()));
+                Output::discard(
+                    self.log,
+                    group.first().map_or(0, |first| first.base_offset()),
+                );
             }
             self.ignore_removed_segment(cleaned, &group)?;
             // A replaced segment keeps its disk space until it is dropped.
@@ -95,7 +100,8 @@ impl<'a> LogCompaction<'a> {
         })
     }
 
-    /// Returns the segments from the one that contains `from` to the last one that starts before `until`.
+    /// Returns the segments from the one that contains `from` to the last one that starts before
+    /// `until`.
     fn segments_in(&self, from: i64, until: i64) -> Vec<Arc<Segment>> {
         let first = index_of(&self.segments, from);
         self.segments
@@ -126,7 +132,8 @@ impl<'a> LogCompaction<'a> {
 
     /// Builds the offset map of the dirty range, or of as much as fits into the buffer.
     fn map_keys(&mut self) -> Result<OffsetMap, CleanError> {
-        // The number of keys cannot exceed the number of offsets, so the map of a small topic needs little memory.
+        // The number of keys cannot exceed the number of offsets, so the map of a small topic needs
+        // little memory.
         let span = usize::try_from(self.dirty.end - self.dirty.start).unwrap_or(usize::MAX);
         let mut map = OffsetMap::new(
             self.memory.dedupe_buffer_bytes,
@@ -140,7 +147,8 @@ impl<'a> LogCompaction<'a> {
             if !self.ignore_removed_segment(mapped, std::slice::from_ref(&segment))? {
                 break;
             }
-            // The segment may end with offsets that no longer have a batch. They count as processed, too.
+            // The segment may end with offsets that no longer have a batch. They count as
+            // processed, too.
             map.raise_latest_offset(self.end_of(&segment) - 1);
         }
         Ok(map)
@@ -160,13 +168,20 @@ impl<'a> LogCompaction<'a> {
         let start = entry.map_or(0, |entry| entry.position);
         let file = segment.open_log()?;
         let chunk_bytes = self.memory.buffer_bytes();
-        let mut walk = BatchIter::batches_by(&file, u64::from(start), segment.size_bytes(), chunk_bytes);
+        let mut walk =
+            BatchIter::batches_by(&file, u64::from(start), segment.size_bytes(), chunk_bytes);
         while let Some(found) = walk.next_complete() {
             let (positioned, bytes) = found.map_err(|error| segment.walk_failed(error))?;
             self.done.bytes_indexed += bytes.len() as u64;
             apply_throttle(self.throttle, bytes.len() as u64)?;
-            let noted = add_keys(&positioned.batch, bytes, self.dirty.start, map, transactions)
-                .map_err(|error| unreadable(segment, &positioned.batch, &error))?;
+            let noted = add_keys(
+                &positioned.batch,
+                bytes,
+                self.dirty.start,
+                map,
+                transactions,
+            )
+            .map_err(|error| unreadable(segment, &positioned.batch, &error))?;
             if !noted {
                 return Ok(false);
             }
@@ -177,11 +192,13 @@ impl<'a> LogCompaction<'a> {
         Ok(true)
     }
 
-    /// Returns a time limit for tombstones of magic 0 and 1: they may be removed from segments that were last modified
-    /// before it.
+    /// Returns a time limit for tombstones of magic 0 and 1: they may be removed from segments that
+    /// were last modified before it.
     fn legacy_horizon_ms(&self) -> Result<i64, CleanError> {
         let cleaned = self.segments.iter().rev();
-        let last = cleaned.into_iter().find(|s| s.base_offset() < self.dirty.start);
+        let last = cleaned
+            .into_iter()
+            .find(|s| s.base_offset() < self.dirty.start);
         let Some(last) = last else { return Ok(0) };
         Ok(last
             .modified_ms()?
@@ -199,7 +216,12 @@ impl<'a> LogCompaction<'a> {
             return Ok(());
         };
         let base_offset = first.base_offset();
-        let mut output = Output::create(self.log, base_offset, self.memory.buffer_bytes(), self.now_ms)?;
+        let mut output = Output::create(
+            self.log,
+            base_offset,
+            self.memory.buffer_bytes(),
+            self.now_ms,
+        )?;
         let (last_records, cleaned_to) = (self.log.last_records(), Cell::new(self.done.cleaned_to));
         let mut filter = Filter {
             map,
@@ -255,7 +277,8 @@ impl<'a> LogCompaction<'a> {
                 .map_err(|error| unreadable(segment, &positioned.batch, &error))?;
             self.done.bytes_read += bytes.len() as u64;
             is_changed |= retention != BatchRetention::Keep;
-            let moved = bytes.len() as u64 + output.push_retained(retention, &positioned.batch, bytes)?;
+            let moved =
+                bytes.len() as u64 + output.push_retained(retention, &positioned.batch, bytes)?;
             if let Some(txn) = aborted {
                 output.push_aborted(&txn)?;
                 index_entries.push(txn);
@@ -266,7 +289,8 @@ impl<'a> LogCompaction<'a> {
     }
 }
 
-/// Adds the keys of a batch to the offset map, starting at offset `from`. Returns false if the map is full.
+/// Adds the keys of a batch to the offset map, starting at offset `from`. Returns false if the map
+/// is full.
 fn add_keys(
     batch: &AnyBatch,
     bytes: &[u8],
@@ -306,6 +330,9 @@ fn apply_throttle(throttle: CleanerThrottle<'_>, bytes: u64) -> Result<(), Clean
 }
 
 pub(super) fn unreadable(segment: &Segment, batch: &AnyBatch, error: &BatchError) -> StorageError {
-    let what = format!("the batch that ends at offset {}: {error}", batch.last_offset());
+    let what = format!(
+        "the batch that ends at offset {}: {error}",
+        batch.last_offset()
+    );
     StorageError::corrupt(&segment.log().path(), what)
 }

@@ -1,4 +1,5 @@
-//! Log compaction: retains the last record of each key. Offsets do not change, and consumers are not blocked.
+//! Log compaction: retains the last record of each key. Offsets do not change, and consumers are
+//! not blocked.
 //!
 //! ```text
 //! plan               selects the range to compact, and groups segments
@@ -9,7 +10,8 @@
 //! compaction_state   compaction state of a log
 //! reconciliation     removes the records that the leader's cleaner has removed
 //! ```
-//! The cleaner threads in `replica/log_maintenance/log_cleaner` call [`next_log`] to select a log, and [`Job::clean`].
+//! The cleaner threads in `replica/log_maintenance/log_cleaner` call [`next_log`] to select a log,
+//! and [`Job::clean`].
 
 mod compaction_state;
 mod filter;
@@ -51,8 +53,8 @@ impl CleanerMemory {
 
 const IO_BUFFER_BYTES_MIN: usize = 4 << 10;
 
-/// Throttles and cancels a compaction. Called after the cleaner has read or written this number of bytes. May block to
-/// limit the rate. Returns false to cancel the compaction.
+/// Throttles and cancels a compaction. Called after the cleaner has read or written this number of
+/// bytes. May block to limit the rate. Returns false to cancel the compaction.
 pub type CleanerThrottle<'a> = &'a dyn Fn(u64) -> bool;
 
 /// Result of a compaction.
@@ -70,11 +72,13 @@ pub struct Cleaned {
 /// Reason for an incomplete compaction.
 #[derive(Debug, thiserror::Error)]
 pub enum CleanError {
-    /// The log was closed, deleted or truncated, or the node is shutting down. Segments that were already replaced
-    /// remain valid.
+    /// The log was closed, deleted or truncated, or the node is shutting down. Segments that were
+    /// already replaced remain valid.
     #[error("compaction was cancelled")]
     Aborted,
-    #[error("log.cleaner.dedupe.buffer.size is too small: {0} bytes cannot hold the keys of one batch")]
+    #[error(
+        "log.cleaner.dedupe.buffer.size is too small: {0} bytes cannot hold the keys of one batch"
+    )]
     BufferTooSmall(usize),
     #[error(transparent)]
     Storage(#[from] StorageError),
@@ -97,17 +101,23 @@ pub struct Found {
     pub overdue_ms: i64,
 }
 
-/// Selects the compacted log with the highest priority. A log whose state cannot be read is excluded from compaction
-/// until the next start, unless its files have been removed in the meantime or the error is transient.
+/// Selects the compacted log with the highest priority. A log whose state cannot be read is
+/// excluded from compaction until the next start, unless its files have been removed in the
+/// meantime or the error is transient.
 ///
-/// Skips logs that are moving to another directory: the copy would miss tombstones and abort markers, but keep the records
-/// that they apply to. A compaction that is already running may finish, because it removes those only if an earlier one has
-/// removed their records. Also skips damaged logs until they are repaired.
+/// Skips logs that are moving to another directory: the copy would miss tombstones and abort
+/// markers, but keep the records that they apply to. A compaction that is already running may
+/// finish, because it removes those only if an earlier one has removed their records. Also skips
+/// damaged logs until they are repaired.
 pub fn next_log(dirs: &LogDirs, now_ms: i64) -> Found {
     let mut found = Found::default();
     for log in dirs.compacted_logs() {
         let config = log.config();
-        if !config.cleanup_compact || log.is_closed() || log.is_offline() || !log.cleaning().is_idle() {
+        if !config.cleanup_compact
+            || log.is_closed()
+            || log.is_offline()
+            || !log.cleaning().is_idle()
+        {
             continue;
         }
         let awaits_repair = !log.damaged_ranges().is_empty() || log.missing_segment().is_some();
@@ -127,7 +137,10 @@ impl Found {
         let ratio = job.cleanable.ratio;
         self.dirtiest_ratio = self.dirtiest_ratio.max(ratio);
         self.overdue_ms = self.overdue_ms.max(job.cleanable.overdue_ms);
-        let is_worse = self.job.as_ref().is_none_or(|best| best.cleanable.ratio < ratio);
+        let is_worse = self
+            .job
+            .as_ref()
+            .is_none_or(|best| best.cleanable.ratio < ratio);
         if is_worse && job.cleanable.is_due(config) {
             self.job = Some(job);
         }
@@ -139,8 +152,8 @@ impl Job {
         &self.log
     }
 
-    /// Compacts the log and updates the checkpoint. Returns `None` if another thread is already compacting the log, or
-    /// the compaction was cancelled or failed. Blocks.
+    /// Compacts the log and updates the checkpoint. Returns `None` if another thread is already
+    /// compacting the log, or the compaction was cancelled or failed. Blocks.
     pub fn clean(
         &self,
         dirs: &LogDirs,
@@ -179,7 +192,8 @@ impl Log {
         throttle: CleanerThrottle<'_>,
         now_ms: i64,
     ) -> Result<Cleaned, CleanError> {
-        let compact = || log_compaction::LogCompaction::new(self, cleanable, memory, throttle, now_ms).run();
+        let compact =
+            || log_compaction::LogCompaction::new(self, cleanable, memory, throttle, now_ms).run();
         let cleaned = self.rewrite_before(cleanable.first_uncleanable, compact)?;
         self.set_cleaned_offset(cleaned.cleaned_to, cleanable.truncations)?;
         Ok(cleaned)
@@ -203,8 +217,9 @@ impl Log {
             );
             return Err(StorageError::corrupt(&self.path(), what).into());
         }
-        // Flush first. Otherwise, a power failure could lose the new value of a key after compaction has removed the old
-        // one. The marker that commits the new value may be in the active segment.
+        // Flush first. Otherwise, a power failure could lose the new value of a key after
+        // compaction has removed the old one. The marker that commits the new value may be in the
+        // active segment.
         self.flush()?;
         let outcome = rewrite();
         if matches!(&outcome, Err(CleanError::Storage(error)) if error.is_damage()) {
@@ -219,7 +234,8 @@ impl Log {
         self.cleaning().cleaned_to()
     }
 
-    /// Makes compaction retain tombstones and transaction markers beyond their delete horizon, until this wall-clock time.
+    /// Makes compaction retain tombstones and transaction markers beyond their delete horizon,
+    /// until this wall-clock time.
     pub fn retain_tombstones_until(&self, until_ms: i64) {
         self.cleaning()
             .retained_until_ms
@@ -234,7 +250,8 @@ impl Log {
         self.cleaning().is_in_progress()
     }
 
-    /// Returns whether the log is excluded from compaction: until the next start after a failure, or until it is repaired.
+    /// Returns whether the log is excluded from compaction: until the next start after a failure,
+    /// or until it is repaired.
     pub fn is_uncleanable(&self) -> bool {
         self.cleaning().is_uncleanable()
             || (self.config().cleanup_compact && !self.damaged_ranges().is_empty())
@@ -245,7 +262,8 @@ impl Log {
 fn handle_failure(log: &Log, claim: Option<CompactionClaim<'_>>, error: &CleanError) {
     let partition = log.topic_partition();
     match error {
-        // Retention, DeleteRecords or another process has removed a segment. Retention also replaces missing files.
+        // Retention, DeleteRecords or another process has removed a segment. Retention also
+        // replaces missing files.
         CleanError::Storage(cause) if cause.is_not_found() => {
             tracing::warn!(%partition, %error, "log not cleaned this time: a segment file was removed");
         }

@@ -1,5 +1,5 @@
-//! Writes the segment that replaces a group of segments. Its files are in the same directory and have the suffix
-//! `.cleaned`.
+//! Writes the segment that replaces a group of segments. Its files are in the same directory and
+//! have the suffix `.cleaned`.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -26,10 +26,16 @@ pub(crate) struct Output {
 
 impl Output {
     /// Creates the files. Removes the files of an earlier, interrupted compaction.
-    pub fn create(log: &Log, base_offset: i64, buffer_bytes: usize, now_ms: i64) -> Result<Self, CleanError> {
+    pub fn create(
+        log: &Log,
+        base_offset: i64,
+        buffer_bytes: usize,
+        now_ms: i64,
+    ) -> Result<Self, CleanError> {
         let partition_dir = log.partition_dir().with_suffix(CLEANED_SUFFIX);
         Self::remove(log, base_offset)?;
-        // The size of the segment does not change after compaction, so no disk space is preallocated.
+        // The size of the segment does not change after compaction, so no disk space is
+        // preallocated.
         let limits = SegmentLimits {
             reserved_bytes: 0,
             ..log.limits()
@@ -64,8 +70,9 @@ impl Output {
         match retention {
             BatchRetention::Keep => self.push(batch, bytes),
             BatchRetention::Replace(new) => {
-                let invalid =
-                    |error: BatchError| StorageError::corrupt(&self.segment.log().path(), error.to_string());
+                let invalid = |error: BatchError| {
+                    StorageError::corrupt(&self.segment.log().path(), error.to_string())
+                };
                 self.push(&AnyBatch::parse(&new).map_err(invalid)?, &new)
             }
             BatchRetention::Drop => Ok(0),
@@ -102,8 +109,8 @@ impl Output {
         self.bytes_written
     }
 
-    /// Completes and syncs the files. They get the modification time of the last replaced segment, which retention and
-    /// the removal of old tombstones depend on.
+    /// Completes and syncs the files. They get the modification time of the last replaced segment,
+    /// which retention and the removal of old tombstones depend on.
     pub fn finish(mut self, last: &Segment) -> Result<u64, CleanError> {
         self.write()?;
         self.segment.seal()?;

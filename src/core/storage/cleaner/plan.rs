@@ -38,15 +38,17 @@ impl Cleanable {
         let config = log.config();
         let segments = log.segments();
         let first_dirty = first_dirty_offset(log);
-        let first_uncleanable = first_uncleanable_offset(log, &segments, first_dirty, &config, now_ms)?;
+        let first_uncleanable =
+            first_uncleanable_offset(log, &segments, first_dirty, &config, now_ms)?;
         let bytes = |wanted: &dyn Fn(&Segment) -> bool| -> u64 {
             let wanted = segments.iter().filter(|segment| wanted(segment));
             wanted.map(|segment| segment.size_bytes()).sum()
         };
         let floor = floor_base(&segments, first_dirty);
         let cleaned_bytes = bytes(&|segment| segment.base_offset() < first_dirty);
-        let is_dirty =
-            |segment: &Segment| segment.base_offset() >= floor && segment.base_offset() < first_uncleanable;
+        let is_dirty = |segment: &Segment| {
+            segment.base_offset() >= floor && segment.base_offset() < first_uncleanable
+        };
         let cleanable_bytes = if first_uncleanable > first_dirty {
             bytes(&is_dirty)
         } else {
@@ -77,11 +79,13 @@ impl Cleanable {
     }
 
     pub fn is_due(&self, config: &LogConfig) -> bool {
-        self.cleanable_bytes > 0 && (self.overdue_ms > 0 || self.ratio > config.min_cleanable_dirty_ratio)
+        self.cleanable_bytes > 0
+            && (self.overdue_ms > 0 || self.ratio > config.min_cleanable_dirty_ratio)
     }
 }
 
-/// Returns the offset up to which the log was compacted, or the log start offset if that offset is outside the log.
+/// Returns the offset up to which the log was compacted, or the log start offset if that offset is
+/// outside the log.
 fn first_dirty_offset(log: &Log) -> i64 {
     let log_start = log.local_start_offset();
     match log.cleaned_to() {
@@ -90,8 +94,8 @@ fn first_dirty_offset(log: &Log) -> i64 {
     }
 }
 
-/// Returns the end of the range that may be compacted. Excludes the active segment, uncommitted records, open
-/// transactions, and records younger than `min.compaction.lag.ms`.
+/// Returns the end of the range that may be compacted. Excludes the active segment, uncommitted
+/// records, open transactions, and records younger than `min.compaction.lag.ms`.
 fn first_uncleanable_offset(
     log: &Log,
     segments: &Segments,
@@ -104,7 +108,10 @@ fn first_uncleanable_offset(
     if config.min_compaction_lag_ms > 0 {
         let youngest_ms = now_ms.saturating_sub(config.min_compaction_lag_ms);
         let floor = floor_base(segments, first_dirty);
-        for segment in segments.iter().filter(|segment| segment.base_offset() >= floor) {
+        for segment in segments
+            .iter()
+            .filter(|segment| segment.base_offset() >= floor)
+        {
             if segment.largest_timestamp(Blocking::Allowed)?.timestamp > youngest_ms {
                 first = first.min(segment.base_offset());
                 break;
@@ -120,7 +127,9 @@ fn floor_base(segments: &Segments, offset: i64) -> i64 {
     floor.map_or(offset, |segment| segment.base_offset())
 }
 
-fn oldest_first_timestamp<'a>(segments: impl Iterator<Item = &'a Arc<Segment>>) -> Result<Option<i64>> {
+fn oldest_first_timestamp<'a>(
+    segments: impl Iterator<Item = &'a Arc<Segment>>,
+) -> Result<Option<i64>> {
     let mut oldest: Option<i64> = None;
     for segment in segments {
         let first = segment
@@ -132,11 +141,17 @@ fn oldest_first_timestamp<'a>(segments: impl Iterator<Item = &'a Arc<Segment>>) 
 }
 
 /// Groups consecutive segments that can be combined into one. The last one ends at or before `end`.
-pub(super) fn group(segments: &[Arc<Segment>], end: i64, config: &LogConfig) -> Vec<Vec<Arc<Segment>>> {
+pub(super) fn group(
+    segments: &[Arc<Segment>],
+    end: i64,
+    config: &LogConfig,
+) -> Vec<Vec<Arc<Segment>>> {
     let mut groups: Vec<Vec<Arc<Segment>>> = Vec::new();
     let mut sum = Sizes::default();
     for (index, segment) in segments.iter().enumerate() {
-        let end = segments.get(index + 1).map_or(end, |next| next.base_offset());
+        let end = segments
+            .get(index + 1)
+            .map_or(end, |next| next.base_offset());
         let with_it = sum.plus(segment);
         match groups.last_mut() {
             Some(group) if with_it.fits(config) && fits_index(group, segment, end) => {
@@ -152,7 +167,8 @@ pub(super) fn group(segments: &[Arc<Segment>], end: i64, config: &LogConfig) -> 
     groups
 }
 
-/// Returns whether the index of the combined segment can represent all offsets. Always true for an empty segment.
+/// Returns whether the index of the combined segment can represent all offsets. Always true for an
+/// empty segment.
 fn fits_index(group: &[Arc<Segment>], segment: &Segment, end: i64) -> bool {
     let base = group.first().map_or(0, |first| first.base_offset());
     segment.size_bytes() == 0 || end - 1 - base <= OFFSET_SPAN_MAX
@@ -177,6 +193,7 @@ impl Sizes {
 
     fn fits(self, config: &LogConfig) -> bool {
         let index_bytes = self.offset_index_bytes.max(self.time_index_bytes);
-        self.log_bytes <= config.segment_bytes() && index_bytes <= config.segment_index_bytes() as u64
+        self.log_bytes <= config.segment_bytes()
+            && index_bytes <= config.segment_index_bytes() as u64
     }
 }

@@ -1,5 +1,5 @@
-//! Removes the records that the leader no longer has from the log of a follower (decision 26). Nothing is added, so an
-//! interrupted reconciliation can be repeated with any leader.
+//! Removes the records that the leader no longer has from the log of a follower (decision 26).
+//! Nothing is added, so an interrupted reconciliation can be repeated with any leader.
 
 use std::collections::HashMap;
 use std::iter::Peekable;
@@ -31,7 +31,8 @@ struct Reconciliation<'a, I: Iterator> {
 }
 
 impl Log {
-    /// Returns the timestamp of the newest record, but at most the time of the last write. `None` without records. Blocks.
+    /// Returns the timestamp of the newest record, but at most the time of the last write. `None`
+    /// without records. Blocks.
     pub fn newest_record_ms(&self) -> Result<Option<i64>, StorageError> {
         let segments = self.segments();
         let last = segments.iter().rfind(|segment| segment.size_bytes() > 0);
@@ -39,9 +40,14 @@ impl Log {
             .transpose()
     }
 
-    /// Removes all data records whose offsets are not in `retained`, which must ascend and end with `i64::MAX`. If it ends
-    /// earlier, or the cleaner is compacting the log, the result is [`CleanError::Aborted`]. Blocks.
-    pub fn reconcile(&self, retained: impl Iterator<Item = i64>, now_ms: i64) -> Result<(), CleanError> {
+    /// Removes all data records whose offsets are not in `retained`, which must ascend and end with
+    /// `i64::MAX`. If it ends earlier, or the cleaner is compacting the log, the result is
+    /// [`CleanError::Aborted`]. Blocks.
+    pub fn reconcile(
+        &self,
+        retained: impl Iterator<Item = i64>,
+        now_ms: i64,
+    ) -> Result<(), CleanError> {
         let claim = self.cleaning().claim_for_repair();
         if self.is_closed() || claim.is_none() {
             return Err(CleanError::Aborted);
@@ -59,7 +65,10 @@ impl Log {
             self.remove_snapshots_before(end)?;
             // A replaced segment keeps its disk space until it is dropped.
             let segments = self.segments().to_vec();
-            for segment in segments.into_iter().filter(|segment| segment.base_offset() < end) {
+            for segment in segments
+                .into_iter()
+                .filter(|segment| segment.base_offset() < end)
+            {
                 let outcome = pass.filter_segment(&segment);
                 Output::remove(self, segment.base_offset())?;
                 outcome?;
@@ -71,7 +80,8 @@ impl Log {
 
 impl<I: Iterator<Item = i64>> Reconciliation<'_, I> {
     fn filter_segment(&mut self, segment: &Arc<Segment>) -> Result<(), CleanError> {
-        let mut output = Output::create(self.log, segment.base_offset(), BUFFER_BYTES, self.now_ms)?;
+        let mut output =
+            Output::create(self.log, segment.base_offset(), BUFFER_BYTES, self.now_ms)?;
         let file = segment.open_log()?;
         let mut walk = BatchIter::batches(&file, 0, segment.size_bytes());
         let mut is_changed = false;
@@ -117,7 +127,11 @@ impl<I: Iterator<Item = i64>> Reconciliation<'_, I> {
             batch::records(bytes, DECOMPRESSED_BATCH_BYTES_MAX)?.collect::<Result<Vec<_>, _>>()?;
         let count = records.len();
         records.retain(|record| {
-            while self.retained.next_if(|offset| *offset < record.offset).is_some() {}
+            while self
+                .retained
+                .next_if(|offset| *offset < record.offset)
+                .is_some()
+            {}
             self.retained.peek() == Some(&record.offset)
         });
         if records.is_empty() {
@@ -126,11 +140,14 @@ impl<I: Iterator<Item = i64>> Reconciliation<'_, I> {
         if let AnyBatch::Current(header) = batch
             && header.is_transactional()
         {
-            self.last_offsets.insert(header.producer_id, header.last_offset());
+            self.last_offsets
+                .insert(header.producer_id, header.last_offset());
         }
         match batch {
             _ if records.len() == count => Ok(BatchRetention::Keep),
-            AnyBatch::Current(header) => Ok(BatchRetention::Replace(rewrite(header, &records, None)?)),
+            AnyBatch::Current(header) => {
+                Ok(BatchRetention::Replace(rewrite(header, &records, None)?))
+            }
             AnyBatch::Legacy(header) => convert_legacy(header, records, segment_base),
         }
     }

@@ -1,7 +1,9 @@
-//! Finds aborted transactions, and transaction markers that are no longer needed, while a compaction reads the log.
+//! Finds aborted transactions, and transaction markers that are no longer needed, while a
+//! compaction reads the log.
 //!
-//! A marker can be removed if the compaction found no batch of its transaction. Records of aborted transactions are
-//! removed immediately. The transaction keeps its entry in the transaction index if such records were found.
+//! A marker can be removed if the compaction found no batch of its transaction. Records of aborted
+//! transactions are removed immediately. The transaction keeps its entry in the transaction index
+//! if such records were found.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -13,7 +15,8 @@ use crate::txn_index::AbortedTxn;
 pub(super) struct TransactionsInPass {
     /// Aborted transactions that start after the current position, by first offset.
     upcoming: VecDeque<AbortedTxn>,
-    /// The current aborted transaction of each producer. The flag is set once a batch of the transaction was found.
+    /// The current aborted transaction of each producer. The flag is set once a batch of the
+    /// transaction was found.
     aborted: HashMap<i64, (AbortedTxn, bool)>,
     /// Producers for which a batch of a committed transaction was found.
     committed: HashSet<i64>,
@@ -24,7 +27,8 @@ pub(super) struct TransactionsInPass {
 pub(super) enum MarkerUse {
     /// The log still contains records of the transaction.
     Needed,
-    /// The log still contains records of an aborted transaction, so the new transaction index needs this entry.
+    /// The log still contains records of an aborted transaction, so the new transaction index needs
+    /// this entry.
     NeededWithIndex(AbortedTxn),
     NotNeeded,
 }
@@ -57,7 +61,8 @@ impl TransactionsInPass {
         }
     }
 
-    /// Registers a transaction marker. `kind` is `None` for an empty control batch left by an earlier pass.
+    /// Registers a transaction marker. `kind` is `None` for an empty control batch left by an
+    /// earlier pass.
     pub fn on_marker(&mut self, header: &BatchHeader, kind: Option<EndTxn>) -> MarkerUse {
         self.begin_up_to(header.last_offset());
         match kind {

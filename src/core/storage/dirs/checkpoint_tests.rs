@@ -1,4 +1,5 @@
-//! Tests that no checkpoint entry that survives a power failure describes records that were replaced.
+//! Tests that no checkpoint entry that survives a power failure describes records that were
+//! replaced.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -12,7 +13,8 @@ use crate::tests::{built, idempotent, produce};
 
 const FILES: [&str; 4] = [RECOVERY_POINT, HIGH_WATERMARK, CLEANER, LOG_START];
 
-/// Tracks the checkpoint entries that survive a power failure: those of the last sync of their directory.
+/// Tracks the checkpoint entries that survive a power failure: those of the last sync of their
+/// directory.
 #[derive(Default)]
 struct SimulatedDisk {
     durable: Mutex<HashMap<PathBuf, [Option<i64>; 4]>>,
@@ -27,8 +29,14 @@ impl Faults for SimulatedDisk {
     fn before(&self, op: DiskOp, path: &Path) -> io::Result<()> {
         self.operations.lock().push((op, path.to_owned()));
         if op == DiskOp::SyncDir {
-            let entry = |name| read_offsets(&path.join(name)).unwrap().remove(&partition(0));
-            self.durable.lock().insert(path.to_owned(), FILES.map(entry));
+            let entry = |name| {
+                read_offsets(&path.join(name))
+                    .unwrap()
+                    .remove(&partition(0))
+            };
+            self.durable
+                .lock()
+                .insert(path.to_owned(), FILES.map(entry));
         }
         let is_promotion = op == DiskOp::Rename && file_name(path).ends_with("-future");
         if is_promotion && self.interrupts_moves.load(Ordering::SeqCst) {
@@ -51,7 +59,8 @@ impl SimulatedDisk {
         (Node::with_faults(2, disk.clone()), disk)
     }
 
-    /// Returns the durable entries of partition 0 in the first directory, in the order of [`FILES`].
+    /// Returns the durable entries of partition 0 in the first directory, in the order of
+    /// [`FILES`].
     fn durable(&self, node: &Node) -> [Option<i64>; 4] {
         self.durable.lock()[&node.paths[0]]
     }
@@ -101,7 +110,8 @@ fn later_checkpoints_write_the_remaining_epochs_of_idle_logs() {
         file.unwrap().ends_with("77 10\n")
     };
     for expected in [[true, false], [true, true]] {
-        dirs.checkpoint_high_watermarks(&dirs.dirs()[0], || true).unwrap();
+        dirs.checkpoint_high_watermarks(&dirs.dirs()[0], || true)
+            .unwrap();
         assert_eq!(logs.each_ref().map(has_epoch), expected);
     }
 }
@@ -158,7 +168,10 @@ fn committed_records_that_were_truncated_before_a_crash_are_damaged_until_the_ne
     checkpointed(&node.start(), 0).truncate_to(6).unwrap();
     let dirs = node.start();
     let log = dirs.get(&partition(0)).unwrap();
-    assert_eq!((log.first_damaged_offset(), log.log_end_offset()), (Some(6), 10));
+    assert_eq!(
+        (log.first_damaged_offset(), log.log_end_offset()),
+        (Some(6), 10)
+    );
     log.truncate_to(6).unwrap();
     append(&log, 20);
     assert_eq!(
@@ -227,8 +240,12 @@ fn a_moved_log_keeps_its_log_start_offset_after_a_crash() {
         let future = dirs.create_future(&log, target, 0).unwrap();
         append(&future, 10);
         future.delete_records_before(4).unwrap();
-        disk.interrupts_moves.store(is_interrupted, Ordering::SeqCst);
-        assert_eq!(dirs.promote_future(&future, &log, 0).is_err(), is_interrupted);
+        disk.interrupts_moves
+            .store(is_interrupted, Ordering::SeqCst);
+        assert_eq!(
+            dirs.promote_future(&future, &log, 0).is_err(),
+            is_interrupted
+        );
         if is_interrupted {
             // A periodic checkpoint must not remove the entry.
             assert!(!dirs.dirs()[1].is_offline());

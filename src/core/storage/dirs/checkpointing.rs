@@ -1,11 +1,12 @@
 //! Writes the checkpoints of log directories if their content has changed.
 //!
-//! An entry that is too low is safe. An entry that is too high describes records that no longer exist, and recovery would
-//! apply it to the records that replace them. Therefore a truncated log lowers its entries before its next append, and a
-//! new log removes the entries of an earlier log with the same name.
+//! An entry that is too low is safe. An entry that is too high describes records that no longer
+//! exist, and recovery would apply it to the records that replace them. Therefore a truncated log
+//! lowers its entries before its next append, and a new log removes the entries of an earlier log
+//! with the same name.
 //!
-//! The lock of the directory's files is held from reading the offsets to the end of the write, so older offsets never
-//! replace newer ones. Its holder takes no lock of a log.
+//! The lock of the directory's files is held from reading the offsets to the end of the write, so
+//! older offsets never replace newer ones. Its holder takes no lock of a log.
 
 use std::sync::{Arc, Weak};
 
@@ -46,7 +47,8 @@ impl CheckpointFile {
     }
 
     fn write(&mut self, dir: &LogDir, logs: &Logs) -> Result<()> {
-        // A promoted log is added to `logs` before it leaves `promoting`, so reading in this order cannot miss it.
+        // A promoted log is added to `logs` before it leaves `promoting`, so reading in this order
+        // cannot miss it.
         let promoting: Vec<_> = dir.promoting.lock().values().cloned().collect();
         let logs = logs.read();
         let own = logs
@@ -61,7 +63,9 @@ impl CheckpointFile {
         {
             return Ok(());
         }
-        let offsets: Offsets = current.map(|(name, offset)| (name.clone(), offset)).collect();
+        let offsets: Offsets = current
+            .map(|(name, offset)| (name.clone(), offset))
+            .collect();
         drop(logs);
         let written = checkpoints::write_offsets(dir.disk(), &dir.path().join(self.name), &offsets);
         self.is_written = written.is_ok();
@@ -74,7 +78,8 @@ impl CheckpointFile {
                     *entry = offset.max(*entry);
                 }
             }
-            // The directory has been unmounted, deleted or made inaccessible. Appends to open segments would still succeed.
+            // The directory has been unmounted, deleted or made inaccessible. Appends to open
+            // segments would still succeed.
             Err(error) => dir.disk().go_offline(error),
         }
         written
@@ -91,7 +96,11 @@ impl LogDir {
     }
 
     /// Writes the selected checkpoint files, unless the directory is offline.
-    fn write_checkpoints(&self, logs: &Logs, is_selected: impl Fn(&CheckpointFile) -> bool) -> Result<()> {
+    fn write_checkpoints(
+        &self,
+        logs: &Logs,
+        is_selected: impl Fn(&CheckpointFile) -> bool,
+    ) -> Result<()> {
         if self.is_offline() {
             return Ok(());
         }
@@ -115,7 +124,8 @@ impl DirCheckpoints {
         }
     }
 
-    /// Writes the files whose entry for `log` is too high. This also lowers the entries of all other truncated logs.
+    /// Writes the files whose entry for `log` is too high. This also lowers the entries of all
+    /// other truncated logs.
     pub(crate) fn lower(&self, log: &Log) -> Result<()> {
         let (Some(dir), Some(logs)) = (self.dir.upgrade(), self.logs.upgrade()) else {
             return Ok(());
@@ -132,9 +142,14 @@ impl LogDirs {
         dir.write_checkpoints(&self.logs, |_| true)
     }
 
-    /// Writes the high watermarks. Called every `replica.high.watermark.checkpoint.interval.ms`, because they change
-    /// with every append. First writes the leader epochs of committed records, until `is_time_up`. The next call writes the rest.
-    pub fn checkpoint_high_watermarks(&self, dir: &LogDir, is_time_up: impl Fn() -> bool) -> Result<()> {
+    /// Writes the high watermarks. Called every `replica.high.watermark.checkpoint.interval.ms`,
+    /// because they change with every append. First writes the leader epochs of committed records,
+    /// until `is_time_up`. The next call writes the rest.
+    pub fn checkpoint_high_watermarks(
+        &self,
+        dir: &LogDir,
+        is_time_up: impl Fn() -> bool,
+    ) -> Result<()> {
         let has_changed = dir.disk().log_changes.take_new_high_watermarks();
         let epochs = if has_changed && !dir.is_offline() {
             self.write_committed_epochs(dir, is_time_up)
@@ -147,7 +162,8 @@ impl LogDirs {
         .and(epochs)
     }
 
-    /// Writes the outdated `leader-epoch-checkpoint` files of a directory. See [`Log::has_unwritten_committed_epoch`].
+    /// Writes the outdated `leader-epoch-checkpoint` files of a directory. See
+    /// [`Log::has_unwritten_committed_epoch`].
     fn write_committed_epochs(&self, dir: &LogDir, is_time_up: impl Fn() -> bool) -> Result<()> {
         let outdated = self
             .logs()
@@ -155,7 +171,8 @@ impl LogDirs {
             .filter(|log| log.dir_id() == dir.id() && log.has_unwritten_committed_epoch());
         let mut result = Ok(());
         for log in outdated {
-            // The next checkpoint continues after a failure or at the time limit, even if the logs are idle.
+            // The next checkpoint continues after a failure or at the time limit, even if the logs
+            // are idle.
             dir.disk().log_changes.set_new_high_watermarks();
             match log.write_committed_epochs() {
                 // The log was deleted or moved in the meantime.
@@ -170,7 +187,8 @@ impl LogDirs {
         result
     }
 
-    /// Writes the log start offsets. If the process crashes before that, records removed by DeleteRecords reappear.
+    /// Writes the log start offsets. If the process crashes before that, records removed by
+    /// DeleteRecords reappear.
     pub fn checkpoint_log_starts(&self, dir: &LogDir) -> Result<()> {
         dir.write_checkpoints(&self.logs, |file| file.name == LOG_START)
     }
@@ -183,8 +201,13 @@ impl LogDirs {
         }
     }
 
-    /// Removes the entries that a deleted or moved log has left, so that a new log with the same name does not use them.
-    pub(super) fn remove_old_checkpoints(&self, partition: &TopicPartition, dir: &LogDir) -> Result<()> {
+    /// Removes the entries that a deleted or moved log has left, so that a new log with the same
+    /// name does not use them.
+    pub(super) fn remove_old_checkpoints(
+        &self,
+        partition: &TopicPartition,
+        dir: &LogDir,
+    ) -> Result<()> {
         dir.write_checkpoints(&self.logs, |file| file.entries.contains_key(partition))
     }
 }
@@ -192,6 +215,11 @@ impl LogDirs {
 /// Returns the log start offset if it can differ from the base offset of the first segment.
 fn checkpointed_log_start(log: &Log) -> Option<i64> {
     let log_start = log.log_start_offset();
-    let first_base = || log.segments().first().map_or(0, |first| first.base_offset());
-    ((log_start > 0 && log_start > first_base()) || log.config().remote.is_some()).then_some(log_start)
+    let first_base = || {
+        log.segments()
+            .first()
+            .map_or(0, |first| first.base_offset())
+    };
+    ((log_start > 0 && log_start > first_base()) || log.config().remote.is_some())
+        .then_some(log_start)
 }

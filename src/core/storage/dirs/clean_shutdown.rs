@@ -3,8 +3,9 @@
 //! ```text
 //! {"version":0,"brokerEpoch":362}
 //! ```
-//! The existence of the file is sufficient. Its content may be empty (before Kafka 3.7) or invalid; the broker epoch is
-//! then unknown. It is removed before the first log is opened, and written last during a clean shutdown.
+//! The existence of the file is sufficient. Its content may be empty (before Kafka 3.7) or invalid;
+//! the broker epoch is then unknown. It is removed before the first log is opened, and written last
+//! during a clean shutdown.
 
 use std::path::Path;
 

@@ -11,8 +11,8 @@ use crate::error::Result;
 const CLOSE_THREADS: usize = 4;
 
 impl LogDirs {
-    /// Flushes and closes all logs, writes checkpoints and clean-shutdown files, and releases the locks. A directory
-    /// with an error gets no such file and will be recovered.
+    /// Flushes and closes all logs, writes checkpoints and clean-shutdown files, and releases the
+    /// locks. A directory with an error gets no such file and will be recovered.
     pub fn close_cleanly(&self, broker_epoch: i64) -> Result<()> {
         let mut first_error = None;
         for dir in &self.dirs {
@@ -43,7 +43,10 @@ impl LogDirs {
 
     /// Without this file, or with an outdated one, the next start only takes longer.
     fn write_segment_hashes(&self, dir: &LogDir) {
-        let logs = self.logs().into_iter().filter(|log| log.dir_id() == dir.id());
+        let logs = self
+            .logs()
+            .into_iter()
+            .filter(|log| log.dir_id() == dir.id());
         let hashes: Offsets = logs
             .filter_map(|log| Some((log.topic_partition().clone(), log.segments_hash()?)))
             .collect();

@@ -1,7 +1,7 @@
-//! Creates logs. Creating a log does not wait for a sync, because topics can have thousands of partitions and the
-//! metadata log records that they exist. After a power failure, a partition directory may be missing or incomplete. It
-//! then never contained records and is created again ([`super::load_all`]). Deferred I/O or the first flush of the log
-//! syncs the directory.
+//! Creates logs. Creating a log does not wait for a sync, because topics can have thousands of
+//! partitions and the metadata log records that they exist. After a power failure, a partition
+//! directory may be missing or incomplete. It then never contained records and is created again
+//! ([`super::load_all`]). Deferred I/O or the first flush of the log syncs the directory.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,13 +19,16 @@ use crate::partition_dir::PartitionDir;
 use crate::partition_metadata;
 use crate::reads::list;
 
-/// Limits the memory for preferred directories. A replica without one is moved when the tool repeats its request.
+/// Limits the memory for preferred directories. A replica without one is moved when the tool
+/// repeats its request.
 const PREFERRED_DIRS_MAX: usize = 100_000;
 
 impl LogDirs {
-    /// Applies `cordoned.log.dirs`: the listed directories receive no new logs. `*` means all directories.
+    /// Applies `cordoned.log.dirs`: the listed directories receive no new logs. `*` means all
+    /// directories.
     pub fn set_cordoned(&self, cordoned: &[String]) {
-        let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
+        let absolute =
+            |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
         for dir in self.dirs() {
             let path = absolute(dir.path());
             let is_cordoned = cordoned
@@ -35,8 +38,8 @@ impl LogDirs {
         }
     }
 
-    /// Selects the directory for a log that does not exist yet (KIP-113). As in Apache Kafka, the choice is lost when the
-    /// process ends.
+    /// Selects the directory for a log that does not exist yet (KIP-113). As in Apache Kafka, the
+    /// choice is lost when the process ends.
     pub fn set_preferred_dir(&self, partition: &TopicPartition, dir: Uuid) {
         let mut preferred = self.preferred_dirs.lock();
         if preferred.len() < PREFERRED_DIRS_MAX || preferred.contains_key(partition) {
@@ -44,8 +47,9 @@ impl LogDirs {
         }
     }
 
-    /// Creates an empty log in the directory `wanted`. Without one, selects an online directory that is not cordoned: the
-    /// preferred one, or the one with the fewest logs among those with enough free space.
+    /// Creates an empty log in the directory `wanted`. Without one, selects an online directory
+    /// that is not cordoned: the preferred one, or the one with the fewest logs among those with
+    /// enough free space.
     pub fn create_log(
         &self,
         partition: &TopicPartition,
@@ -85,19 +89,29 @@ impl LogDirs {
         partition_metadata::write(dir.disk(), &path, topic_id, Durability::Unsynced)?;
         let partition_dir = PartitionDir::new_unsynced(Arc::clone(dir.disk()), path);
         let identity = dir.log_identity(partition, topic_id);
-        let log = self.open_log(partition_dir, identity, config, Checkpointed::NOTHING, now_ms)?;
+        let log = self.open_log(
+            partition_dir,
+            identity,
+            config,
+            Checkpointed::NOTHING,
+            now_ms,
+        )?;
         self.register_log(&log);
         self.deferred_io.sync_dir_later(&log);
         Ok(log)
     }
 
-    /// Fails if the file system ignores case, which is the default on macOS, and the new log would share the directory of another one.
+    /// Fails if the file system ignores case, which is the default on macOS, and the new log would
+    /// share the directory of another one.
     fn check_case_collision(&self, dir: &LogDir, partition: &TopicPartition) -> Result<()> {
         let name = partition.to_string();
         if !dir.path().join(&name).exists() {
             return Ok(());
         }
-        let logs = self.logs().into_iter().filter(|log| log.dir_id() == dir.id());
+        let logs = self
+            .logs()
+            .into_iter()
+            .filter(|log| log.dir_id() == dir.id());
         let mut names = logs.map(|log| log.topic_partition().to_string());
         match names.find(|other| *other != name && other.eq_ignore_ascii_case(&name)) {
             None => Ok(()),
@@ -108,7 +122,8 @@ impl LogDirs {
         }
     }
 
-    /// Opens or creates the metadata log. It is always recovered completely and has no checkpoint entries.
+    /// Opens or creates the metadata log. It is always recovered completely and has no checkpoint
+    /// entries.
     pub fn open_metadata_log(&self, config: Arc<LogConfig>, now_ms: i64) -> Result<Arc<Log>> {
         let dir = self.choose_dir(self.dirs.first().map(|dir| dir.id()), None)?;
         let identity = dir.log_identity(
@@ -124,7 +139,13 @@ impl LogDirs {
             dir.disk().sync_dir(dir.path())?;
         }
         let partition_dir = PartitionDir::new(Arc::clone(dir.disk()), path);
-        self.open_log(partition_dir, identity, config, Checkpointed::NOTHING, now_ms)
+        self.open_log(
+            partition_dir,
+            identity,
+            config,
+            Checkpointed::NOTHING,
+            now_ms,
+        )
     }
 
     pub(super) fn open_log(
@@ -149,14 +170,15 @@ impl LogDirs {
         }
         let failed = self.dirs.iter().find(|dir| dir.is_offline());
         if let Some(dir) = failed.filter(|_| !is_unassigned(wanted)) {
-            // The log may exist in the offline directory, so do not create an empty one in its place.
+            // The log may exist in the offline directory, so do not create an empty one in its
+            // place.
             return Err(StorageError::Offline(dir.path().to_path_buf()));
         }
         self.dirs
             .iter()
             .filter(|dir| !dir.disk().is_offline())
-            // Use a cordoned directory if there is no other: the controller may have assigned the partition before it
-            // knew that all directories are cordoned.
+            // Use a cordoned directory if there is no other: the controller may have assigned the
+            // partition before it knew that all directories are cordoned.
             .min_by_key(|dir| {
                 (
                     dir.is_cordoned(),
@@ -170,8 +192,8 @@ impl LogDirs {
     }
 }
 
-/// Returns 0 if at least 10 % of a file system are free, 1 if at least 1 %, and otherwise 2. With finer steps, all new
-/// logs would go to one directory.
+/// Returns 0 if at least 10 % of a file system are free, 1 if at least 1 %, and otherwise 2. With
+/// finer steps, all new logs would go to one directory.
 fn fullness(path: &Path) -> usize {
     platform::disk_space(path).map_or(0, |space| {
         let is_below = |part: &u64| space.usable_bytes < space.total_bytes / part;
@@ -179,12 +201,15 @@ fn fullness(path: &Path) -> usize {
     })
 }
 
-/// Removes the directory that a failed creation has left, because the next attempt may choose another log directory.
-/// Needs no file descriptor, and never removes records.
+/// Removes the directory that a failed creation has left, because the next attempt may choose
+/// another log directory. Needs no file descriptor, and never removes records.
 fn remove_unfinished(dir: &LogDir, partition: &TopicPartition) {
     let path = dir.path().join(partition.to_string());
     // If this fails, the next start removes a directory without a topic id.
-    for name in [partition_metadata::FILE_NAME, partition_metadata::TEMPORARY_NAME] {
+    for name in [
+        partition_metadata::FILE_NAME,
+        partition_metadata::TEMPORARY_NAME,
+    ] {
         let _ = dir.disk().remove(&path.join(name));
     }
     let _ = std::fs::remove_dir(&path);
@@ -195,21 +220,24 @@ fn is_unassigned(wanted: Option<Uuid>) -> bool {
     wanted.is_none_or(|id| id == ids::DIRECTORY_UNASSIGNED)
 }
 
-/// Creates a partition directory and syncs it immediately. Used for logs that are not created in large numbers.
+/// Creates a partition directory and syncs it immediately. Used for logs that are not created in
+/// large numbers.
 pub(super) fn make_durable_dir(dir: &LogDir, path: &Path, topic_id: Uuid) -> Result<()> {
     dir.disk().create_dir(path)?;
     partition_metadata::write(dir.disk(), path, topic_id, Durability::Synced)?;
     dir.disk().sync_dir(dir.path())
 }
 
-/// Returns whether a partition directory without a topic id is left over from an interrupted creation. Such a directory
-/// never contained records.
+/// Returns whether a partition directory without a topic id is left over from an interrupted
+/// creation. Such a directory never contained records.
 pub(super) fn is_unfinished(path: &Path) -> Result<bool> {
-    Ok(list(path)?.iter().all(|entry| match entry.file_name().to_str() {
-        Some(partition_metadata::FILE_NAME | partition_metadata::TEMPORARY_NAME) => true,
-        Some(FIRST_SEGMENT) => entry.metadata().is_ok_and(|file| file.len() == 0),
-        _ => false,
-    }))
+    Ok(list(path)?
+        .iter()
+        .all(|entry| match entry.file_name().to_str() {
+            Some(partition_metadata::FILE_NAME | partition_metadata::TEMPORARY_NAME) => true,
+            Some(FIRST_SEGMENT) => entry.metadata().is_ok_and(|file| file.len() == 0),
+            _ => false,
+        }))
 }
 
 const FIRST_SEGMENT: &str = "00000000000000000000.log";
@@ -224,7 +252,8 @@ mod tests {
     use crate::names::file_name;
     use crate::tests::{faults, files};
 
-    /// Returns a node with one directory, and a function that takes the names of the files synced since its last call.
+    /// Returns a node with one directory, and a function that takes the names of the files synced
+    /// since its last call.
     fn recording_syncs() -> (Node, impl Fn() -> Vec<String>) {
         let synced = Arc::new(Mutex::new(Vec::new()));
         let names = Arc::clone(&synced);
@@ -253,10 +282,17 @@ mod tests {
         let node = Node::with_faults(2, broken);
         let dirs = node.start();
         let [failing, other] = [0, 1].map(|n| dirs.dirs()[n].id());
-        let create = |n, wanted| dirs.create_log(&partition(n), TOPIC_ID, Some(wanted), Arc::default(), 0);
-        assert_eq!(create(0, ids::DIRECTORY_UNASSIGNED).unwrap().dir_id(), other);
+        let create =
+            |n, wanted| dirs.create_log(&partition(n), TOPIC_ID, Some(wanted), Arc::default(), 0);
+        assert_eq!(
+            create(0, ids::DIRECTORY_UNASSIGNED).unwrap().dir_id(),
+            other
+        );
         for may_lie_there in [failing, ids::DIRECTORY_LOST] {
-            assert!(matches!(create(1, may_lie_there), Err(StorageError::Offline(_))));
+            assert!(matches!(
+                create(1, may_lie_there),
+                Err(StorageError::Offline(_))
+            ));
         }
     }
 
@@ -376,7 +412,10 @@ mod tests {
         dirs.close_cleanly(5).unwrap();
         let names = synced();
         assert_eq!(names[0], "all");
-        assert!(!names.iter().any(|name| name.starts_with("t-")), "{names:?}");
+        assert!(
+            !names.iter().any(|name| name.starts_with("t-")),
+            "{names:?}"
+        );
         let dirs = node.start();
         assert!(dirs.dirs()[0].was_clean_shutdown());
         for log in dirs.logs() {
@@ -387,7 +426,8 @@ mod tests {
     #[test]
     fn a_create_that_a_crash_interrupted_leaves_nothing() {
         let node = Node::new(1);
-        let [nothing, torn, with_records] = ["t-0", "t-1", "t-2"].map(|name| node.paths[0].join(name));
+        let [nothing, torn, with_records] =
+            ["t-0", "t-1", "t-2"].map(|name| node.paths[0].join(name));
         for dir in [&nothing, &torn, &with_records] {
             std::fs::create_dir(dir).unwrap();
             std::fs::write(dir.join(FIRST_SEGMENT), "").unwrap();

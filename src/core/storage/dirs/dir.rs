@@ -33,7 +33,8 @@ pub struct LogDir {
     pub(super) cordoned: AtomicBool,
     lock: Mutex<Option<DirLock>>,
     pub(super) checkpoints: Mutex<[CheckpointFile; 4]>,
-    /// Complete future logs that are about to replace their originals. They already have checkpoint entries.
+    /// Complete future logs that are about to replace their originals. They already have checkpoint
+    /// entries.
     pub(super) promoting: Mutex<HashMap<TopicPartition, Arc<Log>>>,
     /// Number of logs in the directory. New logs are created in the directory with the fewest.
     pub(super) log_count: AtomicIsize,
@@ -54,8 +55,8 @@ impl LogDir {
         })
     }
 
-    /// Creates the entry for a directory that could not be opened. If its directory id cannot be read, it gets a random
-    /// one.
+    /// Creates the entry for a directory that could not be opened. If its directory id cannot be
+    /// read, it gets a random one.
     pub(super) fn failed(disk: Arc<Disk>, identity: ClusterIdentity, cause: &StorageError) -> Self {
         disk.go_offline(cause);
         let meta = MetaProperties::read(disk.root()).ok().flatten();
@@ -95,8 +96,8 @@ impl LogDir {
         self.is_needed
     }
 
-    /// Returns whether the process can continue without this directory after `error`, which is only possible after disk
-    /// errors.
+    /// Returns whether the process can continue without this directory after `error`, which is only
+    /// possible after disk errors.
     pub(super) fn can_go_offline_after(&self, error: &StorageError) -> bool {
         !self.is_needed && matches!(error, StorageError::Io { .. } | StorageError::Offline(_))
     }

@@ -1,4 +1,5 @@
-//! Tests of logs while disk space or file descriptors are exhausted. No failure may outlast its cause.
+//! Tests of logs while disk space or file descriptors are exhausted. No failure may outlast its
+//! cause.
 
 use nix::errno::Errno;
 
@@ -29,7 +30,13 @@ impl Fixture {
             file_delete_delay_ms: 0,
             ..LogConfig::default()
         });
-        let log = dirs.create_log(&TopicPartition::new("t", 0), Uuid::from_u128(7), None, config, 0);
+        let log = dirs.create_log(
+            &TopicPartition::new("t", 0),
+            Uuid::from_u128(7),
+            None,
+            config,
+            0,
+        );
         let log = log.unwrap();
         (0..30).for_each(|n| assert!(append(&log, n / 10)));
         log.raise_high_watermark(30);
@@ -99,12 +106,19 @@ fn retention_needs_no_space_for_new_file_names() {
 
 #[test]
 fn truncations_fail_before_they_change_the_log() {
-    for (op, errno) in [(DiskOp::Write, Errno::ENOSPC), (DiskOp::Create, Errno::EMFILE)] {
+    for (op, errno) in [
+        (DiskOp::Write, Errno::ENOSPC),
+        (DiskOp::Create, Errno::EMFILE),
+    ] {
         let fixture = Fixture::new();
         let log = &fixture.log;
         fixture.while_failing(op, errno, || {
             assert!(log.truncate_to(5).unwrap_err().is_transient());
-            assert!(log.truncate_fully_and_start_at(3).unwrap_err().is_transient());
+            assert!(
+                log.truncate_fully_and_start_at(3)
+                    .unwrap_err()
+                    .is_transient()
+            );
         });
         assert_eq!(log.log_end_offset(), 30);
         log.truncate_to(5).unwrap();

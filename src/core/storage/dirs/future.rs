@@ -1,9 +1,11 @@
-//! Moves a log to another log directory: a copy with the suffix `-future` replaces the log once it has caught up.
+//! Moves a log to another log directory: a copy with the suffix `-future` replaces the log once it
+//! has caught up.
 //!
-//! The next start would fail if two directories contained the partition under its plain name. The old log is therefore
-//! renamed before the copy, and for a moment neither has the plain name. A file in the copy marks it as complete, so
-//! that the next start can finish an interrupted replacement. The log start offset of the copy is checkpointed before that
-//! file is written, so that a crash does not restore records that DeleteRecords has removed.
+//! The next start would fail if two directories contained the partition under its plain name. The
+//! old log is therefore renamed before the copy, and for a moment neither has the plain name. A
+//! file in the copy marks it as complete, so that the next start can finish an interrupted
+//! replacement. The log start offset of the copy is checkpointed before that file is written, so
+//! that a crash does not restore records that DeleteRecords has removed.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -46,8 +48,17 @@ impl LogDirs {
             .join(suffixed_dir_name(partition, Uuid::new_v4(), "future"));
         make_durable_dir(dir, &path, source.topic_id())?;
         let partition_dir = PartitionDir::new(Arc::clone(dir.disk()), path);
-        let (identity, config) = (dir.log_identity(partition, source.topic_id()), source.config());
-        let future = self.open_log(partition_dir, identity, config, Checkpointed::NOTHING, now_ms)?;
+        let (identity, config) = (
+            dir.log_identity(partition, source.topic_id()),
+            source.config(),
+        );
+        let future = self.open_log(
+            partition_dir,
+            identity,
+            config,
+            Checkpointed::NOTHING,
+            now_ms,
+        )?;
         self.futures
             .write()
             .insert(partition.clone(), Arc::clone(&future));
@@ -70,13 +81,15 @@ impl LogDirs {
         self.discard(future, now_ms)
     }
 
-    /// Replaces `current` by `future`. The files of `current` are deleted later. Neither log may be written to
-    /// meanwhile.
+    /// Replaces `current` by `future`. The files of `current` are deleted later. Neither log may be
+    /// written to meanwhile.
     pub fn promote_future(&self, future: &Arc<Log>, current: &Arc<Log>, now_ms: i64) -> Result<()> {
         let partition = future.topic_partition();
         future.flush()?;
         let dir = self.target_dir(future.dir_id())?;
-        dir.promoting.lock().insert(partition.clone(), Arc::clone(future));
+        dir.promoting
+            .lock()
+            .insert(partition.clone(), Arc::clone(future));
         self.checkpoint_log_starts(dir)?;
         let disk = future.disk();
         disk.replace(&future.path().join(WHOLE), b"whole\n")?;
@@ -90,8 +103,8 @@ impl LogDirs {
         Ok(())
     }
 
-    /// Handles a copy found at startup. A complete copy replaces its log, and its new path is returned. An incomplete
-    /// copy is deleted if the log exists; otherwise it is retained.
+    /// Handles a copy found at startup. A complete copy replaces its log, and its new path is
+    /// returned. An incomplete copy is deleted if the log exists; otherwise it is retained.
     pub(super) fn finish_move(
         &self,
         dir: &LogDir,
@@ -102,8 +115,11 @@ impl LogDirs {
         let name = partition.to_string();
         tracing::warn!(path = %path.display(), "found an interrupted move between log directories");
         if self.dirs.iter().any(|dir| dir.path().join(&name).exists()) {
-            self.deferred_io.unlink_later(dir.disk(), vec![path], now_ms, 0);
-            self.interrupted_moves.lock().push((partition.clone(), dir.id()));
+            self.deferred_io
+                .unlink_later(dir.disk(), vec![path], now_ms, 0);
+            self.interrupted_moves
+                .lock()
+                .push((partition.clone(), dir.id()));
             return Ok(None);
         }
         if !path.join(WHOLE).exists() {
@@ -156,7 +172,10 @@ mod tests {
             }
             drop((log, future, dirs));
 
-            let found = node.start().get(&partition).map(|log| log.dir_id() == ids[1]);
+            let found = node
+                .start()
+                .get(&partition)
+                .map(|log| log.dir_id() == ids[1]);
             assert_eq!(found, in_new_dir, "{is_whole} {is_discarded}");
             if in_new_dir == Some(true) {
                 assert!(crate::tests::files(&node.paths[1], "-future").is_empty());

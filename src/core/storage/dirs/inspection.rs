@@ -1,5 +1,5 @@
-//! The checks of [`LogDirs::open`] and [`LogDirs::load_all`] without a lock and without any write, so that they can run
-//! while another process uses the directories.
+//! The checks of [`LogDirs::open`] and [`LogDirs::load_all`] without a lock and without any write,
+//! so that they can run while another process uses the directories.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -14,8 +14,8 @@ use crate::disk::Disk;
 use crate::error::{Result, StorageError};
 use crate::names::PartitionDirName;
 
-/// The formatted log directories of a node. As at startup, one whose `meta.properties` is unreadable or invalid is
-/// skipped, unless it has the metadata log.
+/// The formatted log directories of a node. As at startup, one whose `meta.properties` is
+/// unreadable or invalid is skipped, unless it has the metadata log.
 pub struct Inspection {
     dirs: Vec<Arc<LogDir>>,
 }
@@ -26,8 +26,12 @@ impl Inspection {
         let open = |path: &Path| {
             let (disk, is_needed) = (Arc::new(Disk::new(path)), path == metadata_dir);
             match MetaProperties::read(path) {
-                Err(StorageError::Io { .. } | StorageError::Corrupt { .. }) if !is_needed => Ok(None),
-                meta => meta.map(|meta| meta.map(|meta| Arc::new(LogDir::new(meta, disk, is_needed)))),
+                Err(StorageError::Io { .. } | StorageError::Corrupt { .. }) if !is_needed => {
+                    Ok(None)
+                }
+                meta => {
+                    meta.map(|meta| meta.map(|meta| Arc::new(LogDir::new(meta, disk, is_needed))))
+                }
             }
         };
         let dirs = log_dirs.iter().filter_map(|path| open(path).transpose());
@@ -40,7 +44,8 @@ impl Inspection {
         Ok(Self { dirs })
     }
 
-    /// Checks the names and topic ids of the partition directories. It does not read their segments.
+    /// Checks the names and topic ids of the partition directories. It does not read their
+    /// segments.
     pub fn check_partitions(&self, options: &LoadOptions<'_>) -> Result<()> {
         let mut replicas = HashMap::new();
         for dir in &self.dirs {

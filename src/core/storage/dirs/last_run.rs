@@ -1,14 +1,17 @@
-//! The content of `.lock`, with which a broker proves that the crash of its previous process has lost no record (decision 31).
+//! The content of `.lock`, with which a broker proves that the crash of its previous process has
+//! lost no record (decision 31).
 //!
 //! ```text
 //! 362 <page cache id, inode and birth time of .lock> <inode and change time of meta.properties>\n    362 is the broker epoch
 //! topic id (16 bytes), partition (4), log end offset (8)                                            for each log
 //! ```
-//! The file is never synced, because it is valid only in the page cache to which it was written. The end offsets reveal a log that
-//! another program has replaced or shortened. Apache Kafka ignores the content, and a clean shutdown removes the file.
+//! The file is never synced, because it is valid only in the page cache to which it was written.
+//! The end offsets reveal a log that another program has replaced or shortened. Apache Kafka
+//! ignores the content, and a clean shutdown removes the file.
 //!
-//! `chown` and `chmod` leave the same traces as a restore that overwrites the files in place: new change times. The file is then no
-//! proof, but the controller still elects the last leader without waiting for the other replicas.
+//! `chown` and `chmod` leave the same traces as a restore that overwrites the files in place: new
+//! change times. The file is then no proof, but the controller still elects the last leader without
+//! waiting for the other replicas.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -55,12 +58,14 @@ impl LastRun {
         // A restore sets the modification time to that of the original.
         let is_proof = (file.ctime(), file.ctime_nsec()) == (file.mtime(), file.mtime_nsec())
             && written_version == properties_version(dir)?;
-        // Without a birth time, a new file can have the same origin, because inode numbers are reused.
+        // Without a birth time, a new file can have the same origin, because inode numbers are
+        // reused.
         if !is_proof && file.created().is_err() {
             return None;
         }
 
-        // A log that has returned to the directory has several entries, of which the last one is current.
+        // A log that has returned to the directory has several entries, of which the last one is
+        // current.
         let entries = parts.next()?.chunks(ENTRY_BYTES).map(|entry| {
             let (key, offset) = entry.split_first_chunk()?;
             Some((*key, i64::from_be_bytes(offset.try_into().ok()?)))
@@ -73,7 +78,8 @@ impl LastRun {
     }
 }
 
-/// Writes the file for the next process. Failures are ignored, because that process can do without a proof.
+/// Writes the file for the next process. Failures are ignored, because that process can do without
+/// a proof.
 pub(crate) struct RunRecorder {
     lock: Arc<File>,
     len: AtomicU64,
@@ -81,7 +87,11 @@ pub(crate) struct RunRecorder {
 
 impl RunRecorder {
     fn start(lock: Arc<File>, dir: &Path, broker_epoch: i64, logs: &[Arc<Log>]) -> Option<Self> {
-        let header = format!("{broker_epoch} {} {}\n", origin(&lock)?, properties_version(dir)?);
+        let header = format!(
+            "{broker_epoch} {} {}\n",
+            origin(&lock)?,
+            properties_version(dir)?
+        );
         let mut bytes = header.into_bytes();
         for log in logs {
             log.run_entry.store(bytes.len() as u64, Ordering::Relaxed);
@@ -106,7 +116,8 @@ impl RunRecorder {
 }
 
 impl Disk {
-    /// Removes the proof of this process or of the previous one, because the page cache may have dropped writes.
+    /// Removes the proof of this process or of the previous one, because the page cache may have
+    /// dropped writes.
     pub(crate) fn revoke_last_run(&self) {
         self.run_recorder.store(None);
         if let Some(lock) = self.lock_file.get().and_then(Weak::upgrade) {
@@ -123,7 +134,9 @@ impl Log {
 
         let mut position = self.run_entry.load(Ordering::Relaxed);
         if position == 0 {
-            position = recorder.len.fetch_add(ENTRY_BYTES as u64, Ordering::Relaxed);
+            position = recorder
+                .len
+                .fetch_add(ENTRY_BYTES as u64, Ordering::Relaxed);
             self.run_entry.store(position, Ordering::Relaxed);
         }
         drop(recorder.lock.write_all_at(&entry(self), position));
@@ -131,8 +144,8 @@ impl Log {
 }
 
 impl LogDir {
-    /// Returns the broker epoch of the previous process, if the directory has all its writes: it has shut down cleanly, or the page
-    /// cache has survived its crash.
+    /// Returns the broker epoch of the previous process, if the directory has all its writes: it
+    /// has shut down cleanly, or the page cache has survived its crash.
     pub fn previous_broker_epoch(&self) -> Option<i64> {
         if self.was_clean_shutdown() {
             return Some(self.broker_epoch());
@@ -146,9 +159,12 @@ impl LogDir {
 }
 
 impl LogDirs {
-    /// Returns whether a log lacks records that it had when the previous process crashed, although the page cache has survived.
+    /// Returns whether a log lacks records that it had when the previous process crashed, although
+    /// the page cache has survived.
     pub fn has_changed_since_crash(&self, log: &Log) -> bool {
-        let dir = self.dir(log.dir_id()).filter(|dir| !dir.was_clean_shutdown());
+        let dir = self
+            .dir(log.dir_id())
+            .filter(|dir| !dir.was_clean_shutdown());
         let Some(run) = dir.and_then(|dir| dir.last_run.as_ref()) else {
             return false;
         };
@@ -157,12 +173,16 @@ impl LogDirs {
         log.log_end_offset() < end_offset || !log.damaged_ranges().is_empty()
     }
 
-    /// Returns whether a log has all records that it had when the process with `broker_epoch` crashed. The result is also true if a
-    /// backup of that process has overwritten the files in place.
+    /// Returns whether a log has all records that it had when the process with `broker_epoch`
+    /// crashed. The result is also true if a backup of that process has overwritten the files in
+    /// place.
     pub fn appears_intact_since_crash(&self, log: &Log, broker_epoch: i64) -> bool {
-        let dir = self.dir(log.dir_id()).filter(|dir| !dir.was_clean_shutdown());
+        let dir = self
+            .dir(log.dir_id())
+            .filter(|dir| !dir.was_clean_shutdown());
         let run = dir.and_then(|dir| dir.last_run.as_ref());
-        run.is_some_and(|run| run.broker_epoch == broker_epoch) && !self.has_changed_since_crash(log)
+        run.is_some_and(|run| run.broker_epoch == broker_epoch)
+            && !self.has_changed_since_crash(log)
     }
 
     /// Starts to record this run, in which the broker has registered with `broker_epoch`. Blocks.
@@ -199,7 +219,12 @@ fn origin(lock: &File) -> Option<String> {
 /// A copy gives `meta.properties` a new change time, even if it keeps the inode.
 fn properties_version(dir: &Path) -> Option<String> {
     let file = dir.join(meta_properties::FILE_NAME).metadata().ok()?;
-    Some(format!("{}/{}.{}", file.ino(), file.ctime(), file.ctime_nsec()))
+    Some(format!(
+        "{}/{}.{}",
+        file.ino(),
+        file.ctime(),
+        file.ctime_nsec()
+    ))
 }
 
 fn key(log: &Log) -> Key {

@@ -1,4 +1,5 @@
-//! Tests of the proof that the crash of a process has lost no record. Dropping the directories is such a crash.
+//! Tests of the proof that the crash of a process has lost no record. Dropping the directories is
+//! such a crash.
 
 use std::fs;
 use std::time::SystemTime;
@@ -35,8 +36,13 @@ fn is_provable(node: &Node) -> bool {
 #[test]
 fn the_next_process_knows_the_broker_epoch_and_the_ends_of_the_logs() {
     let node = Node::new(1);
-    let changed =
-        |dirs: LogDirs| Vec::from_iter(dirs.logs().iter().map(|log| dirs.has_changed_since_crash(log)));
+    let changed = |dirs: LogDirs| {
+        Vec::from_iter(
+            dirs.logs()
+                .iter()
+                .map(|log| dirs.has_changed_since_crash(log)),
+        )
+    };
     drop(run(&node));
     if !is_provable(&node) {
         return assert_eq!(previous_epoch(&node), None);

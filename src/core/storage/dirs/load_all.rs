@@ -1,4 +1,5 @@
-//! Loads all logs at startup, with several threads per directory (`num.recovery.threads.per.data.dir`).
+//! Loads all logs at startup, with several threads per directory
+//! (`num.recovery.threads.per.data.dir`).
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -23,10 +24,11 @@ pub struct LoadOptions<'a> {
     pub threads_per_dir: usize,
     pub now_ms: i64,
     pub config_of: &'a (dyn Fn(&TopicPartition) -> Arc<LogConfig> + Sync),
-    /// Returns whether a partition does not exist in the cluster with this topic id (`None` if the directory contains
-    /// no id). Stray partitions are renamed to `-stray`.
+    /// Returns whether a partition does not exist in the cluster with this topic id (`None` if the
+    /// directory contains no id). Stray partitions are renamed to `-stray`.
     pub is_stray: &'a (dyn Fn(&TopicPartition, Option<Uuid>) -> bool + Sync),
-    /// Returns the assignment of a partition to this node, if there is one. Also receives the topic id in the directory.
+    /// Returns the assignment of a partition to this node, if there is one. Also receives the topic
+    /// id in the directory.
     pub assignment: &'a (dyn Fn(&TopicPartition, Option<Uuid>) -> Option<Assignment> + Sync),
     /// Delay before deleted directories are removed.
     pub file_delete_delay_ms: i64,
@@ -92,7 +94,8 @@ impl LogDirs {
         Ok(())
     }
 
-    /// Returns the partition directories to load, and schedules the removal of those marked as deleted.
+    /// Returns the partition directories to load, and schedules the removal of those marked as
+    /// deleted.
     fn classify_dirs(
         &self,
         dir: &LogDir,
@@ -101,7 +104,8 @@ impl LogDirs {
         let mut current = BTreeMap::new();
         for (path, name) in partition_dirs(dir)? {
             match name {
-                PartitionDirName::Current(partition) if &*partition.topic == ids::METADATA_TOPIC => {}
+                PartitionDirName::Current(partition)
+                    if &*partition.topic == ids::METADATA_TOPIC => {}
                 PartitionDirName::Current(partition) => {
                     current.insert(partition, path);
                 }
@@ -142,7 +146,8 @@ impl LogDirs {
             Identified::Stray(topic_id) => return rename_stray(dir, partition, path, topic_id),
         };
         let identity = dir.log_identity(partition, topic_id);
-        // The process may have crashed before it synced a new directory. A power failure could then still lose it.
+        // The process may have crashed before it synced a new directory. A power failure could then
+        // still lose it.
         let may_be_new = !known.clean_shutdown && known.recovery_point == 0;
         let open = if may_be_new {
             PartitionDir::new_unsynced
@@ -178,8 +183,14 @@ impl LogDirs {
     }
 }
 
-/// Renames the directory of a stray partition, or removes it if it is left over from an interrupted creation.
-fn rename_stray(dir: &LogDir, partition: &TopicPartition, path: &Path, topic_id: Option<Uuid>) -> Result<()> {
+/// Renames the directory of a stray partition, or removes it if it is left over from an interrupted
+/// creation.
+fn rename_stray(
+    dir: &LogDir,
+    partition: &TopicPartition,
+    path: &Path,
+    topic_id: Option<Uuid>,
+) -> Result<()> {
     if topic_id.is_none() && creation::is_unfinished(path)? {
         return dir.disk().remove_dir_all(path);
     }
@@ -202,8 +213,10 @@ impl Known {
             log_starts: read_checkpoint(dir.path(), checkpoints::LOG_START)?,
             high_watermarks: read_checkpoint(dir.path(), checkpoints::HIGH_WATERMARK)?,
             cleaned_to: read_checkpoint(dir.path(), checkpoints::CLEANER)?,
-            segment_hashes: checkpoints::read_offsets(&dir.path().join(checkpoints::SEGMENT_HASHES))
-                .unwrap_or_default(),
+            segment_hashes: checkpoints::read_offsets(
+                &dir.path().join(checkpoints::SEGMENT_HASHES),
+            )
+            .unwrap_or_default(),
         })
     }
 
@@ -220,7 +233,8 @@ impl Known {
     }
 }
 
-/// A partition directory by its relation to the cluster metadata, with the topic id in its `partition.metadata`.
+/// A partition directory by its relation to the cluster metadata, with the topic id in its
+/// `partition.metadata`.
 pub(super) enum Identified {
     Replica(Uuid),
     /// A replica whose file still has enough of this id to restore it.
@@ -250,13 +264,15 @@ pub(super) fn identify(
     if partition_metadata::resembles(path, assigned.topic_id) {
         return Ok(Identified::Damaged(assigned.topic_id));
     }
-    // The file is synced before any record. If a power failure has emptied it, no record was promised to be durable.
+    // The file is synced before any record. If a power failure has emptied it, no record was
+    // promised to be durable.
     let may_be_synced = recovery_point > 0 || !partition_metadata::is_unwritten(path);
     if !assigned.is_replaceable && may_be_synced && has_records(path)? {
         let file = path.join(partition_metadata::FILE_NAME);
         let what = format!(
-            "the topic id is lost, and this may be the only replica with all records. Start again when another replica is the leader. Or, unless \
-             the directory is left from a deleted topic of the same name, run: printf 'version: 0\\ntopic_id: {}' >'{}'",
+            "the topic id is lost, and this may be the only replica with all records. Start again \
+             when another replica is the leader. Or, unless the directory is left from a deleted \
+             topic of the same name, run: printf 'version: 0\\ntopic_id: {}' >'{}'",
             ids::uuid_to_string(assigned.topic_id),
             file.display()
         );
@@ -266,23 +282,30 @@ pub(super) fn identify(
 }
 
 fn has_records(path: &Path) -> Result<bool> {
-    let mut segments = list(path)?
-        .into_iter()
-        .filter(|entry| entry.path().extension().is_some_and(|suffix| suffix == "log"));
+    let mut segments = list(path)?.into_iter().filter(|entry| {
+        entry
+            .path()
+            .extension()
+            .is_some_and(|suffix| suffix == "log")
+    });
     Ok(segments.any(|segment| segment.metadata().is_ok_and(|file| file.len() > 0)))
 }
 
-pub(super) fn in_two_directories(partition: &TopicPartition, first: &Path, second: &Path) -> StorageError {
+pub(super) fn in_two_directories(
+    partition: &TopicPartition,
+    first: &Path,
+    second: &Path,
+) -> StorageError {
     StorageError::Directory(format!(
-        "{partition} exists in two log directories: {} and {}. If one of these disks was offline or was restored, move its \
-         copy out of the log directory",
+        "{partition} exists in two log directories: {} and {}. If one of these disks was offline \
+         or was restored, move its copy out of the log directory",
         first.display(),
         second.display()
     ))
 }
 
-/// Reads a checkpoint file. A damaged one is ignored, which is always safe: recovery reads more segments, and records
-/// removed by DeleteRecords may reappear.
+/// Reads a checkpoint file. A damaged one is ignored, which is always safe: recovery reads more
+/// segments, and records removed by DeleteRecords may reappear.
 pub(super) fn read_checkpoint(dir: &Path, name: &str) -> Result<Offsets> {
     match checkpoints::read_offsets(&dir.join(name)) {
         Err(error @ StorageError::Corrupt { .. }) => {

@@ -1,7 +1,8 @@
 //! `.lock`: ensures that only one broker, Ottla or Apache Kafka, uses a log directory.
 //!
-//! Java's `FileChannel.tryLock` takes a POSIX record lock on the complete file, so this lock must be of the same type:
-//! a `flock` would not conflict with it. The kernel releases the lock when the process ends.
+//! Java's `FileChannel.tryLock` takes a POSIX record lock on the complete file, so this lock must
+//! be of the same type: a `flock` would not conflict with it. The kernel releases the lock when the
+//! process ends.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
 //! `meta.properties`: cluster id, node id and directory id of a log directory.
 //!
-//! Version 1 is used by KRaft. Version 0 (`broker.id`) is from ZooKeeper-based brokers; clusters that were migrated may
-//! still have it.
+//! Version 1 is used by KRaft. Version 0 (`broker.id`) is from ZooKeeper-based brokers; clusters
+//! that were migrated may still have it.
 
 use std::collections::HashMap;
 
@@ -12,7 +12,8 @@ use crate::disk::Disk;
 use crate::error::{Result, StorageError};
 
 pub const FILE_NAME: &str = "meta.properties";
-/// The file in which `ottla zookeeper import` lists its changes. The import is complete when `meta.properties` has version 1.
+/// The file in which `ottla zookeeper import` lists its changes. The import is complete when
+/// `meta.properties` has version 1.
 pub const IMPORT_JOURNAL: &str = "zookeeper-import.json";
 
 /// Identity shared by all log directories of a node.
@@ -29,7 +30,8 @@ pub struct MetaProperties {
     pub directory_id: Uuid,
 }
 
-/// Node and cluster to which a log directory belongs. They are checked before anything in the directory is changed.
+/// Node and cluster to which a log directory belongs. They are checked before anything in the
+/// directory is changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner {
     pub node_id: i32,
@@ -131,7 +133,9 @@ fn read_fields(dir: &std::path::Path) -> Result<Option<Fields>> {
     let cluster_id = field("cluster.id").ok_or_else(|| invalid("it names no cluster.id"))?;
     let directory_id = match field("directory.id") {
         None => new_directory_id(),
-        Some(text) => ids::uuid_from_string(text).ok_or_else(|| invalid("its directory.id is not an id"))?,
+        Some(text) => {
+            ids::uuid_from_string(text).ok_or_else(|| invalid("its directory.id is not an id"))?
+        }
     };
     let identity = ClusterIdentity {
         cluster_id: cluster_id.to_owned(),

@@ -7,8 +7,9 @@
 //!   topic-1.<hex>-delete/       to be deleted (-future, -stray: see names.rs)
 //!   __quarantine-0.ottla-stray/ see quarantine.rs
 //! ```
-//! [`LogDirs::open`] locks the directories and reads their identity. [`LogDirs::load_all`] removes the clean-shutdown
-//! files and loads all logs. [`LogDirs::close_cleanly`] leaves everything in the state that Apache Kafka expects.
+//! [`LogDirs::open`] locks the directories and reads their identity. [`LogDirs::load_all`] removes
+//! the clean-shutdown files and loads all logs. [`LogDirs::close_cleanly`] leaves everything in the
+//! state that Apache Kafka expects.
 
 mod checkpointing;
 mod clean_shutdown;
@@ -48,7 +49,9 @@ pub use inspection::Inspection;
 pub(crate) use last_run::RunRecorder;
 pub use load_all::{Assignment, LoadOptions};
 pub use lock::{DirLock, lock_holder};
-pub use meta_properties::{ClusterIdentity, IMPORT_JOURNAL, MetaProperties, Owner, new_directory_id};
+pub use meta_properties::{
+    ClusterIdentity, IMPORT_JOURNAL, MetaProperties, Owner, new_directory_id,
+};
 
 /// The logs in the order of the checkpoint files.
 type Logs = RwLock<BTreeMap<TopicPartition, Arc<Log>>>;
@@ -67,7 +70,8 @@ pub struct LogDirs {
 }
 
 impl LogDirs {
-    /// Locks the directories and checks that they belong to the same node, and to `identity` if given.
+    /// Locks the directories and checks that they belong to the same node, and to `identity` if
+    /// given.
     pub fn open(paths: &[PathBuf], identity: Option<&ClusterIdentity>) -> Result<Self> {
         Self::open_on(paths, identity, |path| Disk::new(path))
     }
@@ -81,8 +85,9 @@ impl LogDirs {
         Self::open_where(paths, identity, disk, |_| true)
     }
 
-    /// Like [`LogDirs::open_on`], for a broker, which can run without failed directories as long as one is available.
-    /// A directory with an invalid `meta.properties` counts as failed. Fails if the directory `needed` is not available.
+    /// Like [`LogDirs::open_on`], for a broker, which can run without failed directories as long as
+    /// one is available. A directory with an invalid `meta.properties` counts as failed. Fails if
+    /// the directory `needed` is not available.
     pub fn open_available(
         paths: &[PathBuf],
         needed: Option<&Path>,
@@ -104,7 +109,9 @@ impl LogDirs {
             disk.on_exhausted(release_idle(&logs));
             let disk = Arc::new(disk);
             match LogDir::open(disk.clone(), is_needed(path)) {
-                Err(error @ (StorageError::Io { .. } | StorageError::Corrupt { .. })) if !is_needed(path) => {
+                Err(error @ (StorageError::Io { .. } | StorageError::Corrupt { .. }))
+                    if !is_needed(path) =>
+                {
                     opened.push(Err((disk, error)))
                 }
                 dir => opened.push(Ok(Arc::new(dir?))),
@@ -188,20 +195,24 @@ impl LogDirs {
         topic_id: Uuid,
         config: &Arc<LogConfig>,
     ) -> Option<Arc<Log>> {
-        let log = self.get(partition).filter(|log| log.topic_id() == topic_id)?;
+        let log = self
+            .get(partition)
+            .filter(|log| log.topic_id() == topic_id)?;
         log.set_config(Arc::clone(config));
         Some(log)
     }
 
-    /// Fails if the metadata log is in another directory than `expected`, for example after the order of `log.dirs` has
-    /// changed. Otherwise an empty metadata log would be created, and all partitions would be treated as stray.
+    /// Fails if the metadata log is in another directory than `expected`, for example after the
+    /// order of `log.dirs` has changed. Otherwise an empty metadata log would be created, and all
+    /// partitions would be treated as stray.
     pub fn check_metadata_location(&self, expected: &Path) -> Result<()> {
         Self::check_location(&self.dirs, expected)
     }
 
     fn check_location(dirs: &[Arc<LogDir>], expected: &Path) -> Result<()> {
         let name = TopicPartition::new(ottla_base::ids::METADATA_TOPIC, 0).to_string();
-        let is_elsewhere = |dir: &&Arc<LogDir>| dir.path() != expected && dir.path().join(&name).exists();
+        let is_elsewhere =
+            |dir: &&Arc<LogDir>| dir.path() != expected && dir.path().join(&name).exists();
         match dirs.iter().find(is_elsewhere) {
             None => Ok(()),
             Some(dir) => Err(StorageError::Directory(format!(
@@ -212,25 +223,29 @@ impl LogDirs {
         }
     }
 
-    /// Closes the files of all logs that are not being written to. They are opened again when they are needed.
+    /// Closes the files of all logs that are not being written to. They are opened again when they
+    /// are needed.
     pub fn close_idle_files(&self) {
         release_idle(&self.logs)();
     }
 
-    /// Makes the disk of a separate `metadata.log.dir` close the idle files of these logs when it lacks a file descriptor.
+    /// Makes the disk of a separate `metadata.log.dir` close the idle files of these logs when it
+    /// lacks a file descriptor.
     pub fn share_descriptors_with(&self, disk: Disk) -> Disk {
         disk.on_exhausted(release_idle(&self.logs));
         disk
     }
 
-    /// Removes logs immediately, with one sync for each log directory, and deletes their files after `file.delete.delay.ms`. Continues
-    /// after an error, and returns the first one.
+    /// Removes logs immediately, with one sync for each log directory, and deletes their files
+    /// after `file.delete.delay.ms`. Continues after an error, and returns the first one.
     pub fn delete_logs(&self, logs: &[Arc<Log>], now_ms: i64) -> Result<()> {
         let mut result = Ok(());
         let mut renamed = Vec::new();
         for log in logs {
             self.retire(log);
-            let outcome = log.partition_dir().rename_unsynced(&suffixed_path(log, "delete"));
+            let outcome = log
+                .partition_dir()
+                .rename_unsynced(&suffixed_path(log, "delete"));
             match &outcome {
                 Ok(()) => renamed.push(log),
                 Err(error) => {
@@ -250,8 +265,8 @@ impl LogDirs {
         result
     }
 
-    /// Renames the log of a partition that is not in the cluster metadata to `-stray`. It is never deleted
-    /// automatically.
+    /// Renames the log of a partition that is not in the cluster metadata to `-stray`. It is never
+    /// deleted automatically.
     pub fn set_stray(&self, log: &Arc<Log>) -> Result<()> {
         self.retire(log);
         log.release();
@@ -266,25 +281,39 @@ impl LogDirs {
 
 /// Returns a new, unique path for the directory of a log.
 fn suffixed_path(log: &Log, suffix: &str) -> PathBuf {
-    log.path()
-        .with_file_name(suffixed_dir_name(log.topic_partition(), Uuid::new_v4(), suffix))
+    log.path().with_file_name(suffixed_dir_name(
+        log.topic_partition(),
+        Uuid::new_v4(),
+        suffix,
+    ))
 }
 
 /// Like [`parallel::try_for_each`], but a panic becomes an error.
-fn in_parallel<T: Sync>(items: &[T], threads: usize, work: impl Fn(&T) -> Result<()> + Sync) -> Result<()> {
-    catch_unwind(AssertUnwindSafe(|| parallel::try_for_each(items, threads, work)))
-        .map_err(|_| StorageError::Directory("a thread that loads or closes logs has failed".to_owned()))?
+fn in_parallel<T: Sync>(
+    items: &[T],
+    threads: usize,
+    work: impl Fn(&T) -> Result<()> + Sync,
+) -> Result<()> {
+    catch_unwind(AssertUnwindSafe(|| {
+        parallel::try_for_each(items, threads, work)
+    }))
+    .map_err(|_| {
+        StorageError::Directory("a thread that loads or closes logs has failed".to_owned())
+    })?
 }
 
-/// Returns a callback for the case that the file descriptor limit is reached. It closes the files of all logs that are
-/// not being written to.
+/// Returns a callback for the case that the file descriptor limit is reached. It closes the files
+/// of all logs that are not being written to.
 fn release_idle(logs: &Arc<Logs>) -> impl Fn() + Send + Sync + use<> {
     let logs = Arc::downgrade(logs);
     move || {
-        // Do not block on the list of logs: the thread that has locked it may be waiting for a file descriptor.
-        // Copy it, because closing a file may wait for the disk, and heartbeats read the list.
+        // Do not block on the list of logs: the thread that has locked it may be waiting for a file
+        // descriptor. Copy it, because closing a file may wait for the disk, and heartbeats read
+        // the list.
         if let Some(logs) = logs.upgrade()
-            && let Some(logs) = logs.try_read().map(|logs| Vec::from_iter(logs.values().cloned()))
+            && let Some(logs) = logs
+                .try_read()
+                .map(|logs| Vec::from_iter(logs.values().cloned()))
         {
             tracing::debug!(
                 logs = logs.len(),
@@ -304,7 +333,9 @@ fn with_failed(opened: Vec<Opened>) -> Result<Vec<Arc<LogDir>>> {
     let identity = first.map(|dir| dir.identity().clone());
     let dirs = opened.into_iter().map(|dir| match (dir, &identity) {
         (Ok(dir), _) => Ok(dir),
-        (Err((disk, cause)), Some(identity)) => Ok(Arc::new(LogDir::failed(disk, identity.clone(), &cause))),
+        (Err((disk, cause)), Some(identity)) => {
+            Ok(Arc::new(LogDir::failed(disk, identity.clone(), &cause)))
+        }
         (Err((_, cause)), None) => Err(cause),
     });
     dirs.collect()
@@ -323,7 +354,9 @@ fn check_identities(dirs: &[Arc<LogDir>], identity: Option<&ClusterIdentity>) ->
     }
     let first = dirs.first().map(|dir| dir.identity().clone());
     let Some(wanted) = identity.cloned().or(first) else {
-        return Err(StorageError::Directory("there is no log directory".to_owned()));
+        return Err(StorageError::Directory(
+            "there is no log directory".to_owned(),
+        ));
     };
     for dir in dirs {
         let found = dir.identity();

@@ -1,4 +1,5 @@
-//! Cached lists of the logs that periodic jobs apply to. A broker may have 100,000 logs, but these lists are usually short.
+//! Cached lists of the logs that periodic jobs apply to. A broker may have 100,000 logs, but these
+//! lists are usually short.
 
 use std::sync::{Arc, Weak};
 
@@ -36,10 +37,13 @@ impl LogDirs {
 
     /// Returns the logs with damaged ranges, which may be below the log start offset.
     pub fn damaged_logs(&self) -> Vec<Arc<Log>> {
-        self.select(&self.subsets.damaged, |log| !log.damaged_ranges().is_empty())
+        self.select(&self.subsets.damaged, |log| {
+            !log.damaged_ranges().is_empty()
+        })
     }
 
-    /// `is_member` must depend only on state whose changes increment the revision of the log directory.
+    /// `is_member` must depend only on state whose changes increment the revision of the log
+    /// directory.
     fn select(&self, subset: &Mutex<Subset>, is_member: impl Fn(&Log) -> bool) -> Vec<Arc<Log>> {
         let mut subset = subset.lock();
         let revision = self
@@ -71,7 +75,12 @@ mod tests {
         let node = Node::new(2);
         let dirs = node.start();
         let logs = [0, 1].map(|n| create(&dirs, n));
-        let counts = || (dirs.compacted_logs().len(), dirs.logs_flushed_by_time().len());
+        let counts = || {
+            (
+                dirs.compacted_logs().len(),
+                dirs.logs_flushed_by_time().len(),
+            )
+        };
         assert_eq!(counts(), (0, 0));
         for (count, log) in (1..).zip(&logs) {
             log.set_config(Arc::new(LogConfig {

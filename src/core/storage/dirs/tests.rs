@@ -20,7 +20,9 @@ impl Node {
 
     pub fn with_faults(dirs: usize, faults: Arc<dyn Faults>) -> Self {
         let root = tempfile::tempdir().unwrap();
-        let paths: Vec<_> = (0..dirs).map(|n| root.path().join(format!("dir{n}"))).collect();
+        let paths: Vec<_> = (0..dirs)
+            .map(|n| root.path().join(format!("dir{n}")))
+            .collect();
         for path in &paths {
             std::fs::create_dir(path).unwrap();
             format(path, 1);
@@ -32,7 +34,8 @@ impl Node {
         }
     }
 
-    /// Opens the directories and loads their logs. Those of another topic than [`TOPIC_ID`] are stray.
+    /// Opens the directories and loads their logs. Those of another topic than [`TOPIC_ID`] are
+    /// stray.
     pub fn try_start(&self) -> Result<LogDirs> {
         let dirs = LogDirs::open_on(&self.paths, None, |path| {
             Disk::with_faults(path, self.faults.clone())
@@ -136,7 +139,11 @@ fn a_start_after_a_clean_shutdown_does_not_search_unchanged_segments_for_gaps() 
         let dirs = node.start();
         assert_eq!(dirs.logs()[0].suspected_gaps().is_none(), has_hashes);
         dirs.close_cleanly(0).unwrap();
-        std::fs::write(node.paths[0].join(crate::checkpoints::SEGMENT_HASHES), "damaged").unwrap();
+        std::fs::write(
+            node.paths[0].join(crate::checkpoints::SEGMENT_HASHES),
+            "damaged",
+        )
+        .unwrap();
     }
 }
 
@@ -210,7 +217,10 @@ fn a_metadata_log_in_another_directory_is_refused() {
         .check_metadata_location(&node.paths[1])
         .unwrap_err()
         .to_string();
-    assert!(error.contains(&node.paths[0].display().to_string()), "{error}");
+    assert!(
+        error.contains(&node.paths[0].display().to_string()),
+        "{error}"
+    );
 }
 
 #[test]
@@ -237,10 +247,14 @@ fn a_deleted_partition_leaves_nothing_to_its_successor() {
     dirs.deferred_io().run_unlinks(disk, 59_999);
     assert_eq!(count(), 1);
     assert_eq!(dirs.deferred_io().next_unlink_ms(disk), Some(60_000));
-    // If the clock is set back by an hour, files must still be deleted after the normal delay, not an hour later.
+    // If the clock is set back by an hour, files must still be deleted after the normal delay, not
+    // an hour later.
     const HOUR_MS: i64 = 3_600_000;
     dirs.deferred_io().run_unlinks(disk, 59_999 - HOUR_MS);
-    assert_eq!(dirs.deferred_io().next_unlink_ms(disk), Some(119_999 - HOUR_MS));
+    assert_eq!(
+        dirs.deferred_io().next_unlink_ms(disk),
+        Some(119_999 - HOUR_MS)
+    );
     dirs.deferred_io().run_unlinks(disk, 119_999 - HOUR_MS);
     assert_eq!(count(), 0);
 }
@@ -263,8 +277,13 @@ fn one_partition_in_two_directories_is_fatal() {
     let node = Node::new(2);
     for dir in &node.paths {
         std::fs::create_dir(dir.join("t-0")).unwrap();
-        crate::partition_metadata::write(&Disk::new(dir), &dir.join("t-0"), TOPIC_ID, Durability::Synced)
-            .unwrap();
+        crate::partition_metadata::write(
+            &Disk::new(dir),
+            &dir.join("t-0"),
+            TOPIC_ID,
+            Durability::Synced,
+        )
+        .unwrap();
     }
     assert!(node.try_start().is_err());
 }
@@ -273,7 +292,11 @@ fn one_partition_in_two_directories_is_fatal() {
 fn strays_are_set_aside_and_not_deleted() {
     let node = Node::new(1);
     std::fs::create_dir(node.paths[0].join("t-0")).unwrap();
-    std::fs::write(node.paths[0].join("t-0/00000000000000000000.log"), "a record").unwrap();
+    std::fs::write(
+        node.paths[0].join("t-0/00000000000000000000.log"),
+        "a record",
+    )
+    .unwrap();
     let dirs = node.start();
     assert!(dirs.logs().is_empty());
     assert_eq!(files(&node.paths[0], "-stray").len(), 1);
@@ -290,12 +313,13 @@ fn the_metadata_log_is_apart_from_the_others() {
         assert!(dirs.logs().is_empty());
     }
     let text =
-        std::fs::read_to_string(node.paths[0].join("__cluster_metadata-0/partition.metadata")).unwrap();
+        std::fs::read_to_string(node.paths[0].join("__cluster_metadata-0/partition.metadata"))
+            .unwrap();
     assert_eq!(text, "version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAAQ");
 }
 
-/// After a topic is deleted, the checkpoints contain its partitions until they are written again. If the process is
-/// killed first, a new topic with the same name must not use these entries.
+/// After a topic is deleted, the checkpoints contain its partitions until they are written again.
+/// If the process is killed first, a new topic with the same name must not use these entries.
 #[test]
 fn a_deleted_partition_leaves_nothing_to_its_successor_after_a_kill() {
     let node = Node::new(1);

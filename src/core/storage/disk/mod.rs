@@ -1,9 +1,10 @@
-//! All write access to disks. It is in one place, so that any failure takes the log directory offline, and tests can
-//! inject errors.
+//! All write access to disks. It is in one place, so that any failure takes the log directory
+//! offline, and tests can inject errors.
 //!
-//! Reads access files directly, because a failed read has no effect. After a failed write or sync, the content of the
-//! page cache is unknown, so the [`Disk`] goes offline until the process restarts. A full disk is the exception: the
-//! caller truncates the file, and later writes may succeed.
+//! Reads access files directly, because a failed read has no effect. After a failed write or sync,
+//! the content of the page cache is unknown, so the [`Disk`] goes offline until the process
+//! restarts. A full disk is the exception: the caller truncates the file, and later writes may
+//! succeed.
 
 mod reserve;
 
@@ -27,7 +28,8 @@ use crate::reads::read_around_bad_sectors;
 
 pub use reserve::{RESERVE_BYTES, RESERVE_FILE};
 
-/// Minimum number of logs for which one sync of the file system is cheaper than syncing their files.
+/// Minimum number of logs for which one sync of the file system is cheaper than syncing their
+/// files.
 pub(crate) const SYNC_ALL_FROM: usize = 32;
 
 /// Maximum number of files that a change of a log has open at the same time.
@@ -135,11 +137,14 @@ impl Disk {
         Ok(())
     }
 
-    /// Opens a file for reading and writing, and creates it if necessary. The caller syncs the directory.
+    /// Opens a file for reading and writing, and creates it if necessary. The caller syncs the
+    /// directory.
     pub fn create(&self, path: &Path) -> Result<File> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
-        self.run(DiskOp::Create, "create", path, || self.open_with(&options, path))
+        self.run(DiskOp::Create, "create", path, || {
+            self.open_with(&options, path)
+        })
     }
 
     /// Opens an existing file for reading and writing.
@@ -160,7 +165,9 @@ impl Disk {
 
     /// Frees file descriptors: see [`LogDirs::close_idle_files`](crate::LogDirs::close_idle_files).
     pub fn close_idle_files(&self) {
-        self.release_files.get().inspect(|release_files| release_files());
+        self.release_files
+            .get()
+            .inspect(|release_files| release_files());
     }
 
     /// Writes all of `parts` at `position`. `path` is only evaluated for error messages.
@@ -200,8 +207,9 @@ impl Disk {
         self.run(DiskOp::Sync, "sync", path, || file.sync_data())
     }
 
-    /// Renames a file or directory. The new name may need space on a full disk. It is taken from the reserve, if there is
-    /// one, because topics are renamed before they are deleted. A file that is renamed for deletion is otherwise removed.
+    /// Renames a file or directory. The new name may need space on a full disk. It is taken from
+    /// the reserve, if there is one, because topics are renamed before they are deleted. A file
+    /// that is renamed for deletion is otherwise removed.
     pub fn rename(&self, from: &Path, to: &Path) -> Result<()> {
         self.check()?;
         let ends_with = |path: &Path, suffix| path.to_string_lossy().ends_with(suffix);
@@ -211,7 +219,9 @@ impl Disk {
         {
             match error.kind() {
                 io::ErrorKind::StorageFull if self.release_reserve() => {}
-                io::ErrorKind::StorageFull if ends_with(to, DELETED_SUFFIX) => return self.remove(from),
+                io::ErrorKind::StorageFull if ends_with(to, DELETED_SUFFIX) => {
+                    return self.remove(from);
+                }
                 // For the caller, this is the same as a failed write to the temporary file.
                 io::ErrorKind::StorageFull if ends_with(from, ".tmp") => {
                     return Err(StorageError::io("rename", from)(error));
@@ -242,7 +252,8 @@ impl Disk {
     /// Syncs a directory, which makes created, renamed and removed names durable.
     pub fn sync_dir(&self, path: &Path) -> Result<()> {
         self.run(DiskOp::SyncDir, "sync", path, || {
-            self.open_with(OpenOptions::new().read(true), path)?.sync_all()
+            self.open_with(OpenOptions::new().read(true), path)?
+                .sync_all()
         })
     }
 
@@ -258,8 +269,14 @@ impl Disk {
         self.replace_with(path, bytes, Durability::Synced)
     }
 
-    /// Like [`Disk::replace`]. If the change is unsynced, the caller syncs the file and its directory.
-    pub(crate) fn replace_with(&self, path: &Path, bytes: &[u8], durability: Durability) -> Result<()> {
+    /// Like [`Disk::replace`]. If the change is unsynced, the caller syncs the file and its
+    /// directory.
+    pub(crate) fn replace_with(
+        &self,
+        path: &Path,
+        bytes: &[u8],
+        durability: Durability,
+    ) -> Result<()> {
         let temporary = with_suffix(path, ".tmp");
         let file = self.overwrite(&temporary, bytes)?;
         if durability == Durability::Unsynced {
@@ -273,8 +290,9 @@ impl Disk {
     /// Creates a file or replaces its content. This is neither atomic nor synced.
     pub(crate) fn overwrite(&self, path: &Path, bytes: &[u8]) -> Result<File> {
         let file = self.create(path)?;
-        // After a truncation to zero, ext4 starts to write the file when it is closed (`auto_da_alloc`). For new files, that would be
-        // one disk write for each partition that is created.
+        // After a truncation to zero, ext4 starts to write the file when it is closed
+        // (`auto_da_alloc`). For new files, that would be one disk write for each partition that is
+        // created.
         if !file.metadata().is_ok_and(|metadata| metadata.len() == 0) {
             self.truncate(&file, path, 0)?;
         }
@@ -282,11 +300,12 @@ impl Disk {
         Ok(file)
     }
 
-    /// Writes the content of `source` from position `start` on to a synced file at `path`. Unreadable sectors become invalid
-    /// bytes. A failure leaves no file.
+    /// Writes the content of `source` from position `start` on to a synced file at `path`.
+    /// Unreadable sectors become invalid bytes. A failure leaves no file.
     pub(crate) fn write_copy(&self, source: &File, start: u64, path: &Path) -> Result<()> {
         let copy = || {
-            let (file, mut chunk, mut copied) = (self.overwrite(path, &[])?, vec![0; COPY_CHUNK_BYTES], 0);
+            let (file, mut chunk, mut copied) =
+                (self.overwrite(path, &[])?, vec![0; COPY_CHUNK_BYTES], 0);
             loop {
                 let read = read_around_bad_sectors(source, &mut chunk, start + copied);
                 let len = read.map_err(StorageError::io("read the original of", path))?;
@@ -310,12 +329,14 @@ impl Disk {
         copy().inspect_err(|_| drop(self.remove(path)))
     }
 
-    /// Checks that `bytes` can be written and several files can be opened, before a change that must not fail halfway.
-    /// Uses a temporary file at `path`. If the disk is full, it deletes files of the quarantine until the check succeeds.
+    /// Checks that `bytes` can be written and several files can be opened, before a change that
+    /// must not fail halfway. Uses a temporary file at `path`. If the disk is full, it deletes
+    /// files of the quarantine until the check succeeds.
     pub(crate) fn check_resources(&self, path: &Path, bytes: usize) -> Result<()> {
         let check = || {
             let file = self.create(path)?;
-            let others: Result<Vec<File>> = (1..FILES_PER_CHANGE_MAX).map(|_| self.open(path)).collect();
+            let others: Result<Vec<File>> =
+                (1..FILES_PER_CHANGE_MAX).map(|_| self.open(path)).collect();
             let zeros = vec![0; bytes];
             let parts = &mut [IoSlice::new(&zeros)];
             let written = others.and_then(|_| self.write_at(&file, &|| path.to_owned(), 0, parts));
@@ -330,7 +351,8 @@ impl Disk {
         }
     }
 
-    /// Fails if a write of `bytes` would leave too little space for appends. Deletes files of the quarantine if that is sufficient.
+    /// Fails if a write of `bytes` would leave too little space for appends. Deletes files of the
+    /// quarantine if that is sufficient.
     pub fn check_free_space(&self, bytes: u64) -> Result<()> {
         let missing_bytes = || {
             let space = self.free_and_total_bytes();
@@ -347,7 +369,8 @@ impl Disk {
         }
     }
 
-    /// Returns the available space and the size of the file system, or `None` if they are unknown. Blocks.
+    /// Returns the available space and the size of the file system, or `None` if they are unknown.
+    /// Blocks.
     pub fn free_and_total_bytes(&self) -> Option<(u64, u64)> {
         if let Some(injected) = self
             .faults
@@ -388,11 +411,17 @@ impl Disk {
     }
 
     /// Returns the error of a failed operation, and takes the directory offline if necessary.
-    fn failed(&self, op: DiskOp, action: &'static str, path: &Path, source: io::Error) -> StorageError {
+    fn failed(
+        &self,
+        op: DiskOp,
+        action: &'static str,
+        path: &Path,
+        source: io::Error,
+    ) -> StorageError {
         let (is_exhausted, is_dead) = (is_out_of_descriptors(&source), is_dead(&source));
         let error = StorageError::io(action, path)(source);
-        // A failure to create or open a file, or an interrupted removal, does not affect existing data. After any other
-        // error, data may be lost, so the directory goes offline.
+        // A failure to create or open a file, or an interrupted removal, does not affect existing
+        // data. After any other error, data may be lost, so the directory goes offline.
         let is_harmless = matches!(op, DiskOp::Create)
             || error.is_not_found()
             || error.is_removal_interrupted()
@@ -464,7 +493,10 @@ mod tests {
         let path = dir.path().join("file");
         assert!(disk.replace(&path, b"x").is_err());
         assert!(disk.is_offline());
-        assert!(matches!(disk.replace(&path, b"x"), Err(StorageError::Offline(_))));
+        assert!(matches!(
+            disk.replace(&path, b"x"),
+            Err(StorageError::Offline(_))
+        ));
         assert!(!path.exists());
     }
 
@@ -488,7 +520,8 @@ mod tests {
         let path = dir.path().join("file");
         let file = disk.create(&path).unwrap();
         let mut parts = [IoSlice::new(b"ab"), IoSlice::new(b""), IoSlice::new(b"cd")];
-        disk.write_at(&file, &|| path.clone(), 1, &mut parts).unwrap();
+        disk.write_at(&file, &|| path.clone(), 1, &mut parts)
+            .unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"\0abcd");
     }
 }

@@ -1,7 +1,9 @@
-//! Disk space that is reserved for the metadata log, so that topics can still be deleted on a full disk.
+//! Disk space that is reserved for the metadata log, so that topics can still be deleted on a full
+//! disk.
 //!
-//! The reserve is a file in the directory of the metadata log, where Apache Kafka ignores it. Its blocks are allocated
-//! but never written, and its length is the only state. Other log directories have no reserve.
+//! The reserve is a file in the directory of the metadata log, where Apache Kafka ignores it. Its
+//! blocks are allocated but never written, and its length is the only state. Other log directories
+//! have no reserve.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -15,12 +17,13 @@ use super::{Disk, DiskOp};
 pub const RESERVE_FILE: &str = "__cluster_metadata-0/disk-reserve";
 /// Sufficient for about 10,000 metadata records.
 pub const RESERVE_BYTES: u64 = 1 << 20;
-/// The reserve is released in small steps, because producers can take all released space that is not used at once.
+/// The reserve is released in small steps, because producers can take all released space that is
+/// not used at once.
 const STEP_BYTES: u64 = 16 << 10;
 
 impl Disk {
-    /// Creates the reserve, or extends it to its full size as far as there is space. Blocks. A failure does not take the
-    /// directory offline.
+    /// Creates the reserve, or extends it to its full size as far as there is space. Blocks. A
+    /// failure does not take the directory offline.
     pub fn fill_reserve(&self) -> io::Result<()> {
         let path = self.reserve_path();
         let file = OpenOptions::new()
@@ -78,7 +81,8 @@ mod tests {
     #[test]
     fn renames_on_a_full_disk_use_the_reserve() {
         let dir = tempfile::tempdir().unwrap();
-        let [reserve, from, to] = [RESERVE_FILE, "t-0", "t-0.1-delete"].map(|name| dir.path().join(name));
+        let [reserve, from, to] =
+            [RESERVE_FILE, "t-0", "t-0.1-delete"].map(|name| dir.path().join(name));
         let disk = Disk::with_faults(dir.path(), Arc::new(FullDirectory(reserve.clone())));
         assert!(!disk.release_reserve());
         disk.create_dir(reserve.parent().unwrap()).unwrap();
@@ -86,7 +90,10 @@ mod tests {
         disk.fill_reserve().unwrap();
         assert!(fs::metadata(&reserve).unwrap().blocks() * 512 >= RESERVE_BYTES);
         disk.rename(&from, &to).unwrap();
-        assert_eq!(fs::metadata(&reserve).unwrap().len(), RESERVE_BYTES - STEP_BYTES);
+        assert_eq!(
+            fs::metadata(&reserve).unwrap().len(),
+            RESERVE_BYTES - STEP_BYTES
+        );
         disk.fill_reserve().unwrap();
         assert_eq!(fs::metadata(&reserve).unwrap().len(), RESERVE_BYTES);
     }

@@ -1,8 +1,8 @@
 //! Appends batches to the log. The leader assigns offsets; followers keep the leader's offsets.
 //!
-//! An append holds the lock of the log only briefly and needs one `pwritev`. The order is: producer checks, roll,
-//! leader epoch, write, indexes, producer state, and finally the new log end offset, so readers never see an offset
-//! before its bytes are written.
+//! An append holds the lock of the log only briefly and needs one `pwritev`. The order is: producer
+//! checks, roll, leader epoch, write, indexes, producer state, and finally the new log end offset,
+//! so readers never see an offset before its bytes are written.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -19,8 +19,9 @@ use crate::error::{Result, StorageError};
 use crate::producer_state::{AppendOrigin, BatchMark, Marker, ProducerEntry, ProducerError};
 use crate::segment::{Segment, SegmentLimits};
 
-/// For this long after a failed write, a sequence gap of its producer is answered with a storage error. The next request
-/// of the producer starts only when the other partitions of the failed one have replicated their batches.
+/// For this long after a failed write, a sequence gap of its producer is answered with a storage
+/// error. The next request of the producer starts only when the other partitions of the failed one
+/// have replicated their batches.
 const FAILED_WRITE_WINDOW_MS: u64 = 300_000;
 
 /// Headers of batches, and the bytes of these batches.
@@ -38,8 +39,8 @@ pub struct AppendInfo {
     pub duplicate: bool,
     /// Leader epoch in which the batch was appended or the duplicate was detected.
     pub leader_epoch: i32,
-    /// Whether `flush.messages` is reached. The caller must then call [`Log::flush`] on a thread that may block, before
-    /// it acknowledges the append and advances the high watermark.
+    /// Whether `flush.messages` is reached. The caller must then call [`Log::flush`] on a thread
+    /// that may block, before it acknowledges the append and advances the high watermark.
     pub flush_due: bool,
 }
 
@@ -55,7 +56,10 @@ pub enum AppendError {
     #[error("{0}")]
     CoordinatorFenced(ProducerError),
     #[error("a batch of {size_bytes} bytes exceeds the segment size of {segment_bytes} bytes")]
-    RecordListTooLarge { size_bytes: usize, segment_bytes: i32 },
+    RecordListTooLarge {
+        size_bytes: usize,
+        segment_bytes: i32,
+    },
     #[error("invalid batch: {0}")]
     Malformed(#[from] BatchError),
     #[error("the batch starts at offset {found}, but the log ends at {log_end}")]
@@ -113,7 +117,13 @@ impl Log {
         }
         let end = self.end.load();
         batch.assign_offsets(end.offset, leader_epoch);
-        let segment = self.segment_for(&mut writer, &config, size_bytes as u64, &batch.header, now_ms);
+        let segment = self.segment_for(
+            &mut writer,
+            &config,
+            size_bytes as u64,
+            &batch.header,
+            now_ms,
+        );
         let head = batch.header_bytes();
         let mut parts = [IoSlice::new(&head), IoSlice::new(&batch.body)];
         let limits = limits_of(&config);
@@ -130,11 +140,12 @@ impl Log {
         Ok(self.appended(&config, &batch.header))
     }
 
-    /// Appends batches fetched from the leader. They must start at the log end offset. Successive batches share a write,
-    /// and result in the same files as separate appends. Messages of magic 0 and 1 are appended unchanged, too.
+    /// Appends batches fetched from the leader. They must start at the log end offset. Successive
+    /// batches share a write, and result in the same files as separate appends. Messages of magic 0
+    /// and 1 are appended unchanged, too.
     ///
-    /// If a write fails after an earlier one has succeeded, the result describes the appended batches. The caller must
-    /// sync them as usual, because its next fetch acknowledges them.
+    /// If a write fails after an earlier one has succeeded, the result describes the appended
+    /// batches. The caller must sync them as usual, because its next fetch acknowledges them.
     pub fn append_as_follower(
         &self,
         batches: &[u8],
@@ -143,15 +154,16 @@ impl Log {
     ) -> Result<AppendInfo, AppendError> {
         let mut headers = check_replicated(batches)?;
         self.check_first_message_set(&headers, batches)?;
-        // The checksum does not cover the offset. Appending a batch whose offset is too high would skip the next ones.
+        // The checksum does not cover the offset. Appending a batch whose offset is too high would
+        // skip the next ones.
         if !headers.is_sorted_by(|previous, next| previous.next_offset() <= next.base_offset) {
             return Err(BatchError::OffsetsOutOfOrder.into());
         }
         let config = self.config.load();
         let mut writer = self.lock_writer();
         self.prepare_append(&mut writer)?;
-        // Later batches were written by a leader with a later epoch than the one that this follower knows. The follower
-        // must learn about that epoch first (KAFKA-20130).
+        // Later batches were written by a leader with a later epoch than the one that this follower
+        // knows. The follower must learn about that epoch first (KAFKA-20130).
         let is_known = |header: &&BatchHeader| header.leader_epoch <= leader_epoch;
         headers.truncate(headers.iter().take_while(is_known).count());
         headers.truncate(count_until_epoch_reset(&headers, self.latest_epoch()));
@@ -180,11 +192,18 @@ impl Log {
         })
     }
 
-    /// Fails if an empty log would start inside a compressed message set of magic 0 or 1, as it does for a batch of magic 2.
-    /// Like Apache Kafka, a follower checks only the last offset of all other sets, so it need not decompress them.
-    fn check_first_message_set(&self, headers: &[BatchHeader], batches: &[u8]) -> Result<(), AppendError> {
+    /// Fails if an empty log would start inside a compressed message set of magic 0 or 1, as it
+    /// does for a batch of magic 2. Like Apache Kafka, a follower checks only the last offset of
+    /// all other sets, so it need not decompress them.
+    fn check_first_message_set(
+        &self,
+        headers: &[BatchHeader],
+        batches: &[u8],
+    ) -> Result<(), AppendError> {
         let log_end = self.log_end_offset();
-        if log_end == self.local_start_offset() && headers.first().is_some_and(|first| first.magic < 2) {
+        if log_end == self.local_start_offset()
+            && headers.first().is_some_and(|first| first.magic < 2)
+        {
             let found = AnyBatch::parse(batches)?.first_offset(batches);
             if found < log_end {
                 return Err(AppendError::NotAtLogEnd { found, log_end });
@@ -201,16 +220,21 @@ impl Log {
         (headers, bytes): Batches<'a>,
         now_ms: i64,
     ) -> Result<Batches<'a>, AppendError> {
-        let (first, end) = (headers.first().ok_or(BatchError::Truncated)?, self.end.load());
-        // A batch may start after the log end offset, because compaction on the leader leaves gaps, but never before
-        // it.
+        let (first, end) = (
+            headers.first().ok_or(BatchError::Truncated)?,
+            self.end.load(),
+        );
+        // A batch may start after the log end offset, because compaction on the leader leaves gaps,
+        // but never before it.
         if first.base_offset < end.offset {
             return Err(AppendError::NotAtLogEnd {
                 found: first.base_offset,
                 log_end: end.offset,
             });
         }
-        let first_bytes = bytes.get(..first.size_bytes()).ok_or(BatchError::Truncated)?;
+        let first_bytes = bytes
+            .get(..first.size_bytes())
+            .ok_or(BatchError::Truncated)?;
         let marker = Marker::of(first, first_bytes)?;
         let segment = self.segment_for(writer, config, first.size_bytes() as u64, first, now_ms)?;
         let (mut count, mut size_bytes) = (1, first.size_bytes());
@@ -231,14 +255,17 @@ impl Log {
             (count, size_bytes) = (count + 1, total_bytes);
         }
         let (headers, other_headers) = headers.split_at(count);
-        let (bytes, other_bytes) = bytes.split_at_checked(size_bytes).ok_or(BatchError::Truncated)?;
+        let (bytes, other_bytes) = bytes
+            .split_at_checked(size_bytes)
+            .ok_or(BatchError::Truncated)?;
         let parts = &mut [IoSlice::new(bytes)];
         self.write_batches(writer, limits_of(config), &segment, headers, marker, parts)?;
         Ok((other_headers, other_bytes))
     }
 
-    /// Writes batches of one leader epoch and updates indexes, producer state and offsets. A batch with a `marker` must be
-    /// alone. If a step fails, the previous ones are undone; if that fails, too, the log directory goes offline.
+    /// Writes batches of one leader epoch and updates indexes, producer state and offsets. A batch
+    /// with a `marker` must be alone. If a step fails, the previous ones are undone; if that fails,
+    /// too, the log directory goes offline.
     fn write_batches(
         &self,
         writer: &mut Writer,
@@ -265,10 +292,16 @@ impl Log {
         let start = segment.size_bytes();
         let aborted = writer.producers.aborted_by(first, marker);
         let written = segment
-            .append(parts, headers.iter().copied().map(AnyBatch::Current), limits)
+            .append(
+                parts,
+                headers.iter().copied().map(AnyBatch::Current),
+                limits,
+            )
             .and_then(|()| aborted.map_or(Ok(()), |txn| segment.txn_index().append(&txn)));
         if let Err(error) = written {
-            if let Err(also) = segment.undo_append(start, first.base_offset, &self.damaged_ranges.load()) {
+            if let Err(also) =
+                segment.undo_append(start, first.base_offset, &self.damaged_ranges.load())
+            {
                 self.disk().go_offline(&also);
             }
             return Err(error);
@@ -306,7 +339,9 @@ impl Log {
             || writer
                 .verifications
                 .is_guarded_by(header.producer_id, origin.guard());
-        let first_time = writer.producers.check(header, marker, origin, is_verified)?;
+        let first_time = writer
+            .producers
+            .check(header, marker, origin, is_verified)?;
         if first_time.is_none() && origin.is_client() {
             let entry = writer.producers.get(header.producer_id);
             let last_sequence = entry.map_or(header::NO_SEQUENCE, ProducerEntry::last_sequence);
@@ -326,7 +361,8 @@ impl Log {
         Ok(self.disk().check()?)
     }
 
-    /// Records the leader epoch of a batch if it is new. On the leader, [`Log::assign_epoch`] has already recorded it.
+    /// Records the leader epoch of a batch if it is new. On the leader, [`Log::assign_epoch`] has
+    /// already recorded it.
     fn record_epoch(&self, header: &BatchHeader) {
         if i64::from(header.leader_epoch) > self.latest_epoch.load(Ordering::Acquire) {
             self.assign_epoch(header.leader_epoch, header.base_offset);
@@ -351,7 +387,12 @@ impl Log {
         }
     }
 
-    fn duplicate(&self, config: &LogConfig, first_time: &BatchMark, leader_epoch: i32) -> AppendInfo {
+    fn duplicate(
+        &self,
+        config: &LogConfig,
+        first_time: &BatchMark,
+        leader_epoch: i32,
+    ) -> AppendInfo {
         AppendInfo {
             first_offset: first_time.first_offset(),
             last_offset: first_time.last_offset,
@@ -359,8 +400,10 @@ impl Log {
             log_start_offset: self.log_start_offset(),
             duplicate: true,
             leader_epoch,
-            // Acknowledging the duplicate also acknowledges the original batch, which may not be synced yet.
-            flush_due: first_time.last_offset >= self.recovery_point() && config.flush_messages < i64::MAX,
+            // Acknowledging the duplicate also acknowledges the original batch, which may not be
+            // synced yet.
+            flush_due: first_time.last_offset >= self.recovery_point()
+                && config.flush_messages < i64::MAX,
         }
     }
 
@@ -388,12 +431,13 @@ pub(super) fn is_recent_failure(failed_ms: i64, now_ms: i64) -> bool {
     now_ms.abs_diff(failed_ms) < FAILED_WRITE_WINDOW_MS
 }
 
-/// Returns whether the batch may have been in flight behind one that could not be written. It must get a storage error
-/// too, for two reasons:
+/// Returns whether the batch may have been in flight behind one that could not be written. It must
+/// get a storage error too, for two reasons:
 ///
-/// - After OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka bumps its epoch and resends its unacknowledged batches in all
-///   partitions, which creates duplicates.
-/// - If the failed batch was the producer's first, the log would accept any sequence number and reorder the batches.
+/// - After OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka bumps its epoch and resends its unacknowledged
+///   batches in all partitions, which creates duplicates.
+/// - If the failed batch was the producer's first, the log would accept any sequence number and
+///   reorder the batches.
 fn follows_failed_write(
     writer: &Writer,
     header: &BatchHeader,
@@ -406,7 +450,8 @@ fn follows_failed_write(
             || (header.base_sequence > 0 && writer.producers.get(header.producer_id).is_none()))
 }
 
-/// Returns the number of batches before the next epoch reset. A reset must start an append, so that the caller can expect its sync.
+/// Returns the number of batches before the next epoch reset. A reset must start an append, so that
+/// the caller can expect its sync.
 fn count_until_epoch_reset(headers: &[BatchHeader], log_epoch: Option<i32>) -> usize {
     // Messages of magic 0 and 1 have no epoch.
     let first_epoch = headers
@@ -422,8 +467,8 @@ fn count_until_epoch_reset(headers: &[BatchHeader], log_epoch: Option<i32>) -> u
     reset.unwrap_or(headers.len())
 }
 
-/// Returns whether `next` can be written together with the batch before it. Control batches and new leader epochs change other
-/// files, too.
+/// Returns whether `next` can be written together with the batch before it. Control batches and new
+/// leader epochs change other files, too.
 fn may_share_write(previous: &BatchHeader, next: &BatchHeader) -> bool {
     !previous.is_control()
         && !next.is_control()
@@ -431,8 +476,8 @@ fn may_share_write(previous: &BatchHeader, next: &BatchHeader) -> bool {
         && next.base_offset >= previous.next_offset()
 }
 
-/// Returns the transaction marker in a control batch. Markers are rare, so copying header and body into one buffer is
-/// acceptable.
+/// Returns the transaction marker in a control batch. Markers are rare, so copying header and body
+/// into one buffer is acceptable.
 fn marker_of(batch: &ValidBatch) -> Result<Option<Marker>, BatchError> {
     if !batch.header.is_control() || !batch.header.has_producer_id() {
         return Ok(None);
@@ -441,7 +486,8 @@ fn marker_of(batch: &ValidBatch) -> Result<Option<Marker>, BatchError> {
     Marker::of(&batch.header, &whole)
 }
 
-/// Returns the headers of the complete batches. A fetch response may end with a partial batch, which is ignored.
+/// Returns the headers of the complete batches. A fetch response may end with a partial batch,
+/// which is ignored.
 fn check_replicated(mut bytes: &[u8]) -> Result<Vec<BatchHeader>, BatchError> {
     let mut headers = Vec::new();
     loop {

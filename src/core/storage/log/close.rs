@@ -1,5 +1,6 @@
-//! Clean shutdown of a log in two steps: complete the files, then sync them. When thousands of logs are closed, the
-//! disk is synced once between the steps, because syncing each file would take minutes.
+//! Clean shutdown of a log in two steps: complete the files, then sync them. When thousands of logs
+//! are closed, the disk is synced once between the steps, because syncing each file would take
+//! minutes.
 
 use std::sync::atomic::Ordering;
 
@@ -8,7 +9,8 @@ use crate::disk::Durability;
 use crate::error::Result;
 
 impl Log {
-    /// Completes the files as Apache Kafka does at a clean shutdown, and rejects further appends. Blocks.
+    /// Completes the files as Apache Kafka does at a clean shutdown, and rejects further appends.
+    /// Blocks.
     pub fn close(&self) -> Result<()> {
         if self.seal()? {
             self.sync_sealed()?;
@@ -17,7 +19,8 @@ impl Log {
         self.mark_damaged_segments()
     }
 
-    /// First step: rejects further appends and completes the files. Returns whether a sync is necessary.
+    /// First step: rejects further appends and completes the files. Returns whether a sync is
+    /// necessary.
     pub(crate) fn seal(&self) -> Result<bool> {
         self.close_for_appends();
         if self.is_deleted() || self.is_as_closed() {
@@ -44,7 +47,8 @@ impl Log {
         self.disk().sync_dir(&self.dir.path())
     }
 
-    /// Writes the leader epochs without syncing them. Called between the two steps if the complete disk will be synced.
+    /// Writes the leader epochs without syncing them. Called between the two steps if the complete
+    /// disk will be synced.
     pub(crate) fn prepare_sync_of_all(&self) -> Result<()> {
         self.epochs
             .lock()
@@ -61,7 +65,8 @@ impl Log {
         self.release();
     }
 
-    /// Returns whether the files are already complete and synced, which is the case for most logs of a large node.
+    /// Returns whether the files are already complete and synced, which is the case for most logs
+    /// of a large node.
     fn is_as_closed(&self) -> bool {
         let end = self.log_end_offset();
         self.dir.is_synced()

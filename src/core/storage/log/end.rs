@@ -1,8 +1,9 @@
-//! Log end as seen by readers: next offset, its position, and the position of the last batch, always consistent.
+//! Log end as seen by readers: next offset, its position, and the position of the last batch,
+//! always consistent.
 //!
-//! It is a sequence lock: the writer makes the version odd, changes the fields, and makes the version even again.
-//! Readers retry if the version is odd or has changed. Only one thread writes at a time, because writers hold the lock
-//! of the log.
+//! It is a sequence lock: the writer makes the version odd, changes the fields, and makes the
+//! version even again. Readers retry if the version is odd or has changed. Only one thread writes
+//! at a time, because writers hold the lock of the log.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering, fence};
 
@@ -14,7 +15,8 @@ pub(super) struct End {
     pub offset: i64,
     pub segment_base: i64,
     pub position: u64,
-    /// The last appended batch. Most reads at the end of the log request it, so they do not need the index.
+    /// The last appended batch. Most reads at the end of the log request it, so they do not need
+    /// the index.
     pub last: LastBatch,
 }
 
@@ -74,7 +76,8 @@ impl LogEnd {
         self.segment_base.store(end.segment_base, Ordering::Relaxed);
         self.position.store(end.position, Ordering::Relaxed);
         self.last_offset.store(end.last.offset, Ordering::Relaxed);
-        self.last_position.store(end.last.position, Ordering::Relaxed);
+        self.last_position
+            .store(end.last.position, Ordering::Relaxed);
         self.version.store(version + 2, Ordering::Release);
     }
 

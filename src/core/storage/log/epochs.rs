@@ -1,12 +1,15 @@
-//! Verifies the leader epoch cache against the batches. Neither `leader-epoch-checkpoint` nor the epoch of a batch has a checksum, and a
-//! wrong epoch makes replicas truncate records or keep diverging ones.
+//! Verifies the leader epoch cache against the batches. Neither `leader-epoch-checkpoint` nor the
+//! epoch of a batch has a checksum, and a wrong epoch makes replicas truncate records or keep
+//! diverging ones.
 //!
-//! Startup compares only the last batch. The other entries are verified before they first decide about a truncation. After a mismatch,
-//! the cache is rebuilt from the batches, and the epoch of a single batch that contradicts both neighbours is corrected in its segment,
-//! unless it may precede a reset.
+//! Startup compares only the last batch. The other entries are verified before they first decide
+//! about a truncation. After a mismatch, the cache is rebuilt from the batches, and the epoch of a
+//! single batch that contradicts both neighbours is corrected in its segment, unless it may precede
+//! a reset.
 //!
-//! Epochs can also decrease in an intact log: they start again at 0 after the znodes of a partition were rebuilt. The cache then starts at
-//! this *epoch reset*, as in Apache Kafka, and says nothing about the batches before it.
+//! Epochs can also decrease in an intact log: they start again at 0 after the znodes of a partition
+//! were rebuilt. The cache then starts at this *epoch reset*, as in Apache Kafka, and says nothing
+//! about the batches before it.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -44,8 +47,9 @@ pub enum BatchComparison {
 /// A batch and its segment.
 type Located = (Arc<Segment>, PositionedBatch);
 
-/// Returns the start offset for an epoch that is not in the cache, and whose first intact batch is at `offset`. It includes the damaged
-/// batches before that one. With the previous epoch, they could be replaced by the records of a diverged replica.
+/// Returns the start offset for an epoch that is not in the cache, and whose first intact batch is
+/// at `offset`. It includes the damaged batches before that one. With the previous epoch, they
+/// could be replaced by the records of a diverged replica.
 pub(super) fn epoch_start(damaged_ranges: &[DamagedRange], offset: i64) -> i64 {
     let extend = |start, range: &DamagedRange| {
         if range.next_offset == start {
@@ -57,8 +61,8 @@ pub(super) fn epoch_start(damaged_ranges: &[DamagedRange], offset: i64) -> i64 {
     damaged_ranges.iter().rev().fold(offset, extend)
 }
 
-/// Returns whether the checkpoint starts the epoch of a batch with that batch, or starts after it because of an epoch reset.
-/// `previous_offset` is the first offset of the batch before it.
+/// Returns whether the checkpoint starts the epoch of a batch with that batch, or starts after it
+/// because of an epoch reset. `previous_offset` is the first offset of the batch before it.
 fn is_confirmed(checkpointed: &[EpochStart], batch: EpochStart, previous_offset: i64) -> bool {
     match checkpointed
         .iter()
@@ -69,8 +73,9 @@ fn is_confirmed(checkpointed: &[EpochStart], batch: EpochStart, previous_offset:
     }
 }
 
-/// Returns whether a batch may be the last one before an epoch reset: the next batch has a lower epoch, which the checkpoint starts
-/// after this batch. A damaged last batch of an epoch looks the same.
+/// Returns whether a batch may be the last one before an epoch reset: the next batch has a lower
+/// epoch, which the checkpoint starts after this batch. A damaged last batch of an epoch looks the
+/// same.
 fn may_precede_reset(checkpointed: &[EpochStart], batch: EpochStart, next_epoch: i32) -> bool {
     let starts_later =
         |entry: &EpochStart| entry.epoch == next_epoch && entry.start_offset > batch.start_offset;
@@ -78,7 +83,8 @@ fn may_precede_reset(checkpointed: &[EpochStart], batch: EpochStart, next_epoch:
 }
 
 impl Log {
-    /// Verifies the cache if the end offset of `epoch` depends on unverified entries. Returns true if it was rebuilt.
+    /// Verifies the cache if the end offset of `epoch` depends on unverified entries. Returns true
+    /// if it was rebuilt.
     pub fn verify_epochs(&self, epoch: i32, blocking: Blocking) -> Result<bool> {
         if i64::from(epoch) >= self.first_verified_epoch.load(Ordering::Acquire) {
             return Ok(false);
@@ -106,13 +112,15 @@ impl Log {
 
         let previous = self.batch_from(first.start_offset - 1)?;
         let is_reset = previous.is_some_and(|(_, previous)| {
-            previous.first_offset() < first.start_offset && previous.batch.leader_epoch() > first.epoch
+            previous.first_offset() < first.start_offset
+                && previous.batch.leader_epoch() > first.epoch
         });
         Ok(is_reset.then_some(first.start_offset))
     }
 
-    /// Compares a log that ends at `end_offset` in `epoch` with the local batch there, unless the cache has that epoch for it. A new
-    /// replica needs this until it has copied the batches before an epoch reset.
+    /// Compares a log that ends at `end_offset` in `epoch` with the local batch there, unless the
+    /// cache has that epoch for it. A new replica needs this until it has copied the batches before
+    /// an epoch reset.
     pub fn compare_with_batch(
         &self,
         epoch: i32,
@@ -147,11 +155,20 @@ impl Log {
         })
     }
 
-    /// Corrects the provably damaged epochs in a read, which a follower would take for an epoch reset. Other batches that contradict
-    /// the cache may precede a real reset, and stay unchanged. Blocks.
-    pub fn correct_damaged_epochs(&self, slice: &FileSlice, blocking: Blocking) -> Result<(), ReadError> {
+    /// Corrects the provably damaged epochs in a read, which a follower would take for an epoch
+    /// reset. Other batches that contradict the cache may precede a real reset, and stay unchanged.
+    /// Blocks.
+    pub fn correct_damaged_epochs(
+        &self,
+        slice: &FileSlice,
+        blocking: Blocking,
+    ) -> Result<(), ReadError> {
         blocking.check()?;
-        let mut walk = BatchIter::headers(&slice.file, slice.position, slice.position + slice.len as u64);
+        let mut walk = BatchIter::headers(
+            &slice.file,
+            slice.position,
+            slice.position + slice.len as u64,
+        );
         let mut previous_epoch = NO_LEADER_EPOCH;
 
         // A slice can end with a partial batch, which followers ignore.
@@ -167,7 +184,8 @@ impl Log {
         Ok(())
     }
 
-    /// Gives the batch that starts at `offset` the cached epoch, if both neighbours have that epoch in the log and in the cache. Blocks.
+    /// Gives the batch that starts at `offset` the cached epoch, if both neighbours have that epoch
+    /// in the log and in the cache. Blocks.
     fn correct_from_neighbours(&self, offset: i64) -> Result<()> {
         let truncations = self.truncations();
         let (Some(wrong), Some(epoch)) = (self.batch_from(offset)?, self.epoch_of(offset)) else {
@@ -189,7 +207,9 @@ impl Log {
         // Compaction or a repair may have replaced the segment.
         let _writer = self.lock_writer();
         let segments = self.segments.load();
-        let is_current = segments.iter().any(|segment| Arc::ptr_eq(segment, &wrong.0));
+        let is_current = segments
+            .iter()
+            .any(|segment| Arc::ptr_eq(segment, &wrong.0));
         if is_current && self.truncations() == truncations {
             self.correct_epoch(&wrong, epoch)?;
         }
@@ -201,15 +221,19 @@ impl Log {
         epoch >= 0 && Some(epoch) < self.latest_epoch()
     }
 
-    /// Replaces the cache and its file by one entry. Without the file, a recovery could take the next batch for damage. Blocks.
+    /// Replaces the cache and its file by one entry. Without the file, a recovery could take the
+    /// next batch for damage. Blocks.
     pub(super) fn reset_epochs(&self, epoch: i32, start_offset: i64) -> Result<()> {
         tracing::info!(partition = %self.topic_partition, offset = start_offset, epoch, "leader epochs of the copied log start again");
-        let first = EpochStart { epoch, start_offset };
+        let first = EpochStart {
+            epoch,
+            start_offset,
+        };
         self.change_epochs(|epochs| epochs.replace(start_offset..i64::MAX, vec![first]))
     }
 
-    /// Starts the epoch of this leader at the log end. A later epoch in the last batch can only be damage.
-    /// The batch then gets `epoch`, so that followers replace their batch at this offset.
+    /// Starts the epoch of this leader at the log end. A later epoch in the last batch can only be
+    /// damage. The batch then gets `epoch`, so that followers replace their batch at this offset.
     pub fn start_leader_epoch(&self, epoch: i32) -> Result<()> {
         let mut start = self.log_end_offset();
         if self.latest_epoch() > Some(epoch)
@@ -223,15 +247,17 @@ impl Log {
         Ok(())
     }
 
-    /// Returns whether `leader-epoch-checkpoint` lacks an epoch that a repair may need. If synced records at the log end are damaged
-    /// after a crash, the damaged range reaches the checkpointed high watermark. Only their epochs identify the copies on other replicas.
+    /// Returns whether `leader-epoch-checkpoint` lacks an epoch that a repair may need. If synced
+    /// records at the log end are damaged after a crash, the damaged range reaches the checkpointed
+    /// high watermark. Only their epochs identify the copies on other replicas.
     pub(crate) fn has_unwritten_committed_epoch(&self) -> bool {
         self.recovery_point() > 0
             && !self.is_closed()
             && !self.epochs.lock().is_persisted(self.high_watermark())
     }
 
-    /// Returns whether the append of a batch of `epoch` must first remove a later epoch from `leader-epoch-checkpoint`, which needs a sync.
+    /// Returns whether the append of a batch of `epoch` must first remove a later epoch from
+    /// `leader-epoch-checkpoint`, which needs a sync.
     pub fn precedes_removed_epoch(&self, epoch: i32) -> bool {
         i64::from(epoch) < self.removed_epoch.load(Ordering::Acquire)
     }
@@ -243,13 +269,15 @@ impl Log {
             .persist(self.high_watermark(), Durability::Synced)
     }
 
-    /// Returns whether the cache must be rebuilt at startup. If no record follows an epoch reset, it stays empty.
+    /// Returns whether the cache must be rebuilt at startup. If no record follows an epoch reset,
+    /// it stays empty.
     pub(super) fn contradicts_last_batch(&self, checkpointed: &[EpochStart]) -> Result<bool> {
         let end = self.log_end_offset();
         Ok(!self.has_cached_epoch(end - 1)? && self.epoch_reset(checkpointed)? != Some(end))
     }
 
-    /// Returns whether a batch has another epoch than the cache. Old releases have written batches without an epoch.
+    /// Returns whether a batch has another epoch than the cache. Old releases have written batches
+    /// without an epoch.
     pub fn has_wrong_epoch(&self, offset: i64, epoch: i32) -> bool {
         epoch != NO_LEADER_EPOCH && self.epoch_of(offset).is_some_and(|cached| cached != epoch)
     }
@@ -262,14 +290,18 @@ impl Log {
         }))
     }
 
-    /// Returns the first batch from `offset` on, or `None` if the offset is outside the log or the segment is damaged.
+    /// Returns the first batch from `offset` on, or `None` if the offset is outside the log or the
+    /// segment is damaged.
     fn batch_from(&self, offset: i64) -> Result<Option<Located>> {
         let find = || {
             let (segments, damaged_ranges) = (self.segments.load(), self.damaged_ranges.load());
             for segment in segments.iter().skip(index_of(&segments, offset)) {
-                if let Some(found) =
-                    segment.find(offset, segment.size_bytes(), &damaged_ranges, Blocking::Allowed)?
-                {
+                if let Some(found) = segment.find(
+                    offset,
+                    segment.size_bytes(),
+                    &damaged_ranges,
+                    Blocking::Allowed,
+                )? {
                     return Ok(Some((Arc::clone(segment), found)));
                 }
             }
@@ -278,11 +310,17 @@ impl Log {
         if !(self.local_start_offset()..self.log_end_offset()).contains(&offset) {
             return Ok(None);
         }
-        retry_if_deleted(find, StorageError::is_not_found)
-            .or_else(|error| if error.is_damage() { Ok(None) } else { Err(error) })
+        retry_if_deleted(find, StorageError::is_not_found).or_else(|error| {
+            if error.is_damage() {
+                Ok(None)
+            } else {
+                Err(error)
+            }
+        })
     }
 
-    /// Reads the whole log, and replaces the cache and its file. `checkpointed` are the entries that no recovery has changed. Blocks.
+    /// Reads the whole log, and replaces the cache and its file. `checkpointed` are the entries
+    /// that no recovery has changed. Blocks.
     pub(super) fn rebuild_epochs(&self, checkpointed: &[EpochStart]) -> Result<()> {
         tracing::warn!(partition = %self.topic_partition, "rebuilding the leader epoch checkpoint from the batches");
         let (truncations, end) = (self.truncations(), self.log_end_offset());
@@ -293,7 +331,10 @@ impl Log {
         let mut add = |batch: Located, next_epoch: i32| {
             let (mut epoch, start_offset) = (batch.1.batch.leader_epoch(), batch.1.first_offset());
             let previous = found.last().map_or(0, |last| last.epoch);
-            let stored = EpochStart { epoch, start_offset };
+            let stored = EpochStart {
+                epoch,
+                start_offset,
+            };
             let is_ambiguous = may_precede_reset(checkpointed, stored, next_epoch);
             // Only a reset starts the same epoch twice.
             let precedes_reset = is_ambiguous && previous == next_epoch;
@@ -308,7 +349,9 @@ impl Log {
                 if !is_ambiguous {
                     damaged.push((batch, epoch));
                 }
-            } else if contradicting.len() < 2 && self.epoch_of(start_offset).is_some_and(|old| old != epoch) {
+            } else if contradicting.len() < 2
+                && self.epoch_of(start_offset).is_some_and(|old| old != epoch)
+            {
                 contradicting.push(start_offset..batch.1.batch.next_offset());
             }
 
@@ -317,13 +360,21 @@ impl Log {
                 found.clear();
             }
             if found.is_empty() || epoch != previous {
-                found.push(EpochStart { epoch, start_offset });
+                found.push(EpochStart {
+                    epoch,
+                    start_offset,
+                });
             }
         };
         let mut pending = None;
-        for segment in self.segments().iter().filter(|segment| segment.size_bytes() > 0) {
+        for segment in self
+            .segments()
+            .iter()
+            .filter(|segment| segment.size_bytes() > 0)
+        {
             let file = segment.open_log()?;
-            let mut walk = segment.walk_headers(&file, 0, segment.size_bytes(), &self.damaged_ranges.load());
+            let mut walk =
+                segment.walk_headers(&file, 0, segment.size_bytes(), &self.damaged_ranges.load());
             while let Some(next) = walk.next_header() {
                 let next = next.map_err(|error| segment.walk_failed(error))?;
                 if next.batch.leader_epoch() >= 0
@@ -342,10 +393,12 @@ impl Log {
             damaged
                 .iter()
                 .try_for_each(|(batch, epoch)| self.correct_epoch(batch, *epoch))?;
-            let written = self.change_epochs(|epochs| epochs.replace(self.log_start_offset()..end, found));
+            let written =
+                self.change_epochs(|epochs| epochs.replace(self.log_start_offset()..end, found));
             self.first_verified_epoch.store(i64::MIN, Ordering::Release);
             written?;
-            // At the boundary between two epochs, either the cache or a single batch was wrong. The repair fetches that batch again.
+            // At the boundary between two epochs, either the cache or a single batch was wrong. The
+            // repair fetches that batch again.
             if let [offsets] = contradicting.as_slice() {
                 self.request_rewrite(offsets.clone());
             }
@@ -353,7 +406,8 @@ impl Log {
         Ok(())
     }
 
-    /// Adds the cached epochs of damaged and remote batches. Without them, followers would truncate their intact copies.
+    /// Adds the cached epochs of damaged and remote batches. Without them, followers would truncate
+    /// their intact copies.
     fn add_unreadable_epochs(&self, found: &mut Vec<EpochStart>) {
         let damaged_ranges = self.damaged_ranges();
         let is_damaged = |offset| {
@@ -377,10 +431,18 @@ impl Log {
     /// Overwrites the leader epoch of a batch. The log must not be truncated meanwhile.
     fn correct_epoch(&self, (segment, batch): &Located, epoch: i32) -> Result<()> {
         tracing::warn!(partition = %self.topic_partition, offset = batch.first_offset(), epoch, "correcting the damaged leader epoch of a batch");
-        let (file, path, bytes) = (segment.open_log()?, segment.log().path(), epoch.to_be_bytes());
+        let (file, path, bytes) = (
+            segment.open_log()?,
+            segment.log().path(),
+            epoch.to_be_bytes(),
+        );
         let position = batch.position + EPOCH_AT;
-        self.disk()
-            .write_at(&file, &|| path.clone(), position, &mut [IoSlice::new(&bytes)])?;
+        self.disk().write_at(
+            &file,
+            &|| path.clone(),
+            position,
+            &mut [IoSlice::new(&bytes)],
+        )?;
         self.disk().sync(&file, &path)
     }
 }

@@ -8,7 +8,8 @@ use super::Log;
 use super::read::index_of;
 use crate::segment::Segment;
 
-/// The contents of a segment at one point in time. Its index files have all entries for them, unless it is active.
+/// The contents of a segment at one point in time. Its index files have all entries for them,
+/// unless it is active.
 #[derive(Clone, Debug, Default)]
 pub struct SegmentExtent {
     pub offsets: Range<i64>,
@@ -26,12 +27,14 @@ impl SegmentExtent {
 }
 
 impl Log {
-    /// Returns the offset below which reads may come from files that this process has not written recently.
+    /// Returns the offset below which reads may come from files that this process has not written
+    /// recently.
     pub fn unchecked_end(&self) -> i64 {
         self.unchecked_end.load(Ordering::Acquire)
     }
 
-    /// Requests a new transaction index for the segment that contains `offset`. Until then, lookups that need it fail.
+    /// Requests a new transaction index for the segment that contains `offset`. Until then, lookups
+    /// that need it fail.
     pub fn reject_txn_index(&self, offset: i64) {
         let segments = self.segments.load();
         if let Some(segment) = segments.get(index_of(&segments, offset)) {
@@ -39,7 +42,8 @@ impl Log {
         }
     }
 
-    /// Describes the segment that contains `offset`. Waits for a change of the files that is in progress.
+    /// Describes the segment that contains `offset`. Waits for a change of the files that is in
+    /// progress.
     pub fn extent_at(&self, offset: i64) -> SegmentExtent {
         let _writer = self.lock_writer();
         let segments = self.segments.load();

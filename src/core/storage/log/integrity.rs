@@ -1,13 +1,14 @@
 //! Checks batches that were written before the process started, before they are served.
 //!
-//! Startup trusts the segments below the recovery point. A client cannot detect all damage in them: the checksum does
-//! not cover the offset of a batch, and librdkafka does not verify checksums by default. A read of such a segment
-//! therefore verifies the checksums and the order of the offsets in its range. If that fails, the complete segment is
-//! [scanned](super::scan) for damaged ranges.
+//! Startup trusts the segments below the recovery point. A client cannot detect all damage in them:
+//! the checksum does not cover the offset of a batch, and librdkafka does not verify checksums by
+//! default. A read of such a segment therefore verifies the checksums and the order of the offsets
+//! in its range. If that fails, the complete segment is [scanned](super::scan) for damaged ranges.
 //!
-//! A few minutes after they were written or checked, batches become unchecked again, because the next read may come from the disk.
-//! Readers that copy or load the log [verify](super::ReadOptions::verify) all batches, because a disk can also damage them
-//! while the process runs.
+//! A few minutes after they were written or checked, batches become unchecked again, because the
+//! next read may come from the disk. Readers that copy or load the log
+//! [verify](super::ReadOptions::verify) all batches, because a disk can also damage them while the
+//! process runs.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -28,14 +29,15 @@ use crate::segment::Segment;
 
 /// Maximum number of bytes that are read at a time.
 const CHUNK_BYTES_MAX: u64 = 256 << 10;
-/// File in the partition directory with the base offsets of the segments that startup must recover, one per line.
-/// Apache Kafka ignores it.
+/// File in the partition directory with the base offsets of the segments that startup must recover,
+/// one per line. Apache Kafka ignores it.
 pub(super) const DAMAGED_SEGMENTS_FILE_NAME: &str = "damaged-segments";
 /// Line of that file for [`Log::has_skipped_damage`].
 const SKIPPED_DAMAGE_LINE: &str = "incomplete-producer-state";
 /// Start of the lines of that file for [`Log::unsynced_damage`], such as `unsynced=20..25`.
 const UNSYNCED_PREFIX: &str = "unsynced=";
-/// Start of the lines of that file with the base offset and the size of a closed segment, such as `size=20:4096`.
+/// Start of the lines of that file with the base offset and the size of a closed segment, such as
+/// `size=20:4096`.
 const SIZE_PREFIX: &str = "size=";
 
 /// Contents of the file that [`Log::mark_damaged_segments`] writes.
@@ -60,21 +62,39 @@ enum Outcome {
 }
 
 impl Log {
-    /// Checks the batches that a read of `max_bytes` from `offset` returns, and adds any damage to [`Log::damaged_ranges`].
-    pub(super) fn check_before_read(&self, offset: i64, max_bytes: usize, blocking: Blocking) -> Result<()> {
+    /// Checks the batches that a read of `max_bytes` from `offset` returns, and adds any damage to
+    /// [`Log::damaged_ranges`].
+    pub(super) fn check_before_read(
+        &self,
+        offset: i64,
+        max_bytes: usize,
+        blocking: Blocking,
+    ) -> Result<()> {
         if offset >= self.unchecked_end.load(Ordering::Acquire) {
             return Ok(());
         }
         self.check_read(offset, max_bytes, false, blocking)
     }
 
-    /// Like [`Log::check_before_read`], also for batches that this process has written or already checked.
-    pub(super) fn verify_before_read(&self, offset: i64, max_bytes: usize, blocking: Blocking) -> Result<()> {
+    /// Like [`Log::check_before_read`], also for batches that this process has written or already
+    /// checked.
+    pub(super) fn verify_before_read(
+        &self,
+        offset: i64,
+        max_bytes: usize,
+        blocking: Blocking,
+    ) -> Result<()> {
         blocking.check()?;
         self.check_read(offset, max_bytes, true, blocking)
     }
 
-    fn check_read(&self, offset: i64, max_bytes: usize, mut recheck: bool, blocking: Blocking) -> Result<()> {
+    fn check_read(
+        &self,
+        offset: i64,
+        max_bytes: usize,
+        mut recheck: bool,
+        blocking: Blocking,
+    ) -> Result<()> {
         'reload: loop {
             let segments = self.segments.load_full();
             // Compaction may have removed the end of a segment, so the batch may be in a later one.
@@ -93,8 +113,9 @@ impl Log {
         }
     }
 
-    /// Checks all batches of the segments that contain `offsets`, and adds any damage to [`Log::damaged_ranges`]. Truncation and
-    /// compaction need this, because they rely on the offsets of the batches. Blocks, and takes the lock of the log.
+    /// Checks all batches of the segments that contain `offsets`, and adds any damage to
+    /// [`Log::damaged_ranges`]. Truncation and compaction need this, because they rely on the
+    /// offsets of the batches. Blocks, and takes the lock of the log.
     pub(crate) fn check_segments(&self, offsets: Range<i64>) -> Result<()> {
         let segments = self.segments.load_full();
         let from_first = segments.iter().skip(index_of(&segments, offsets.start));
@@ -106,10 +127,13 @@ impl Log {
             })
     }
 
-    /// Searches the segments before `end` for damage, including those that are already checked. Blocks.
+    /// Searches the segments before `end` for damage, including those that are already checked.
+    /// Blocks.
     pub(crate) fn recheck_segments_before(&self, end: i64) -> Result<()> {
         let segments = self.segments.load_full();
-        let mut before = segments.iter().take_while(|segment| segment.base_offset() < end);
+        let mut before = segments
+            .iter()
+            .take_while(|segment| segment.base_offset() < end);
         before.try_for_each(|segment| self.record_damage(segment))
     }
 
@@ -148,8 +172,8 @@ impl Log {
         }
     }
 
-    /// Checks the batches from the index entry before `offset` to the end of the read. Returns [`StorageError::Corrupt`] if
-    /// the segment must be searched for damage.
+    /// Checks the batches from the index entry before `offset` to the end of the read. Returns
+    /// [`StorageError::Corrupt`] if the segment must be searched for damage.
     fn check_batches(
         &self,
         segment: &Segment,
@@ -167,14 +191,20 @@ impl Log {
         if !recheck && let Some(outcome) = previous_outcome(segment, headers, offset, max_bytes)? {
             return Ok(outcome);
         }
-        // A batch can be much larger than `max_bytes`, and a Fetch request can contain many partitions.
+        // A batch can be much larger than `max_bytes`, and a Fetch request can contain many
+        // partitions.
         blocking.check()?;
         let wanted = max_bytes.min(size.saturating_sub(start));
-        let chunk_bytes = usize::try_from(wanted.min(CHUNK_BYTES_MAX)).unwrap_or(0) + HEADER_CHUNK_BYTES;
-        let is_end_damaged = damaged_ranges.iter().any(|range| range.next_offset >= end_offset);
-        let mut walk = BatchIter::batches_by(&file, start, size, chunk_bytes).skipping_damage(damaged_ranges);
+        let chunk_bytes =
+            usize::try_from(wanted.min(CHUNK_BYTES_MAX)).unwrap_or(0) + HEADER_CHUNK_BYTES;
+        let is_end_damaged = damaged_ranges
+            .iter()
+            .any(|range| range.next_offset >= end_offset);
+        let mut walk =
+            BatchIter::batches_by(&file, start, size, chunk_bytes).skipping_damage(damaged_ranges);
         let damaged = |what: &str| StorageError::corrupt(&segment.log().path(), what);
-        // Only a scan shows whether the batch after an offset gap is in order. One scan covers all gaps.
+        // Only a scan shows whether the batch after an offset gap is in order. One scan covers all
+        // gaps.
         let suspects_gaps = || self.is_uncompacted() && segment.integrity().suspects_offset_gap();
         let (mut next_offset, mut read_end) = (segment.base_offset(), None);
         loop {
@@ -187,10 +217,14 @@ impl Log {
                 walk.next_complete()
                     .map(|found| found.map(|(positioned, _)| positioned))
             };
-            let Some(positioned) = next.transpose().map_err(|error| segment.walk_failed(error))? else {
+            let Some(positioned) = next
+                .transpose()
+                .map_err(|error| segment.walk_failed(error))?
+            else {
                 break;
             };
-            let follows_gap = positioned.first_offset() > next_offset && (position > start || start == 0);
+            let follows_gap =
+                positioned.first_offset() > next_offset && (position > start || start == 0);
             if positioned.first_offset() < next_offset
                 || positioned.batch.next_offset() > end_offset
                 || (follows_gap && suspects_gaps())
@@ -203,7 +237,8 @@ impl Log {
                 return Ok(Outcome::Checked);
             }
             next_offset = positioned.batch.next_offset();
-            // A follower rejects a batch with a wrong epoch, and would otherwise wait for the scrubber.
+            // A follower rejects a batch with a wrong epoch, and would otherwise wait for the
+            // scrubber.
             let (first, epoch) = (positioned.first_offset(), positioned.batch.leader_epoch());
             if recheck && self.has_wrong_epoch(first, epoch) {
                 self.request_rewrite(first..next_offset);
@@ -212,7 +247,10 @@ impl Log {
                 read_end = Some(position.saturating_add(max_bytes));
             }
         }
-        if next_offset < end_offset && !is_end_damaged && segment.indexes_refer_to(next_offset, end_offset)? {
+        if next_offset < end_offset
+            && !is_end_damaged
+            && segment.indexes_refer_to(next_offset, end_offset)?
+        {
             return Err(damaged("its last batches are missing"));
         }
         segment.integrity().raise_checked_end_offset(next_offset);
@@ -233,9 +271,11 @@ impl Log {
         !self.config.load().cleanup_compact && self.cleaned_to().is_none()
     }
 
-    /// Returns the size of a segment and the offset at which it ends, or `None` if it was removed from the log.
+    /// Returns the size of a segment and the offset at which it ends, or `None` if it was removed
+    /// from the log.
     pub(super) fn extent_of(&self, segment: &Segment) -> Option<(u64, i64)> {
-        // Read the log end before the segment list, which then contains the next segment if the log has rolled.
+        // Read the log end before the segment list, which then contains the next segment if the log
+        // has rolled.
         let (end, segments) = (self.end.load(), self.segments.load());
         let index = index_of(&segments, segment.base_offset());
         if !std::ptr::eq(Arc::as_ptr(segments.get(index)?), segment) {
@@ -251,14 +291,16 @@ impl Log {
         Some((segment.size_bytes(), end_offset))
     }
 
-    /// Handles the error of a lookup in a file that was damaged or removed after it was checked. Returns whether the
-    /// damage was unknown, so that the lookup can be repeated.
+    /// Handles the error of a lookup in a file that was damaged or removed after it was checked.
+    /// Returns whether the damage was unknown, so that the lookup can be repeated.
     #[cold]
     pub fn record_new_damage(&self, error: &StorageError, blocking: Blocking) -> Result<bool> {
         let (StorageError::Corrupt { path, .. } | StorageError::Io { path, .. }) = error else {
             return Ok(false);
         };
-        let file = path.file_name().and_then(|name| FileKind::parse(name.to_str()?));
+        let file = path
+            .file_name()
+            .and_then(|name| FileKind::parse(name.to_str()?));
         if file.is_some() && error.is_not_found() {
             blocking.check()?;
             return self.replace_missing_files();
@@ -276,7 +318,9 @@ impl Log {
         }
         // The batches are intact, so an index has led the lookup to a wrong position.
         let segments = self.segments.load();
-        let segment = segments.iter().find(|segment| segment.base_offset() == base);
+        let segment = segments
+            .iter()
+            .find(|segment| segment.base_offset() == base);
         let was_trusted = segment.is_some_and(|segment| segment.integrity().distrust_index());
         self.request_rewrite(base..base);
         Ok(was_trusted)
@@ -287,8 +331,8 @@ impl Log {
         self.record_damaged_ranges(segment, true)
     }
 
-    /// Scans a segment and replaces its ranges in [`Log::damaged_ranges`]. Does nothing if the segment is removed or
-    /// the log is truncated in the meantime. Blocks.
+    /// Scans a segment and replaces its ranges in [`Log::damaged_ranges`]. Does nothing if the
+    /// segment is removed or the log is truncated in the meantime. Blocks.
     pub(super) fn record_damaged_ranges(&self, segment: &Segment, recheck: bool) -> Result<()> {
         let _search = segment.integrity().lock_search();
         // Another read may have searched the segment while this one waited for the lock.
@@ -313,7 +357,8 @@ impl Log {
         Ok(())
     }
 
-    /// Returns whether the producer state, its snapshots or the transaction indexes were built without the damaged batches.
+    /// Returns whether the producer state, its snapshots or the transaction indexes were built
+    /// without the damaged batches.
     pub(super) fn has_skipped_damage(&self) -> bool {
         self.has_skipped_damage.load(Ordering::Acquire)
     }
@@ -335,8 +380,8 @@ impl Log {
         }
     }
 
-    /// Like [`Log::mark_damaged_segments`], so that the damage is also known after a crash. A failure is only logged, because
-    /// the log must stay readable on a full disk.
+    /// Like [`Log::mark_damaged_segments`], so that the damage is also known after a crash. A
+    /// failure is only logged, because the log must stay readable on a full disk.
     pub(super) fn try_mark_damaged_segments(&self) {
         if !self.is_closed()
             && let Err(error) = self.mark_damaged_segments()
@@ -345,10 +390,11 @@ impl Log {
         }
     }
 
-    /// Lists the damaged segments in a file, so that the next start recovers them even after a clean shutdown. Recovery
-    /// rebuilds the indexes and finds the damaged ranges again.
+    /// Lists the damaged segments in a file, so that the next start recovers them even after a
+    /// clean shutdown. Recovery rebuilds the indexes and finds the damaged ranges again.
     ///
-    /// Removing an index would also cause a recovery, but Apache Kafka would then truncate the log at the damage.
+    /// Removing an index would also cause a recovery, but Apache Kafka would then truncate the log
+    /// at the damage.
     pub(crate) fn mark_damaged_segments(&self) -> Result<()> {
         if self.is_deleted() {
             return Ok(());
@@ -369,7 +415,10 @@ impl Log {
             .last()
             .map_or(0, |active| active.base_offset());
         for &base in bases.range(..active_base) {
-            lines.push(format!("{SIZE_PREFIX}{base}:{}\n", file_bytes(&self.dir, base)));
+            lines.push(format!(
+                "{SIZE_PREFIX}{base}:{}\n",
+                file_bytes(&self.dir, base)
+            ));
         }
         for Range { start, end } in self.unsynced_damage() {
             lines.push(format!("{UNSYNCED_PREFIX}{start}..{end}\n"));
@@ -385,15 +434,21 @@ impl Log {
     }
 }
 
-/// Replaces the ranges of a segment by the result of a scan. A lost end is kept, because a scan cannot always detect it.
-pub(super) fn merge(damaged_ranges: &mut Vec<DamagedRange>, segment: &Segment, mut found: Vec<DamagedRange>) {
+/// Replaces the ranges of a segment by the result of a scan. A lost end is kept, because a scan
+/// cannot always detect it.
+pub(super) fn merge(
+    damaged_ranges: &mut Vec<DamagedRange>,
+    segment: &Segment,
+    mut found: Vec<DamagedRange>,
+) {
     for old in damaged_ranges.extract_if(.., |range| range.segment_base == segment.base_offset()) {
         match found
             .iter_mut()
             .find(|new| new.position <= old.end && old.position <= new.end)
         {
             Some(new) => {
-                new.first_undecided_offset = new.first_undecided_offset.min(old.first_undecided_offset)
+                new.first_undecided_offset =
+                    new.first_undecided_offset.min(old.first_undecided_offset)
             }
             None if old.position == old.end => found.push(old),
             None => {}
@@ -406,8 +461,8 @@ pub(super) fn merge(damaged_ranges: &mut Vec<DamagedRange>, segment: &Segment, m
     damaged_ranges.sort_by_key(|range| (range.segment_base, range.position));
 }
 
-/// Returns the outcome for a read whose batches are all checked already, otherwise `None`. `headers` starts at the index
-/// entry before `offset`.
+/// Returns the outcome for a read whose batches are all checked already, otherwise `None`.
+/// `headers` starts at the index entry before `offset`.
 fn previous_outcome(
     segment: &Segment,
     mut headers: BatchIter<'_>,
@@ -432,8 +487,8 @@ fn previous_outcome(
     Ok(is_checked_to(u64::MAX).then_some(Outcome::NotInSegment))
 }
 
-/// Reads the file that [`Log::mark_damaged_segments`] has written. An invalid line counts as [`Log::has_skipped_damage`]. Reads
-/// detect the damage of its segment again.
+/// Reads the file that [`Log::mark_damaged_segments`] has written. An invalid line counts as
+/// [`Log::has_skipped_damage`]. Reads detect the damage of its segment again.
 pub(super) fn marked_damage(partition_dir: &PartitionDir) -> Result<MarkedDamage> {
     let path = partition_dir.path().join(DAMAGED_SEGMENTS_FILE_NAME);
     let bytes = read_if_exists(&path)?.unwrap_or_default();
@@ -445,7 +500,8 @@ pub(super) fn marked_damage(partition_dir: &PartitionDir) -> Result<MarkedDamage
         } else if let Some(offsets) = parse_unsynced(line) {
             marked.unsynced.push(offsets);
         } else if let Some((base, marked_bytes)) = parse_size(line) {
-            // Apache Kafka keeps this file when it replaces the segment. An offset gap after the new one is no damage.
+            // Apache Kafka keeps this file when it replaces the segment. An offset gap after the
+            // new one is no damage.
             let size_bytes = file_bytes(partition_dir, base);
             if size_bytes > 0 && size_bytes != marked_bytes {
                 marked.segments.remove(&base);

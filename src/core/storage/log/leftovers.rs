@@ -1,4 +1,5 @@
-//! Files that an interrupted deletion or [replacement](super::segment_swap) has left in the directory of a log.
+//! Files that an interrupted deletion or [replacement](super::segment_swap) has left in the
+//! directory of a log.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -35,8 +36,8 @@ pub(super) fn finish_interrupted_changes(
         .iter()
         .any(|s| name.ends_with(s))
     };
-    // Usually there is nothing to complete. Return early then, because a start with ten thousand logs must not sync ten
-    // thousand directories.
+    // Usually there is nothing to complete. Return early then, because a start with ten thousand
+    // logs must not sync ten thousand directories.
     if !names.iter().any(|name| is_remnant(&name)) {
         return Ok(names);
     }
@@ -55,7 +56,9 @@ pub(super) fn finish_interrupted_changes(
     }
     for (name, _) in &replacements {
         if let Some(plain) = name.strip_suffix(SWAP_SUFFIX) {
-            partition_dir.disk.rename(&dir.join(name), &dir.join(plain))?;
+            partition_dir
+                .disk
+                .rename(&dir.join(name), &dir.join(plain))?;
         }
     }
     partition_dir.disk.sync_dir(&dir)?;
@@ -67,18 +70,23 @@ fn base_of(name: &str, suffix: &str) -> Option<i64> {
 }
 
 fn remove_unfinished(partition_dir: &PartitionDir, names: &[String]) -> Result<()> {
-    // `.cleaned` files mean that a compaction was interrupted before all its files were renamed to `.swap`. Its `.swap`
-    // files, which have the same or a later base offset, are therefore incomplete and must be removed as well.
+    // `.cleaned` files mean that a compaction was interrupted before all its files were renamed to
+    // `.swap`. Its `.swap` files, which have the same or a later base offset, are therefore
+    // incomplete and must be removed as well.
     let first_unfinished = names
         .iter()
         .filter_map(|name| base_of(name, CLEANED_SUFFIX))
         .min();
     let is_incomplete = |name: &&String| {
-        base_of(name, SWAP_SUFFIX).is_some_and(|base| first_unfinished.is_some_and(|min| base >= min))
+        base_of(name, SWAP_SUFFIX)
+            .is_some_and(|base| first_unfinished.is_some_and(|min| base >= min))
     };
-    // Remove them first: after another crash, a `.swap` file without a `.cleaned` one would count as complete.
+    // Remove them first: after another crash, a `.swap` file without a `.cleaned` one would count
+    // as complete.
     for name in names.iter().filter(is_incomplete) {
-        partition_dir.disk.remove(&partition_dir.path().join(name))?;
+        partition_dir
+            .disk
+            .remove(&partition_dir.path().join(name))?;
         partition_dir.disk.sync_dir(&partition_dir.path())?;
     }
     for name in names {
@@ -86,8 +94,10 @@ fn remove_unfinished(partition_dir: &PartitionDir, names: &[String]) -> Result<(
             || name.ends_with(UNFINISHED_SNAPSHOT_SUFFIX)
             || base_of(name, CLEANED_SUFFIX).is_some();
         let is_deleted = name.ends_with(DELETED_SUFFIX);
-        // If a deletion was interrupted after the `.log` file, the indexes must not remain, or that file would count as lost.
-        if let Some((FileKind::Log, base)) = name.strip_suffix(DELETED_SUFFIX).and_then(FileKind::parse)
+        // If a deletion was interrupted after the `.log` file, the indexes must not remain, or that
+        // file would count as lost.
+        if let Some((FileKind::Log, base)) =
+            name.strip_suffix(DELETED_SUFFIX).and_then(FileKind::parse)
             && !partition_dir.file(FileKind::Log, base).exists()
             && !names.contains(&(FileKind::OffsetIndex.file_name(base) + DELETED_SUFFIX))
         {
@@ -96,14 +106,17 @@ fn remove_unfinished(partition_dir: &PartitionDir, names: &[String]) -> Result<(
                 .remove(&partition_dir.file(FileKind::OffsetIndex, base))?;
         }
         if is_unfinished || is_deleted {
-            partition_dir.disk.remove(&partition_dir.path().join(name))?;
+            partition_dir
+                .disk
+                .remove(&partition_dir.path().join(name))?;
         }
     }
     Ok(())
 }
 
-/// Removes the `.swap` files of a segment if its `.log` file has later batches. A copy of the directory may have brought them back
-/// after a later compaction. If they are from a crash instead, no old segment is removed yet, and the replacement is repeated.
+/// Removes the `.swap` files of a segment if its `.log` file has later batches. A copy of the
+/// directory may have brought them back after a later compaction. If they are from a crash instead,
+/// no old segment is removed yet, and the replacement is repeated.
 fn remove_outdated_swap(partition_dir: &PartitionDir, quarantine: Quarantine<'_>) -> Result<()> {
     let (names, swaps) = (
         file_names(&partition_dir.path())?,
@@ -152,7 +165,10 @@ fn remove_replaced(
 /// Returns the offset after the last batch of a file. It is above `base` even if the file is empty.
 fn next_offset(path: &Path, base: i64) -> Result<i64> {
     let file = std::fs::File::open(path).map_err(StorageError::io("open", path))?;
-    let size = file.metadata().map_err(StorageError::io("read", path))?.len();
+    let size = file
+        .metadata()
+        .map_err(StorageError::io("read", path))?
+        .len();
     let mut walk = BatchIter::headers(&file, 0, size);
     let batches = std::iter::from_fn(|| walk.next_header()?.ok());
     Ok(batches.fold(base.saturating_add(1), |end, positioned| {

@@ -1,8 +1,9 @@
-//! Loads a log from its directory. The type system separates the states: an [`UnrecoveredLog`] cannot be read or
-//! written; only `UnrecoveredLog::recover` returns a [`Log`].
+//! Loads a log from its directory. The type system separates the states: an [`UnrecoveredLog`]
+//! cannot be read or written; only `UnrecoveredLog::recover` returns a [`Log`].
 //!
-//! Loading can be interrupted and repeated at any point: it removes deleted and unfinished files, completes finished
-//! replacements (`.swap`), and removes indexes without a segment, unless they show that its `.log` file is lost.
+//! Loading can be interrupted and repeated at any point: it removes deleted and unfinished files,
+//! completes finished replacements (`.swap`), and removes indexes without a segment, unless they
+//! show that its `.log` file is lost.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -52,7 +53,8 @@ pub struct Checkpointed {
     pub recovery_point: i64,
     pub log_start: i64,
     pub high_watermark: i64,
-    /// Offset up to which the log was compacted, if it ever was. The topic may no longer be compacted.
+    /// Offset up to which the log was compacted, if it ever was. The topic may no longer be
+    /// compacted.
     pub cleaned_to: Option<i64>,
     /// Result of `Log::segments_hash` at the last clean shutdown.
     pub segments_hash: Option<i64>,
@@ -125,7 +127,8 @@ impl UnrecoveredLog {
         config: Arc<LogConfig>,
         now_ms: i64,
     ) -> Result<Self> {
-        let names = finish_interrupted_changes(&partition_dir, quarantine_of(&partition_dir, &identity))?;
+        let names =
+            finish_interrupted_changes(&partition_dir, quarantine_of(&partition_dir, &identity))?;
         let files = segment_files(&names);
         let limits = limits_of(&config);
         let bases = bases_of(&files, FileKind::Log);
@@ -184,7 +187,8 @@ impl UnrecoveredLog {
         recovery.has_skipped_damage = marked.has_skipped_damage;
         let mut segments = recovery.run(self.segments.clone(), &marked.segments)?;
         let (mut damaged_ranges, mut end_offset) = (recovery.damaged_ranges, recovery.end_offset);
-        let (mut is_as_found, has_skipped_damage) = (!recovery.may_have_removed, recovery.has_skipped_damage);
+        let (mut is_as_found, has_skipped_damage) =
+            (!recovery.may_have_removed, recovery.has_skipped_damage);
         self.warn_of_short_log(end_offset, &known);
         if end_offset < known.log_start {
             self.remove_all(std::mem::take(&mut segments))?;
@@ -281,8 +285,9 @@ impl UnrecoveredLog {
         overlaps.resolve(&mut self.segments)
     }
 
-    /// Creates a placeholder if the leader epochs start before the first segment, and returns its base offset. Otherwise, the log would
-    /// start later, and as a leader make its followers delete their copies. See [`Log::missing_start`].
+    /// Creates a placeholder if the leader epochs start before the first segment, and returns its
+    /// base offset. Otherwise, the log would start later, and as a leader make its followers delete
+    /// their copies. See [`Log::missing_start`].
     fn restore_start(
         &mut self,
         known: &Checkpointed,
@@ -316,16 +321,20 @@ impl UnrecoveredLog {
         Ok(Some(start))
     }
 
-    /// Creates an empty `.log` file for each segment of which only the indexes are left, and returns their base offsets. Recovery
-    /// then reports the records as damaged. Otherwise, the log would start later or end earlier, and as a leader make its followers
-    /// delete their copies. Removes the indexes of segments that the log does not need.
+    /// Creates an empty `.log` file for each segment of which only the indexes are left, and
+    /// returns their base offsets. Recovery then reports the records as damaged. Otherwise, the log
+    /// would start later or end earlier, and as a leader make its followers delete their copies.
+    /// Removes the indexes of segments that the log does not need.
     fn restore_lost_files(
         &mut self,
         known: &Checkpointed,
         epochs: &EpochCache,
         now_ms: i64,
     ) -> Result<Vec<i64>> {
-        let log_start = epochs.entries().first().map_or(0, |first| first.start_offset);
+        let log_start = epochs
+            .entries()
+            .first()
+            .map_or(0, |first| first.start_offset);
         // The repair of the metadata log removes `.log` files and leaves their indexes.
         let is_metadata_log = self.is_metadata_log();
         let mut lost = Vec::new();
@@ -333,7 +342,9 @@ impl UnrecoveredLog {
             let at = self
                 .segments
                 .partition_point(|segment| segment.base_offset() < base);
-            let previous = at.checked_sub(1).and_then(|previous| self.segments.get(previous));
+            let previous = at
+                .checked_sub(1)
+                .and_then(|previous| self.segments.get(previous));
             let is_merged =
                 previous.is_some_and(|previous| previous.next_offset().is_ok_and(|end| end > base));
             let end = self
@@ -358,7 +369,11 @@ impl UnrecoveredLog {
                 self.segments.insert(at, Arc::new(segment));
                 lost.push(base);
             } else {
-                for kind in [FileKind::OffsetIndex, FileKind::TimeIndex, FileKind::TxnIndex] {
+                for kind in [
+                    FileKind::OffsetIndex,
+                    FileKind::TimeIndex,
+                    FileKind::TxnIndex,
+                ] {
                     self.dir.disk.remove(&self.dir.file(kind, base))?;
                 }
             }
@@ -366,8 +381,8 @@ impl UnrecoveredLog {
         Ok(lost)
     }
 
-    /// Returns a new segment at `end_offset` if the log has none, or if its last one ends with damage: batches after a damaged header
-    /// could be mistaken for its records.
+    /// Returns a new segment at `end_offset` if the log has none, or if its last one ends with
+    /// damage: batches after a damaged header could be mistaken for its records.
     fn new_active_segment(
         &self,
         segments: &Segments,
@@ -400,8 +415,9 @@ impl UnrecoveredLog {
         }
     }
 
-    /// Returns the lower of the checkpointed log start offset and the start of the first leader epoch, because a damaged checkpoint
-    /// would delete records on all replicas. DeleteRecords writes the epochs, so an unsynced log without them starts at 0.
+    /// Returns the lower of the checkpointed log start offset and the start of the first leader
+    /// epoch, because a damaged checkpoint would delete records on all replicas. DeleteRecords
+    /// writes the epochs, so an unsynced log without them starts at 0.
     fn confirmed_log_start(&self, known: &Checkpointed, epochs: &EpochCache) -> i64 {
         let confirmed = match epochs.entries().first() {
             Some(first) => known.log_start.min(first.start_offset),
@@ -424,10 +440,14 @@ impl UnrecoveredLog {
     ) -> Arc<Log> {
         let (local_start, end_offset) = (parts.local_start, parts.end_offset);
         let end = End::of(&parts.segments, end_offset);
-        // Recovery has rebuilt the indexes of all segments after the trusted ones, and they are not synced yet.
+        // Recovery has rebuilt the indexes of all segments after the trusted ones, and they are not
+        // synced yet.
         let first_rebuilt = parts.segments.get(trusted_count(&parts.segments, known));
         let indexed_point = first_rebuilt.map_or(end.segment_base, |segment| segment.base_offset());
-        let latest_epoch = parts.epochs.latest().map_or(-1, |entry| i64::from(entry.epoch));
+        let latest_epoch = parts
+            .epochs
+            .latest()
+            .map_or(-1, |entry| i64::from(entry.epoch));
         let unsynced_at_start = known.synced_end(&self.config, &parts)..end_offset;
         let seeds = Uuid::new_v4().as_u64_pair();
         Arc::new_cyclic(|me| Log {
@@ -503,10 +523,13 @@ impl Recovered {
     /// Returns the end offset of the last segment that was loaded without recovery.
     fn unchecked_end(&self) -> i64 {
         let is_unchecked = |segment: &Arc<Segment>| segment.integrity().has_unchecked_batches();
-        self.segments.iter().rposition(is_unchecked).map_or(0, |last| {
-            let next = self.segments.get(last + 1);
-            next.map_or(self.end_offset, |next| next.base_offset())
-        })
+        self.segments
+            .iter()
+            .rposition(is_unchecked)
+            .map_or(0, |last| {
+                let next = self.segments.get(last + 1);
+                next.map_or(self.end_offset, |next| next.base_offset())
+            })
     }
 }
 
@@ -533,7 +556,10 @@ pub(super) fn offsets_of(partition_dir: &PartitionDir, kind: FileKind) -> Result
 }
 
 pub(super) fn segment_files(names: &[String]) -> BTreeSet<(FileKind, i64)> {
-    names.iter().filter_map(|name| FileKind::parse(name)).collect()
+    names
+        .iter()
+        .filter_map(|name| FileKind::parse(name))
+        .collect()
 }
 
 fn bases_of(names: &BTreeSet<(FileKind, i64)>, of: FileKind) -> BTreeSet<i64> {

@@ -1,4 +1,5 @@
-//! Files that another process has removed from a running log, and offsets that are missing without a sign of damage (decision 41).
+//! Files that another process has removed from a running log, and offsets that are missing without
+//! a sign of damage (decision 41).
 
 #![deny(clippy::indexing_slicing)]
 
@@ -24,27 +25,37 @@ use crate::segment::Segment;
 const TIMESTAMP_RESOLUTION: Duration = Duration::from_secs(2);
 
 impl Log {
-    /// Replaces the missing files of all segments, and returns whether there were any. A file that is still open is written again.
-    /// Otherwise, the records of a `.log` file become a damaged range, and an index is marked for a rebuild. Blocks.
+    /// Replaces the missing files of all segments, and returns whether there were any. A file that
+    /// is still open is written again. Otherwise, the records of a `.log` file become a damaged
+    /// range, and an index is marked for a rebuild. Blocks.
     pub fn replace_missing_files(&self) -> Result<bool> {
         self.replace_missing_files_of(|_| true)
     }
 
-    /// Like [`Log::replace_missing_files`], only for open segments, whose content is lost when they are closed.
+    /// Like [`Log::replace_missing_files`], only for open segments, whose content is lost when they
+    /// are closed.
     pub fn replace_missing_open_files(&self) -> Result<bool> {
         let is_unlinked = |file: &LazyFile| {
             let open = file.open(Blocking::Forbidden);
             open.is_ok_and(|open| open.metadata().is_ok_and(|open| open.nlink() == 0))
         };
-        self.replace_missing_files_of(|segment| segment.log().is_open() && is_unlinked(segment.log()))
+        self.replace_missing_files_of(|segment| {
+            segment.log().is_open() && is_unlinked(segment.log())
+        })
     }
 
     /// Like [`Log::replace_missing_files`], unless the directory is unchanged since the last call.
     pub(super) fn replace_missing_files_if_changed(&self) -> Result<()> {
-        let modified = self.dir.path().metadata().and_then(|dir| dir.modified()).ok();
+        let modified = self
+            .dir
+            .path()
+            .metadata()
+            .and_then(|dir| dir.modified())
+            .ok();
         if modified.is_none() || modified != *self.checked_dir_time.lock() {
-            let is_final =
-                |time: &std::time::SystemTime| time.elapsed().is_ok_and(|age| age > TIMESTAMP_RESOLUTION);
+            let is_final = |time: &std::time::SystemTime| {
+                time.elapsed().is_ok_and(|age| age > TIMESTAMP_RESOLUTION)
+            };
             let modified = modified.filter(is_final);
             self.replace_missing_files()?;
             *self.checked_dir_time.lock() = modified;
@@ -63,7 +74,12 @@ impl Log {
             return Ok(false);
         }
         if !self.dir.path().join(partition_metadata::FILE_NAME).exists() {
-            partition_metadata::write(self.disk(), &self.dir.path(), self.topic_id, Durability::Synced)?;
+            partition_metadata::write(
+                self.disk(),
+                &self.dir.path(),
+                self.topic_id,
+                Durability::Synced,
+            )?;
         }
         let segments = self.segments();
         // Each segment may need the time of the next one.
@@ -77,7 +93,12 @@ impl Log {
         Ok(true)
     }
 
-    fn replace_files(&self, _writer: &Writer, segment: &Segment, next: Option<&Segment>) -> Result<()> {
+    fn replace_files(
+        &self,
+        _writer: &Writer,
+        segment: &Segment,
+        next: Option<&Segment>,
+    ) -> Result<()> {
         let (log, aborts) = (segment.log(), segment.txn_index().file());
         tracing::error!(segment = %log.path().display(), "files of a segment were removed by another process");
         if !segment.txn_index().is_empty() && !aborts.exists() && !self.write_again(aborts)? {
@@ -85,7 +106,8 @@ impl Log {
             segment.reject_txn_index();
         }
         if !log.exists() && !self.write_again(log)? {
-            // A sparse file of the same size keeps all positions valid, and the repair compares the size with the fetched batches.
+            // A sparse file of the same size keeps all positions valid, and the repair compares the
+            // size with the fetched batches.
             let (file, size) = (log.open_or_create()?, segment.size_bytes());
             self.disk().truncate(&file, &log.path(), size)?;
             if let Some(next) = next {
@@ -102,7 +124,8 @@ impl Log {
         segment.replace_missing_indexes()
     }
 
-    /// Copies the content of a removed file to its path. Returns false if the file is not open. Requires the lock of the log.
+    /// Copies the content of a removed file to its path. Returns false if the file is not open.
+    /// Requires the lock of the log.
     fn write_again(&self, file: &LazyFile) -> Result<bool> {
         let Ok(open) = file.open(Blocking::Forbidden) else {
             return Ok(false);
@@ -114,8 +137,9 @@ impl Log {
         Ok(true)
     }
 
-    /// Returns the offsets of the first segment whose records are all damaged or missing. Without damage, returns the first offset of
-    /// a gap that startup has found between two segments, until the repair has examined it.
+    /// Returns the offsets of the first segment whose records are all damaged or missing. Without
+    /// damage, returns the first offset of a gap that startup has found between two segments, until
+    /// the repair has examined it.
     pub fn missing_segment(&self) -> Option<Range<i64>> {
         let (damaged_ranges, segments, start) = (
             self.damaged_ranges.load(),
@@ -135,13 +159,15 @@ impl Log {
         whole.map(|range| range.first_offset.max(start)..range.next_offset)
     }
 
-    /// Returns whether the log ended before its checkpointed recovery point at startup. Its last segments may have been removed.
+    /// Returns whether the log ended before its checkpointed recovery point at startup. Its last
+    /// segments may have been removed.
     pub fn has_lost_its_end(&self) -> bool {
         self.has_lost_its_end
     }
 
-    /// Returns the damaged offsets at the start of the log, if only the leader epochs show that it had them. Their segments were
-    /// removed with the indexes while the broker was stopped, possibly on purpose.
+    /// Returns the damaged offsets at the start of the log, if only the leader epochs show that it
+    /// had them. Their segments were removed with the indexes while the broker was stopped,
+    /// possibly on purpose.
     pub fn missing_start(&self) -> Option<Range<i64>> {
         let (segments, damaged_ranges) = (self.segments.load(), self.damaged_ranges.load());
         let first = segments.first().filter(|first| first.is_placeholder())?;
@@ -151,7 +177,8 @@ impl Log {
         Some(range.first_offset.max(self.local_start_offset())..range.next_offset)
     }
 
-    /// Advances the log start offset to `offset`, at most to the end of [`Log::missing_start`]. Blocks.
+    /// Advances the log start offset to `offset`, at most to the end of [`Log::missing_start`].
+    /// Blocks.
     pub fn skip_missing_start(&self, offset: i64, now_ms: i64) -> Result<()> {
         let writer = self.lock_writer();
         let Some(missing) = self.missing_start().filter(|_| !self.is_closed()) else {
@@ -165,8 +192,9 @@ impl Log {
         self.remove_oldest(&writer, false, 1, now_ms)
     }
 
-    /// Asks the repair to search the other replicas for the offset gap that starts at `offset`. The gap is no proof of a loss,
-    /// because the log may have been compacted on another broker, or under another cleanup policy. Readers skip it meanwhile.
+    /// Asks the repair to search the other replicas for the offset gap that starts at `offset`. The
+    /// gap is no proof of a loss, because the log may have been compacted on another broker, or
+    /// under another cleanup policy. Readers skip it meanwhile.
     pub fn suspect_offset_gap(&self, offset: i64) {
         let mut suspected = self.suspected_gaps.lock();
         let (first, last) = suspected
@@ -177,7 +205,8 @@ impl Log {
         self.disk().report_damage();
     }
 
-    /// Records the offset gaps that startup has found. Those of a tiered log are compared with remote storage first.
+    /// Records the offset gaps that startup has found. Those of a tiered log are compared with
+    /// remote storage first.
     pub(super) fn record_gaps_between_segments(&self, missing: Vec<Range<i64>>) {
         if self.config.load().remote.is_some() {
             *self.uncompared_gaps.lock() = missing;
@@ -186,7 +215,8 @@ impl Log {
         }
     }
 
-    /// Suspects the offsets that startup has found `missing` between segments, unless compaction or known damage explains them.
+    /// Suspects the offsets that startup has found `missing` between segments, unless compaction or
+    /// known damage explains them.
     pub(super) fn suspect_missing_segments(&self, missing: &[Range<i64>]) {
         let (damaged_ranges, offsets) = (
             self.damaged_ranges(),
@@ -208,10 +238,11 @@ impl Log {
         }
     }
 
-    /// Returns the offset gaps between the segments from `offset` on, starting with the last one. Blocks.
+    /// Returns the offset gaps between the segments from `offset` on, starting with the last one.
+    /// Blocks.
     ///
-    /// Stops at the last segment that appears compacted. The records of earlier gaps could return without their tombstones and
-    /// transaction markers.
+    /// Stops at the last segment that appears compacted. The records of earlier gaps could return
+    /// without their tombstones and transaction markers.
     pub fn gaps_between_segments(&self, offset: i64) -> Result<Vec<Range<i64>>> {
         let (segments, mut gaps) = (self.segments(), Vec::new());
         for segment in segments.iter().skip(index_of(&segments, offset)).rev() {
@@ -229,7 +260,8 @@ impl Log {
         Ok(gaps)
     }
 
-    /// Turns one of [`Log::gaps_between_segments`] into a damaged range, unless the log has changed there. Blocks.
+    /// Turns one of [`Log::gaps_between_segments`] into a damaged range, unless the log has changed
+    /// there. Blocks.
     pub fn record_gap_as_damage(&self, gap: Range<i64>) -> Result<()> {
         let _writer = self.lock_writer();
         let segments = self.segments();
@@ -252,15 +284,18 @@ impl Log {
 
     /// Forgets the suspected gaps, unless they differ from `examined`.
     pub fn clear_suspected_gaps(&self, examined: &RangeInclusive<i64>) {
-        self.has_gap_between_segments.store(false, Ordering::Release);
+        self.has_gap_between_segments
+            .store(false, Ordering::Release);
         self.suspected_gaps
             .lock()
             .take_if(|suspected| suspected == examined);
     }
 
-    /// Returns the offset gaps of the last segment with any, among the segments that overlap `offsets`. Blocks.
+    /// Returns the offset gaps of the last segment with any, among the segments that overlap
+    /// `offsets`. Blocks.
     ///
-    /// Omits the gaps before a batch from which compaction has removed records, because these may have been their tombstones.
+    /// Omits the gaps before a batch from which compaction has removed records, because these may
+    /// have been their tombstones.
     pub fn last_offset_gaps(&self, offsets: Range<i64>) -> Result<Vec<Range<i64>>, StorageError> {
         let segments = self.segments();
         let from_first = segments.iter().skip(index_of(&segments, offsets.start));
@@ -276,7 +311,8 @@ impl Log {
         Ok(Vec::new())
     }
 
-    /// Returns the offset gaps of a segment after its last batch that lacks records, and whether it has such a batch.
+    /// Returns the offset gaps of a segment after its last batch that lacks records, and whether it
+    /// has such a batch.
     fn offset_gaps_of(&self, segment: &Segment) -> Result<(Vec<Range<i64>>, bool)> {
         let (mut gaps, mut is_compacted) = (Vec::new(), false);
         let Some((size, end_offset)) = self.extent_of(segment) else {

@@ -5,16 +5,17 @@
 //!      |  committed data      |   open txns        |  not replicated   |
 //!      [ segment ][ segment ][        active segment                   ]
 //! ```
-//! Invariants: log start <= last stable offset <= high watermark <= log end. Everything below the recovery point is
-//! synced. Only the last segment grows.
+//! Invariants: log start <= last stable offset <= high watermark <= log end. Everything below the
+//! recovery point is synced. Only the last segment grows.
 //!
-//! Locks: `writer` is held for appends, rolls, truncations and the removal of segments; `epochs` and the checkpoint files may be
-//! locked while `writer` is held. `flushing` is held for a flush, which also locks `epochs`. Readers take no lock: the segment list
-//! is in an `ArcSwap`, offsets are atomics, and the log end is published consistently (`end::LogEnd`).
+//! Locks: `writer` is held for appends, rolls, truncations and the removal of segments; `epochs`
+//! and the checkpoint files may be locked while `writer` is held. `flushing` is held for a flush,
+//! which also locks `epochs`. Readers take no lock: the segment list is in an `ArcSwap`, offsets
+//! are atomics, and the log end is published consistently (`end::LogEnd`).
 //!
-//! A log is created empty or by [`load`]. Reading order: [`append`], [`read`], `timestamps`, `roll` (and flushing),
-//! `close`, `retention`, `truncate`, [`load`], `leftovers`, `overlap`, `recovery`, `scan`, `integrity`, `missing`, `producers`,
-//! `segment_swap`, `repair`, `tiering`.
+//! A log is created empty or by [`load`]. Reading order: [`append`], [`read`], `timestamps`, `roll`
+//! (and flushing), `close`, `retention`, `truncate`, [`load`], `leftovers`, `overlap`, `recovery`,
+//! `scan`, `integrity`, `missing`, `producers`, `segment_swap`, `repair`, `tiering`.
 
 pub mod append;
 mod close;
@@ -85,7 +86,8 @@ pub struct Log {
     dir: Arc<PartitionDir>,
     deferred_io: Arc<DeferredIo>,
     config: ArcSwap<LogConfig>,
-    /// Copy of `flush.messages` from `config`, because it is read whenever the high watermark advances.
+    /// Copy of `flush.messages` from `config`, because it is read whenever the high watermark
+    /// advances.
     flush_messages: AtomicI64,
     segments: ArcSwap<Segments>,
     /// Damaged ranges found by recovery or by reads; usually empty.
@@ -96,19 +98,22 @@ pub struct Log {
     suspected_gaps: Mutex<Option<RangeInclusive<i64>>>,
     /// Whether startup has found one of `suspected_gaps`.
     has_gap_between_segments: AtomicBool,
-    /// Offset gaps between the segments of a tiered log, until [`Log::compare_gaps_with_remote`] has run.
+    /// Offset gaps between the segments of a tiered log, until [`Log::compare_gaps_with_remote`]
+    /// has run.
     uncompared_gaps: Mutex<Vec<Range<i64>>>,
     /// See [`Log::has_lost_its_end`].
     has_lost_its_end: bool,
     /// Offsets that were not known to be synced at this start.
     unsynced_at_start: Range<i64>,
-    /// The unsynced parts of the readable damaged ranges that recovery has found. See [`Log::was_unsynced`].
+    /// The unsynced parts of the readable damaged ranges that recovery has found. See
+    /// [`Log::was_unsynced`].
     damage_at_start: Mutex<Vec<DamagedRange>>,
     /// Modification time of the directory at the last search for missing files.
     checked_dir_time: Mutex<Option<SystemTime>>,
     /// Position at which [`Log::record_end`] writes, or 0 if it has none yet.
     pub(crate) run_entry: AtomicU64,
-    /// End of the records that are from before startup. The checkpointed high watermark may not cover all committed ones.
+    /// End of the records that are from before startup. The checkpointed high watermark may not
+    /// cover all committed ones.
     loaded_end: AtomicI64,
     /// Reads from this offset on need no check.
     unchecked_end: AtomicI64,
@@ -119,8 +124,8 @@ pub struct Log {
     /// See [`Log::tiered_end`].
     tiered_end: AtomicI64,
     high_watermark: AtomicI64,
-    /// First offset of the oldest transaction that is open or whose marker is not below the high watermark. It limits
-    /// the last stable offset.
+    /// First offset of the oldest transaction that is open or whose marker is not below the high
+    /// watermark. It limits the last stable offset.
     first_unstable: AtomicI64,
     recovery_point: AtomicI64,
     /// Base offset of the first completed segment whose indexes are not synced.
@@ -130,17 +135,20 @@ pub struct Log {
     /// Not set for the metadata log and for future replicas, which have no checkpoint entries.
     checkpoints: OnceLock<DirCheckpoints>,
     has_outdated_checkpoints: AtomicBool,
-    /// Largest leader epoch that was removed at startup but is still in the checkpoint file, or `i64::MIN`. See [`EpochCache::confine`].
+    /// Largest leader epoch that was removed at startup but is still in the checkpoint file, or
+    /// `i64::MIN`. See [`EpochCache::confine`].
     removed_epoch: AtomicI64,
     /// Set when the partition is deleted or the log is closed. Appends are then rejected.
     closed: AtomicBool,
     epochs: Mutex<EpochCache>,
-    /// Copy of `epochs` for readers, because `epochs` remains locked while a change is written to the disk.
+    /// Copy of `epochs` for readers, because `epochs` remains locked while a change is written to
+    /// the disk.
     known_epochs: ArcSwap<Vec<EpochStart>>,
-    /// Latest epoch in `epochs`, or −1. Appends compare it with the epoch of the batch, so that they rarely need to
-    /// lock `epochs`.
+    /// Latest epoch in `epochs`, or −1. Appends compare it with the epoch of the batch, so that
+    /// they rarely need to lock `epochs`.
     latest_epoch: AtomicI64,
-    /// The entries of `epochs` before this epoch are from the file, and not verified against the batches yet.
+    /// The entries of `epochs` before this epoch are from the file, and not verified against the
+    /// batches yet.
     first_verified_epoch: AtomicI64,
     flushing: Mutex<()>,
     writer: Mutex<Writer>,
@@ -154,10 +162,11 @@ struct Writer {
     verifications: Verifications,
     /// Offset of the latest producer snapshot on disk.
     snapshot_offset: i64,
-    /// Random value that determines how much earlier than `segment.ms` the log rolls, so that not all logs roll at the
-    /// same time.
+    /// Random value that determines how much earlier than `segment.ms` the log rolls, so that not
+    /// all logs roll at the same time.
     jitter_seed: u64,
-    /// Producers whose last batch the leader failed to write, for example on a full disk, with the time of the failure.
+    /// Producers whose last batch the leader failed to write, for example on a full disk, with the
+    /// time of the failure.
     failed_writes: HashMap<i64, i64>,
     /// Log end offset at the last call of [`Log::close_unused_files`].
     previous_end_offset: i64,
@@ -257,9 +266,12 @@ impl Log {
 
     /// Returns the last stable offset, up to which consumers with `read_committed` can read.
     pub fn last_stable_offset(&self) -> i64 {
-        // The order matters: a transaction is published in `first_unstable` before the high watermark passes its first batch.
+        // The order matters: a transaction is published in `first_unstable` before the high
+        // watermark passes its first batch.
         let high_watermark = self.high_watermark();
-        self.first_unstable.load(Ordering::Acquire).min(high_watermark)
+        self.first_unstable
+            .load(Ordering::Acquire)
+            .min(high_watermark)
     }
 
     /// Returns the offset below which all records are synced.
@@ -267,11 +279,12 @@ impl Log {
         self.recovery_point.load(Ordering::Acquire)
     }
 
-    /// Returns the offset at which recovery starts after a crash. Recovery trusts all earlier segments, so this is at
-    /// most the base offset of the first completed segment whose indexes are not synced.
+    /// Returns the offset at which recovery starts after a crash. Recovery trusts all earlier
+    /// segments, so this is at most the base offset of the first completed segment whose indexes
+    /// are not synced.
     pub fn recovery_checkpoint(&self) -> i64 {
-        // Read `indexed_point` before the log end: if the log rolls in between, the completed segment is still
-        // recovered.
+        // Read `indexed_point` before the log end: if the log rolls in between, the completed
+        // segment is still recovered.
         let indexed = self.indexed_point.load(Ordering::Acquire);
         let synced = self.recovery_point();
         let end = self.end.load();
@@ -281,16 +294,17 @@ impl Log {
         if self.is_closed() {
             return synced;
         }
-        // The checkpoint must be below the log end offset. Otherwise, if the next segment starts there, recovery would trust
-        // this segment although its indexes are not synced.
+        // The checkpoint must be below the log end offset. Otherwise, if the next segment starts
+        // there, recovery would trust this segment although its indexes are not synced.
         synced.min((end.offset - 1).max(end.segment_base))
     }
 
-    /// Returns the end offset of this replica for computing the high watermark: the log end offset or, if at least
-    /// `flush.messages` records are not synced yet, the offset up to which the log is synced.
+    /// Returns the end offset of this replica for computing the high watermark: the log end offset
+    /// or, if at least `flush.messages` records are not synced yet, the offset up to which the log
+    /// is synced.
     pub fn replicated_end(&self) -> i64 {
-        // Read the log end offset before the recovery point: if a sync advances the recovery point in between, the
-        // result is too small, never too large.
+        // Read the log end offset before the recovery point: if a sync advances the recovery point
+        // in between, the result is too small, never too large.
         let end = self.log_end_offset();
         let synced = self.recovery_point();
         if end - synced < self.flush_messages.load(Ordering::Relaxed) {
@@ -309,26 +323,29 @@ impl Log {
         high_watermark
     }
 
-    /// Like [`Log::raise_high_watermark`], without taking a lock. If the second value is false, the last stable offset
-    /// may have to advance, and the caller must call [`Log::advance_last_stable_offset`].
+    /// Like [`Log::raise_high_watermark`], without taking a lock. If the second value is false, the
+    /// last stable offset may have to advance, and the caller must call
+    /// [`Log::advance_last_stable_offset`].
     pub fn lift_high_watermark(&self, to: i64) -> (i64, bool) {
         let to = to.min(self.log_end_offset());
         let before = self.high_watermark.fetch_max(to, Ordering::AcqRel);
         if to > before && self.checkpoints.get().is_some() {
             self.disk().log_changes.set_new_high_watermarks();
         }
-        // Without open transactions, the last stable offset follows the high watermark and does not need an update.
+        // Without open transactions, the last stable offset follows the high watermark and does not
+        // need an update.
         let is_settled = to <= before || self.first_unstable.load(Ordering::Acquire) == STABLE;
         (to.max(before), is_settled)
     }
 
-    /// Advances the last stable offset past transactions whose markers are below the high watermark. Blocks while an
-    /// append holds the lock of the log.
+    /// Advances the last stable offset past transactions whose markers are below the high
+    /// watermark. Blocks while an append holds the lock of the log.
     pub fn advance_last_stable_offset(&self) {
         self.settle(&mut self.lock_writer());
     }
 
-    /// Like [`Log::advance_last_stable_offset`]. Returns false if the lock is not available within `timeout`.
+    /// Like [`Log::advance_last_stable_offset`]. Returns false if the lock is not available within
+    /// `timeout`.
     pub fn try_advance_last_stable_offset(&self, timeout: Duration) -> bool {
         let writer = self.writer.try_lock_for(timeout);
         writer
@@ -341,12 +358,16 @@ impl Log {
         self.offline_on_panic(self.writer.lock())
     }
 
-    /// After a panic under the append lock, the files and the state in memory may disagree, so the log directory goes
-    /// offline and is recovered at the next start.
-    fn offline_on_panic<'a>(&'a self, writer: MutexGuard<'a, Writer>) -> impl DerefMut<Target = Writer> {
+    /// After a panic under the append lock, the files and the state in memory may disagree, so the
+    /// log directory goes offline and is recovered at the next start.
+    fn offline_on_panic<'a>(
+        &'a self,
+        writer: MutexGuard<'a, Writer>,
+    ) -> impl DerefMut<Target = Writer> {
         poison::on_panic(writer, move |_: &mut Writer| {
-            self.disk()
-                .go_offline(&StorageError::Directory("a write to a log panicked".to_owned()));
+            self.disk().go_offline(&StorageError::Directory(
+                "a write to a log panicked".to_owned(),
+            ));
         })
     }
 
@@ -369,13 +390,14 @@ impl Log {
             .filter(|epoch| *epoch >= 0)
     }
 
-    /// Records that `epoch` starts at offset `start`. The entry is written to the disk together with the first records
-    /// of the epoch: see `crate::epoch_cache`.
+    /// Records that `epoch` starts at offset `start`. The entry is written to the disk together
+    /// with the first records of the epoch: see `crate::epoch_cache`.
     pub fn assign_epoch(&self, epoch: i32, start: i64) {
         self.change_epochs(|epochs| epochs.assign(epoch, start));
     }
 
-    /// Changes the leader epoch cache and publishes it to readers, even if its file could not be written.
+    /// Changes the leader epoch cache and publishes it to readers, even if its file could not be
+    /// written.
     fn change_epochs<T>(&self, change: impl FnOnce(&mut EpochCache) -> T) -> T {
         let mut epochs = self.epochs.lock();
         let result = change(&mut epochs);
@@ -414,7 +436,11 @@ impl Log {
 
     pub fn active_producers(&self) -> Vec<ProducerSummary> {
         let writer = self.lock_writer();
-        let mut all: Vec<_> = writer.producers.entries().map(ProducerSummary::from).collect();
+        let mut all: Vec<_> = writer
+            .producers
+            .entries()
+            .map(ProducerSummary::from)
+            .collect();
         all.sort_unstable_by_key(|producer| producer.producer_id);
         all
     }
@@ -462,7 +488,8 @@ impl Log {
 
     pub(crate) fn close_for_appends(&self) {
         self.closed.store(true, Ordering::Release);
-        // Wait for an append that is in progress. Later ones are rejected, because the log is marked as closed.
+        // Wait for an append that is in progress. Later ones are rejected, because the log is
+        // marked as closed.
         drop(self.lock_writer());
     }
 

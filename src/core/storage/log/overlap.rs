@@ -1,11 +1,13 @@
 //! Segments whose offsets overlap (decision 41).
 //!
-//! A copy of a log directory that deletes nothing, such as two passes of rsync, brings back segments that compaction has merged or a
-//! truncation has removed. An earlier segment then continues beyond their base offsets. Apache Kafka serves a consumer that segment up
-//! to its end, and then the segment that contains the next offset. Startup arranges the files so that the log has exactly these
-//! batches, and moves the covered files to the quarantine.
+//! A copy of a log directory that deletes nothing, such as two passes of rsync, brings back
+//! segments that compaction has merged or a truncation has removed. An earlier segment then
+//! continues beyond their base offsets. Apache Kafka serves a consumer that segment up to its end,
+//! and then the segment that contains the next offset. Startup arranges the files so that the log
+//! has exactly these batches, and moves the covered files to the quarantine.
 //!
-//! The offset of a batch has no checksum, so one batch with a later offset does not prove an overlap.
+//! The offset of a batch has no checksum, so one batch with a later offset does not prove an
+//! overlap.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -30,8 +32,9 @@ use crate::reads::Blocking;
 use crate::segment::{OFFSET_SPAN_MAX, Segment, SegmentLimits};
 
 impl Log {
-    /// Returns a hash of the segment list, unless the log has only one segment or needs a repair. If the next start finds the same
-    /// list, it need not read the segments to search for overlaps and gaps.
+    /// Returns a hash of the segment list, unless the log has only one segment or needs a repair.
+    /// If the next start finds the same list, it need not read the segments to search for overlaps
+    /// and gaps.
     pub(crate) fn segments_hash(&self) -> Option<i64> {
         let segments = self.segments();
         let is_intact = self.damaged_ranges().is_empty()
@@ -61,8 +64,9 @@ pub(super) struct Overlaps<'a> {
 }
 
 impl Overlaps<'_> {
-    /// Removes the covered segments, and returns the offsets that are missing between the remaining ones. Reads the last batches of
-    /// each segment but the active one. Can be interrupted and repeated.
+    /// Removes the covered segments, and returns the offsets that are missing between the remaining
+    /// ones. Reads the last batches of each segment but the active one. Can be interrupted and
+    /// repeated.
     pub fn resolve(&self, segments: &mut Segments) -> Result<Vec<Range<i64>>> {
         let (mut index, mut missing) = (0, Vec::new());
         while let Some([segment, later @ ..]) = segments.get(index..)
@@ -92,15 +96,24 @@ impl Overlaps<'_> {
         next_base: i64,
     ) -> Result<Option<i64>> {
         let confirm = || match segment.next_offset() {
-            Ok(end) if end <= next_base || segment.indexes_refer_to(next_base, end)? => Ok(Some(end)),
+            Ok(end) if end <= next_base || segment.indexes_refer_to(next_base, end)? => {
+                Ok(Some(end))
+            }
             Err(error) if !error.is_damage() => Err(error),
             // The indexes may be missing, or belong to an earlier version of the file.
             _ => self.end_by_batches(segment, later, next_base),
         };
-        confirm().or_else(|error| if error.is_damage() { Ok(None) } else { Err(error) })
+        confirm().or_else(|error| {
+            if error.is_damage() {
+                Ok(None)
+            } else {
+                Err(error)
+            }
+        })
     }
 
-    /// Verifies all batches. An offset from `next_base` on counts if the previous batch or a later segment confirms it.
+    /// Verifies all batches. An offset from `next_base` on counts if the previous batch or a later
+    /// segment confirms it.
     fn end_by_batches(
         &self,
         segment: &Segment,
@@ -116,7 +129,8 @@ impl Overlaps<'_> {
             if first < end || last - segment.base_offset() > OFFSET_SPAN_MAX {
                 return Ok(None);
             }
-            unconfirmed = (last >= next_base && first > end && end <= next_base).then_some(positioned);
+            unconfirmed =
+                (last >= next_base && first > end && end <= next_base).then_some(positioned);
             end = positioned.batch.next_offset();
         }
         let is_confirmed = match unconfirmed {
@@ -126,8 +140,9 @@ impl Overlaps<'_> {
         Ok(is_confirmed.then_some(end))
     }
 
-    /// Moves the `later` segments that start before `end` to the quarantine, and those that the same truncation has removed. Returns
-    /// the remaining ones, after a new segment with the covered batches from `end` on.
+    /// Moves the `later` segments that start before `end` to the quarantine, and those that the
+    /// same truncation has removed. Returns the remaining ones, after a new segment with the
+    /// covered batches from `end` on.
     fn remove_covered(
         &self,
         segment: &Segment,
@@ -135,9 +150,11 @@ impl Overlaps<'_> {
         later: &[Arc<Segment>],
         missing: &mut Vec<Range<i64>>,
     ) -> Result<Segments> {
-        let (covered, rest) = later.split_at(later.partition_point(|later| later.base_offset() < end));
+        let (covered, rest) =
+            later.split_at(later.partition_point(|later| later.base_offset() < end));
         let epoch = last_epoch(segment, end)?;
-        // The epochs of a log also decrease after a restore of older metadata, so a lower one alone proves nothing.
+        // The epochs of a log also decrease after a restore of older metadata, so a lower one alone
+        // proves nothing.
         let truncated_epochs = diverged_epoch(segment, covered)?.unwrap_or(epoch)..epoch;
         let (mut truncated, mut remaining) = (Vec::new(), Vec::new());
         for later in rest.iter().cloned() {
@@ -155,9 +172,12 @@ impl Overlaps<'_> {
         let removed = || covered.iter().chain(&truncated);
         let bases: Vec<i64> = removed().map(|removed| removed.base_offset()).collect();
         tracing::warn!(segment = %segment.log().path().display(), end_offset = end, covered = ?bases,
-            "segment overlaps later ones, probably after a copy of the log directory; moving them to the quarantine");
-        self.quarantine
-            .link(Reason::Overlap, removed().map(|removed| removed.log().path()))?;
+            "segment overlaps later ones, probably after a copy of the log directory; moving them \
+             to the quarantine");
+        self.quarantine.link(
+            Reason::Overlap,
+            removed().map(|removed| removed.log().path()),
+        )?;
         // After a crash, only the covered segments identify these.
         self.remove(&truncated)?;
         if let Some(last) = covered.last()
@@ -173,7 +193,8 @@ impl Overlaps<'_> {
                 }
                 Err(error) if error.is_disk_full() => {
                     tracing::warn!(segment = %last.log().path().display(), offset = end,
-                        "disk is full; the later batches of an overlapping segment are missing from the log");
+                        "disk is full; the later batches of an overlapping segment are missing \
+                         from the log");
                 }
                 Err(error) => return Err(error),
             }
@@ -222,7 +243,8 @@ fn first_intact(segment: &Segment, offset: i64) -> Result<Option<PositionedBatch
         is_uncompacted: false,
     };
     let (scanned, file) = (scan.run()?, segment.open_log()?);
-    let mut walk = BatchIter::headers(&file, 0, scanned.end.0).skipping_damage(scanned.damaged_ranges);
+    let mut walk =
+        BatchIter::headers(&file, 0, scanned.end.0).skipping_damage(scanned.damaged_ranges);
     while let Some(next) = walk.next_header() {
         let next = next.map_err(|error| segment.walk_failed(error))?;
         if next.first_offset() >= offset {
@@ -232,8 +254,8 @@ fn first_intact(segment: &Segment, offset: i64) -> Result<Option<PositionedBatch
     Ok(None)
 }
 
-/// Returns the first leader epoch of a covered segment, if `segment` has a batch of another epoch at the same offset. A truncation
-/// has then removed the covered one.
+/// Returns the first leader epoch of a covered segment, if `segment` has a batch of another epoch
+/// at the same offset. A truncation has then removed the covered one.
 fn diverged_epoch(segment: &Segment, covered: &[Arc<Segment>]) -> Result<Option<i32>> {
     for covered in covered {
         if let Some(old) = find(covered, covered.base_offset())?
@@ -261,7 +283,8 @@ fn has_original(segments: &[Arc<Segment>], compacted: &PositionedBatch) -> Resul
     let found = segment.map_or(Ok(None), |segment| find(segment, offset))?;
     Ok(match (found.map(|found| found.batch), compacted.batch) {
         (Some(AnyBatch::Current(original)), AnyBatch::Current(compacted)) => {
-            (original.base_offset, original.last_offset_delta) == (offset, compacted.last_offset_delta)
+            (original.base_offset, original.last_offset_delta)
+                == (offset, compacted.last_offset_delta)
                 && (original.max_timestamp == compacted.max_timestamp
                     || original.record_count > compacted.record_count)
         }

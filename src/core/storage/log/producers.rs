@@ -1,4 +1,5 @@
-//! Producer state at a given offset, rebuilt from the latest snapshot below it and the following batches.
+//! Producer state at a given offset, rebuilt from the latest snapshot below it and the following
+//! batches.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -40,13 +41,23 @@ impl Source<'_> {
         at_segment: impl FnMut(i64, &ProducerState) -> Result<()>,
     ) -> Result<ProducerState> {
         let first_base = self.segments.first().map_or(0, |first| first.base_offset());
-        let mut producers =
-            newest_snapshot(self.dir, self.snapshots, first_base.min(self.log_start), offset)?;
+        let mut producers = newest_snapshot(
+            self.dir,
+            self.snapshots,
+            first_base.min(self.log_start),
+            offset,
+        )?;
 
-        // A producer whose batches are deleted can still send a retry (KIP-360). Its transaction must not block the last stable
-        // offset, because compaction or damage may have removed the marker. Its next batch in the log opens it again.
+        // A producer whose batches are deleted can still send a retry (KIP-360). Its transaction
+        // must not block the last stable offset, because compaction or damage may have removed the
+        // marker. Its next batch in the log opens it again.
         if producers.end_offset() <= self.log_start {
-            self.advance(&mut producers, self.log_start.min(offset), offset, |_, _| Ok(()))?;
+            self.advance(
+                &mut producers,
+                self.log_start.min(offset),
+                offset,
+                |_, _| Ok(()),
+            )?;
             producers.retain_transactions(|_, _| false);
             producers.has_skipped_damage = false;
         }
@@ -55,7 +66,8 @@ impl Source<'_> {
         Ok(producers)
     }
 
-    /// Applies the batches from the end of `producers` up to `offset`. The last segment ends at `log_end`.
+    /// Applies the batches from the end of `producers` up to `offset`. The last segment ends at
+    /// `log_end`.
     fn advance(
         &mut self,
         producers: &mut ProducerState,
@@ -70,7 +82,8 @@ impl Source<'_> {
             .enumerate()
             .skip(index_of(self.segments, from))
         {
-            // A snapshot at `offset` needs no replay, which would fail if the segment before it is damaged.
+            // A snapshot at `offset` needs no replay, which would fail if the segment before it is
+            // damaged.
             if segment.base_offset().max(from) >= offset {
                 break;
             }
@@ -87,7 +100,8 @@ impl Source<'_> {
         Ok(())
     }
 
-    /// Applies the batches of a segment that `producers` lacks. The replay reads only headers, so unchecked batches are scanned first.
+    /// Applies the batches of a segment that `producers` lacks. The replay reads only headers, so
+    /// unchecked batches are scanned first.
     fn replay(
         &mut self,
         segment: &Segment,
@@ -132,7 +146,8 @@ impl Source<'_> {
 /// Data of a producer that compaction must preserve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LastRecord {
-    /// Last offset of the producer's current epoch, or `None` if the epoch has only a transaction marker.
+    /// Last offset of the producer's current epoch, or `None` if the epoch has only a transaction
+    /// marker.
     pub data_offset: Option<i64>,
     pub producer_epoch: i16,
 }
@@ -153,8 +168,9 @@ impl Log {
             .collect()
     }
 
-    /// Returns the verification guard for the first batch of a transaction, which the coordinator must then verify
-    /// (KIP-890). Returns `None` if the transaction is already open in this partition.
+    /// Returns the verification guard for the first batch of a transaction, which the coordinator
+    /// must then verify (KIP-890). Returns `None` if the transaction is already open in this
+    /// partition.
     pub fn start_verification(
         &self,
         start: &TransactionStart,
@@ -167,7 +183,8 @@ impl Log {
         Ok(begins.then(|| writer.verifications.start(start, now_ms)))
     }
 
-    /// Reads the producer state. Returns `None` if the append lock is not available within `timeout`.
+    /// Reads the producer state. Returns `None` if the append lock is not available within
+    /// `timeout`.
     pub fn try_read_producers<T>(
         &self,
         timeout: Duration,
@@ -179,11 +196,14 @@ impl Log {
     /// Takes over the pending verifications of `from`, which this log replaces.
     pub fn move_verifications(&self, from: &Log) {
         let mut writer = self.lock_writer();
-        std::mem::swap(&mut writer.verifications, &mut from.lock_writer().verifications);
+        std::mem::swap(
+            &mut writer.verifications,
+            &mut from.lock_writer().verifications,
+        );
     }
 
-    /// Ends the open transactions without records, and replaces the producer snapshot at the log end. `last_offsets` has the
-    /// last transactional record of each producer.
+    /// Ends the open transactions without records, and replaces the producer snapshot at the log
+    /// end. `last_offsets` has the last transactional record of each producer.
     pub(crate) fn end_empty_transactions(&self, last_offsets: &HashMap<i64, i64>) -> Result<()> {
         let mut writer = self.lock_writer();
         let has_records = |id, first| last_offsets.get(&id).is_some_and(|last| *last >= first);
@@ -196,8 +216,8 @@ impl Log {
 
     /// Loads the producer state at the log end.
     ///
-    /// No producer expires here. Expiry uses the timestamps of the records, so a producer that writes old timestamps may
-    /// be about to retry a batch.
+    /// No producer expires here. Expiry uses the timestamps of the records, so a producer that
+    /// writes old timestamps may be about to retry a batch.
     pub(super) fn load_producers(&self, mut snapshots: BTreeSet<i64>) -> Result<()> {
         let mut writer = self.lock_writer();
         let end = self.log_end_offset();
@@ -211,7 +231,12 @@ impl Log {
         self.build_producers(writer, &mut snapshots, offset)
     }
 
-    fn build_producers(&self, writer: &mut Writer, snapshots: &mut BTreeSet<i64>, offset: i64) -> Result<()> {
+    fn build_producers(
+        &self,
+        writer: &mut Writer,
+        snapshots: &mut BTreeSet<i64>,
+        offset: i64,
+    ) -> Result<()> {
         let mut damaged_ranges = self.damaged_ranges.load().to_vec();
         let mut source = Source {
             dir: &self.dir,
@@ -239,7 +264,8 @@ impl Log {
     }
 }
 
-/// Applies a batch to the producer state. Returns the transaction that it aborts. `bytes` is only needed for control batches.
+/// Applies a batch to the producer state. Returns the transaction that it aborts. `bytes` is only
+/// needed for control batches.
 pub(super) fn apply_batch(
     producers: &mut ProducerState,
     header: &BatchHeader,
@@ -255,7 +281,8 @@ pub(super) fn apply_batch(
     aborted
 }
 
-/// Applies the batches at `positions` that end before the offset `until`, and adds the aborted transactions to `aborts`.
+/// Applies the batches at `positions` that end before the offset `until`, and adds the aborted
+/// transactions to `aborts`.
 pub(super) fn replay(
     segment: &Segment,
     positions: Range<u64>,
@@ -296,8 +323,9 @@ pub(super) fn replay_around(
     aborts: &mut Vec<AbortedTxn>,
 ) -> Result<()> {
     let start = positions.start;
-    let is_ahead =
-        |range: &&DamagedRange| range.segment_base == segment.base_offset() && range.position >= start;
+    let is_ahead = |range: &&DamagedRange| {
+        range.segment_base == segment.base_offset() && range.position >= start
+    };
     for range in damaged_ranges.iter().filter(is_ahead) {
         let intact = positions.start..range.position;
         replay(segment, intact, until, producers, aborts, |_| Ok(()))?;
@@ -309,8 +337,8 @@ pub(super) fn replay_around(
     replay(segment, positions, until, producers, aborts, |_| Ok(()))
 }
 
-/// Loads the latest valid snapshot from `start` to `end`; without one, the state is empty at `start`. Removes invalid
-/// snapshots and those beyond the end of the log.
+/// Loads the latest valid snapshot from `start` to `end`; without one, the state is empty at
+/// `start`. Removes invalid snapshots and those beyond the end of the log.
 fn newest_snapshot(
     partition_dir: &PartitionDir,
     snapshots: &mut BTreeSet<i64>,
@@ -342,18 +370,22 @@ fn newest_snapshot(
     Ok(producers)
 }
 
-/// Removes snapshots that are not needed. Valid ones have the base offset of a segment, or the log end offset of the
-/// last shutdown.
+/// Removes snapshots that are not needed. Valid ones have the base offset of a segment, or the log
+/// end offset of the last shutdown.
 fn remove_stray_snapshots(
     partition_dir: &PartitionDir,
     snapshots: &mut BTreeSet<i64>,
     segments: &Segments,
     end: i64,
 ) -> Result<()> {
-    let bases: BTreeSet<i64> = segments.iter().map(|segment| segment.base_offset()).collect();
+    let bases: BTreeSet<i64> = segments
+        .iter()
+        .map(|segment| segment.base_offset())
+        .collect();
     let newest = snapshots.range(..=end).next_back().copied();
     for offset in snapshots.clone() {
-        let is_of_last_stop = Some(offset) == newest && bases.last().is_none_or(|last| offset > *last);
+        let is_of_last_stop =
+            Some(offset) == newest && bases.last().is_none_or(|last| offset > *last);
         if !bases.contains(&offset) && !is_of_last_stop {
             partition_dir
                 .disk
@@ -366,8 +398,9 @@ fn remove_stray_snapshots(
 
 /// Returns the producer state at the start of the last of `segments`.
 ///
-/// If that segment `is_synced`, later snapshots are kept: unlike a replay, they include the effects of damaged batches.
-/// `tiered_start` is the log start offset of a log with remote segments, whose first snapshot has the producer state after them.
+/// If that segment `is_synced`, later snapshots are kept: unlike a replay, they include the effects
+/// of damaged batches. `tiered_start` is the log start offset of a log with remote segments, whose
+/// first snapshot has the producer state after them.
 pub(super) fn at_last_segment(
     partition_dir: &PartitionDir,
     segments: &[Arc<Segment>],
@@ -375,7 +408,8 @@ pub(super) fn at_last_segment(
     is_synced: bool,
     tiered_start: Option<i64>,
 ) -> Result<ProducerState> {
-    let base_of = |segment: Option<&Arc<Segment>>| segment.map_or(0, |segment| segment.base_offset());
+    let base_of =
+        |segment: Option<&Arc<Segment>>| segment.map_or(0, |segment| segment.base_offset());
     let mut snapshots = load::offsets_of(partition_dir, FileKind::Snapshot)?;
     snapshots.retain(|offset| !is_synced || *offset <= base_of(segments.last()));
     let mut source = Source {

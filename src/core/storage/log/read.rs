@@ -1,8 +1,8 @@
 //! Reads: maps an offset to the file range that a Fetch response contains.
 //!
-//! No bytes are copied and no lock is taken, except by the checks of old segments (`integrity`).
-//! A read starts with the batch that contains the offset, ends before the
-//! limit of the reader, and stays within one segment. The last batch may be truncated, which clients handle.
+//! No bytes are copied and no lock is taken, except by the checks of old segments (`integrity`). A
+//! read starts with the batch that contains the offset, ends before the limit of the reader, and
+//! stays within one segment. The last batch may be truncated, which clients handle.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -46,7 +46,8 @@ pub enum ReadError {
     /// The read would skip an offset gap before [`Log::compare_gaps_with_remote`] has run.
     #[error("the records may be in remote storage, whose metadata is not loaded yet")]
     RemoteUnknown,
-    /// The read would have to skip the records from `first_offset` up to `next_offset`, which are unreadable because of damage.
+    /// The read would have to skip the records from `first_offset` up to `next_offset`, which are
+    /// unreadable because of damage.
     #[error("records from offset {first_offset} to {next_offset} are damaged")]
     Corrupt { first_offset: i64, next_offset: i64 },
     #[error(transparent)]
@@ -54,7 +55,8 @@ pub enum ReadError {
 }
 
 impl ReadError {
-    /// Returns the first offset after the requested one that the log may have, if the error shows it.
+    /// Returns the first offset after the requested one that the log may have, if the error shows
+    /// it.
     pub fn next_readable_offset(&self) -> Option<i64> {
         match *self {
             Self::Corrupt { next_offset, .. } => Some(next_offset),
@@ -75,10 +77,11 @@ pub struct ReadOptions<'a> {
     pub bound: ReadBound,
     /// Return the first batch completely, even if it is larger than `max_bytes`.
     pub min_one_batch: bool,
-    /// Verify the batches even if this process has written or already checked them. For readers that copy or load the log.
+    /// Verify the batches even if this process has written or already checked them. For readers
+    /// that copy or load the log.
     pub verify: bool,
-    /// An appended batch that the reader has in memory. If it is still the last batch, its header is not read again. The
-    /// log must not have been truncated since the reader received it.
+    /// An appended batch that the reader has in memory. If it is still the last batch, its header
+    /// is not read again. The log must not have been truncated since the reader received it.
     pub new_batch: Option<&'a ValidBatch>,
     pub blocking: Blocking,
 }
@@ -98,8 +101,8 @@ impl ReadOptions<'_> {
     }
 }
 
-/// An aborted transaction whose data starts at `first_offset`. Clients discard the records of the producer up to the
-/// abort marker.
+/// An aborted transaction whose data starts at `first_offset`. Clients discard the records of the
+/// producer up to the abort marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AbortedRange {
     pub producer_id: i64,
@@ -170,13 +173,16 @@ struct Found {
 type Located = (Guard<Arc<Segments>>, Found);
 
 impl Log {
-    /// Reads up to `max_bytes` from the batch that contains `offset`, below `bound`. Never skips a known damaged range.
+    /// Reads up to `max_bytes` from the batch that contains `offset`, below `bound`. Never skips a
+    /// known damaged range.
     pub fn read(&self, options: &ReadOptions<'_>) -> Result<ReadResult, ReadError> {
-        let is_gone = |error: &ReadError| matches!(error, ReadError::Storage(error) if error.is_not_found());
+        let is_gone =
+            |error: &ReadError| matches!(error, ReadError::Storage(error) if error.is_not_found());
         let mut options = *options;
         loop {
             match retry_if_deleted(|| self.try_read(&options), is_gone) {
-                Err(ReadError::Storage(error)) if self.record_new_damage(&error, options.blocking)? => {}
+                Err(ReadError::Storage(error))
+                    if self.record_new_damage(&error, options.blocking)? => {}
                 Ok(read)
                     if read.first_offset > options.offset
                         && self.may_be_remote(options.offset..read.first_offset) =>
@@ -195,8 +201,8 @@ impl Log {
         }
     }
 
-    /// Returns whether a read must be verified because it has found no batch at `offset`. A damaged index entry or base offset would
-    /// skip records in the same way as compaction.
+    /// Returns whether a read must be verified because it has found no batch at `offset`. A damaged
+    /// index entry or base offset would skip records in the same way as compaction.
     #[cold]
     fn suspects_gap(&self, offset: i64) -> bool {
         let segments = self.segments.load();
@@ -232,7 +238,13 @@ impl Log {
         }
         if options.bound == ReadBound::LastStable {
             let upper = upper_offset(&segments, &found, len as u64, end.offset, options.blocking)?;
-            result.aborted = Some(aborted(&segments, found.index, offset, upper, options.blocking)?);
+            result.aborted = Some(aborted(
+                &segments,
+                found.index,
+                offset,
+                upper,
+                options.blocking,
+            )?);
         }
         result.first_offset = found.first.first_offset();
         result.new_batch = options
@@ -250,8 +262,8 @@ impl Log {
         Ok(result)
     }
 
-    /// Checks the batches of a read and finds their positions. The read ends before the first damaged range, so that only
-    /// the next read returns an error.
+    /// Checks the batches of a read and finds their positions. The read ends before the first
+    /// damaged range, so that only the next read returns an error.
     fn locate_checked(
         &self,
         options: &ReadOptions<'_>,
@@ -269,19 +281,21 @@ impl Log {
         // The position of the bound is looked up as well.
         self.check_before_read(bound_offset, 0, blocking)?;
         let damaged_ranges = self.damaged_ranges.load();
-        let damage = first_unreadable(&damaged_ranges, options).filter(|damage| damage.start < bound_offset);
+        let damage =
+            first_unreadable(&damaged_ranges, options).filter(|damage| damage.start < bound_offset);
         let limit = damage.as_ref().map_or(bound_offset, |damage| damage.start);
         let segments = self.segments.load();
         let mut found = None;
         if offset < limit {
             found = locate(&segments, options, limit, end, &damaged_ranges)?;
         }
-        // Retention may have removed the segment during the lookup. It advances the log start offset before it removes
-        // files, so checking the offset again detects this.
+        // Retention may have removed the segment during the lookup. It advances the log start
+        // offset before it removes files, so checking the offset again detects this.
         self.check_range(offset, end)?;
         match (found, damage) {
             (Some(found), _) => Ok(Some((segments, found))),
-            // The offset is damaged, or compaction has removed all records between it and the damage.
+            // The offset is damaged, or compaction has removed all records between it and the
+            // damage.
             (None, Some(damage)) => Err(ReadError::Corrupt {
                 first_offset: damage.start,
                 next_offset: damage.end,
@@ -307,8 +321,8 @@ impl Log {
 
     /// Returns the current offsets without records.
     pub fn empty_result(&self, options: &ReadOptions<'_>) -> ReadResult {
-        // Read the last stable offset first: if the high watermark advances in between, the result is too small, never
-        // too large.
+        // Read the last stable offset first: if the high watermark advances in between, the result
+        // is too small, never too large.
         let last_stable_offset = self.last_stable_offset();
         ReadResult {
             first_offset: options.offset,
@@ -322,16 +336,23 @@ impl Log {
     }
 
     /// Returns the aborted transactions with data in `[from, upper)`.
-    pub fn aborted_transactions(&self, from: i64, upper: i64) -> Result<Vec<AbortedRange>, StorageError> {
+    pub fn aborted_transactions(
+        &self,
+        from: i64,
+        upper: i64,
+    ) -> Result<Vec<AbortedRange>, StorageError> {
         let segments = self.segments.load_full();
         let index = index_of(&segments, from);
         aborted(&segments, index, from, upper, Blocking::Allowed)
     }
 }
 
-/// Returns the first offsets at or after the start of a read that damage makes unreadable. With `read_committed`, they include
-/// the transactions whose outcome is unknown.
-fn first_unreadable(damaged_ranges: &[DamagedRange], options: &ReadOptions<'_>) -> Option<Range<i64>> {
+/// Returns the first offsets at or after the start of a read that damage makes unreadable. With
+/// `read_committed`, they include the transactions whose outcome is unknown.
+fn first_unreadable(
+    damaged_ranges: &[DamagedRange],
+    options: &ReadOptions<'_>,
+) -> Option<Range<i64>> {
     let is_read_committed = options.bound == ReadBound::LastStable;
     damaged_ranges
         .iter()
@@ -347,8 +368,8 @@ fn first_unreadable(damaged_ranges: &[DamagedRange], options: &ReadOptions<'_>) 
         .min_by_key(|offsets| offsets.start)
 }
 
-/// Repeats a lookup once if its segment was deleted between reading the segment list and opening the file. The second
-/// attempt uses the new list.
+/// Repeats a lookup once if its segment was deleted between reading the segment list and opening
+/// the file. The second attempt uses the new list.
 pub(super) fn retry_if_deleted<T, E>(
     lookup: impl Fn() -> Result<T, E>,
     is_gone: impl Fn(&E) -> bool,
@@ -379,7 +400,14 @@ fn locate(
         if segment.base_offset() >= bound_offset {
             return Ok(None);
         }
-        let end = bound_position(segments, index, bound_offset, log_end, damaged_ranges, blocking)?;
+        let end = bound_position(
+            segments,
+            index,
+            bound_offset,
+            log_end,
+            damaged_ranges,
+            blocking,
+        )?;
         let first = match last_batch(segment, options, end, log_end)? {
             None => segment.find_next_read(offset, end, damaged_ranges, blocking)?,
             last => last,
@@ -390,7 +418,9 @@ fn locate(
         // The position of the bound may be after a damaged range.
         let range = damaged_ranges
             .iter()
-            .filter(|range| range.segment_base == segment.base_offset() && range.position >= first.end())
+            .filter(|range| {
+                range.segment_base == segment.base_offset() && range.position >= first.end()
+            })
             .map(|range| range.position)
             .min();
         return Ok(Some(Found {
@@ -403,7 +433,8 @@ fn locate(
     Ok(None)
 }
 
-/// Returns the last appended batch if it contains the requested offset and starts before `end`, without using the index.
+/// Returns the last appended batch if it contains the requested offset and starts before `end`,
+/// without using the index.
 pub(super) fn last_batch(
     segment: &Segment,
     options: &ReadOptions<'_>,
@@ -411,7 +442,8 @@ pub(super) fn last_batch(
     log_end: &End,
 ) -> Result<Option<PositionedBatch>, StorageError> {
     let (offset, last) = (options.offset, log_end.last);
-    if segment.base_offset() != log_end.segment_base || offset < last.offset || end <= last.position {
+    if segment.base_offset() != log_end.segment_base || offset < last.offset || end <= last.position
+    {
         return Ok(None);
     }
     let found = match options.new_batch {
@@ -422,7 +454,8 @@ pub(super) fn last_batch(
         _ => segment.batch_at(last.position, end, options.blocking)?,
     };
     // After a truncation, a different batch may be at this position, so check its offsets.
-    Ok(found.filter(|found| found.first_offset() == last.offset && found.batch.last_offset() >= offset))
+    Ok(found
+        .filter(|found| found.first_offset() == last.offset && found.batch.last_offset() >= offset))
 }
 
 /// Returns the position in a segment up to which a reader with the limit `bound_offset` may read.
@@ -450,8 +483,8 @@ fn bound_position(
     Ok(bound.map_or(size, |batch| batch.position))
 }
 
-/// Returns an offset that is not below the end of the read, as an upper limit when searching for aborted transactions.
-/// It need not be exact.
+/// Returns an offset that is not below the end of the read, as an upper limit when searching for
+/// aborted transactions. It need not be exact.
 fn upper_offset(
     segments: &Segments,
     found: &Found,
@@ -479,17 +512,19 @@ fn aborted(
     upper: i64,
     blocking: Blocking,
 ) -> Result<Vec<AbortedRange>, StorageError> {
-    Ok(aborted_txns(segments, first_segment, from, upper, blocking)?
-        .iter()
-        .map(|txn| AbortedRange {
-            producer_id: txn.producer_id,
-            first_offset: txn.first_offset,
-        })
-        .collect())
+    Ok(
+        aborted_txns(segments, first_segment, from, upper, blocking)?
+            .iter()
+            .map(|txn| AbortedRange {
+                producer_id: txn.producer_id,
+                first_offset: txn.first_offset,
+            })
+            .collect(),
+    )
 }
 
-/// Returns the aborted transactions in a range. A transaction is indexed in the segment that contains its marker, which
-/// may be later than the segment of its data.
+/// Returns the aborted transactions in a range. A transaction is indexed in the segment that
+/// contains its marker, which may be later than the segment of its data.
 pub(crate) fn aborted_txns(
     segments: &Segments,
     first_segment: usize,
@@ -499,7 +534,10 @@ pub(crate) fn aborted_txns(
 ) -> Result<Vec<AbortedTxn>, StorageError> {
     let mut found = Vec::new();
     for segment in segments.iter().skip(first_segment) {
-        match segment.txn_index().collect(from, upper, &mut found, blocking) {
+        match segment
+            .txn_index()
+            .collect(from, upper, &mut found, blocking)
+        {
             Err(error) if error.is_damage() => {
                 segment.reject_txn_index();
                 return Err(StorageError::WrongTxnIndex);

@@ -1,8 +1,8 @@
 //! Removal of old records by time, size, or DeleteRecords.
 //!
-//! Only complete segments below the high watermark are removed, the oldest first. Their files are renamed immediately
-//! and deleted after `file.delete.delay.ms`. With tiered storage, only segments with a remote copy are removed, and the log start
-//! offset stays.
+//! Only complete segments below the high watermark are removed, the oldest first. Their files are
+//! renamed immediately and deleted after `file.delete.delay.ms`. With tiered storage, only segments
+//! with a remote copy are removed, and the log start offset stays.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -37,8 +37,8 @@ fn is_too_old(segment: &Segment, config: &LogConfig, now_ms: i64) -> Result<bool
 }
 
 impl Log {
-    /// Advances the log start offset to `offset` (−1 means the high watermark) and returns it. The files are deleted
-    /// later by retention.
+    /// Advances the log start offset to `offset` (−1 means the high watermark) and returns it. The
+    /// files are deleted later by retention.
     pub fn delete_records_before(&self, offset: i64) -> Result<i64, DeleteRecordsError> {
         let high_watermark = self.high_watermark();
         let offset = if offset == -1 { high_watermark } else { offset };
@@ -62,7 +62,8 @@ impl Log {
             replaced => replaced?,
         }
         match self.check_expired_timestamps(&config, now_ms) {
-            // Compaction, a truncation or the deletion of the topic has removed a segment in the meantime.
+            // Compaction, a truncation or the deletion of the topic has removed a segment in the
+            // meantime.
             Err(error) if error.is_not_found() => {}
             checked => checked?,
         }
@@ -95,15 +96,16 @@ impl Log {
             return Ok(0);
         }
         if deletable == self.segments.load().len() {
-            // A log always has an active segment, so create a new one before the old one is removed.
+            // A log always has an active segment, so create a new one before the old one is
+            // removed.
             self.roll_to_remove(&mut writer, now_ms)?;
         }
         self.remove_oldest(&writer, needs_copies, deletable, now_ms)?;
         Ok(u32::try_from(deletable).unwrap_or(u32::MAX))
     }
 
-    /// Checks the maximum timestamps of the segments that appear to be expired. This may read complete segments, so it
-    /// does not hold the lock of the log.
+    /// Checks the maximum timestamps of the segments that appear to be expired. This may read
+    /// complete segments, so it does not hold the lock of the log.
     fn check_expired_timestamps(&self, config: &LogConfig, now_ms: i64) -> Result<()> {
         let (retention_ms, _) = config.local_retention();
         if retention_ms < 0 || self.is_closed() {
@@ -122,8 +124,8 @@ impl Log {
         Ok(())
     }
 
-    /// Returns the number of segments to remove. Counts from the oldest segment up to the first one that must be
-    /// retained.
+    /// Returns the number of segments to remove. Counts from the oldest segment up to the first one
+    /// that must be retained.
     fn expired(&self, segments: &Segments, config: &LogConfig, now_ms: i64) -> Result<usize> {
         let (log_start, high_watermark) = (self.log_start_offset(), self.high_watermark());
         let (_, retention_bytes) = config.local_retention();
@@ -160,7 +162,8 @@ impl Log {
         let Some((deletable, kept @ [first_kept, ..])) = segments.split_at_checked(count) else {
             return Ok(());
         };
-        // Advance the start offsets before removing the files, so that readers do not access missing segments.
+        // Advance the start offsets before removing the files, so that readers do not access
+        // missing segments.
         if has_copies {
             self.sync_prefix(writer, first_kept.base_offset())?;
             self.local_start
@@ -193,8 +196,8 @@ impl Log {
         let written = self.change_epochs(|epochs| epochs.truncate_from_start(to));
         self.publish_first_unstable(&writer.producers);
         match written {
-            // If the disk is full, the next flush writes the epoch file. Records of DeleteRecords return after an earlier crash.
-            // Retention must work on a full disk to free space.
+            // If the disk is full, the next flush writes the epoch file. Records of DeleteRecords
+            // return after an earlier crash. Retention must work on a full disk to free space.
             Err(error) if error.is_disk_full() => Ok(()),
             written => written,
         }

@@ -1,9 +1,10 @@
 //! Rolls segments and flushes the log.
 //!
-//! A roll does not wait for the disk: the completed segment is synced later by deferred I/O. The recovery point
-//! advances only after a successful sync, and recovery starts no later than the first completed segment whose indexes
-//! are not synced. Concurrent flushes share one sync (group commit): after waiting for another flush, a caller often
-//! finds that its records are already synced.
+//! A roll does not wait for the disk: the completed segment is synced later by deferred I/O. The
+//! recovery point advances only after a successful sync, and recovery starts no later than the
+//! first completed segment whose indexes are not synced. Concurrent flushes share one sync (group
+//! commit): after waiting for another flush, a caller often finds that its records are already
+//! synced.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -30,13 +31,24 @@ impl Log {
         now_ms: i64,
     ) -> Result<Arc<Segment>> {
         match self.active() {
-            Some(active) if !must_roll(writer, config, &active, size_bytes, header, now_ms)? => Ok(active),
-            _ => self.roll(writer, self.log_end_offset().max(lowest_offset(header)), now_ms),
+            Some(active) if !must_roll(writer, config, &active, size_bytes, header, now_ms)? => {
+                Ok(active)
+            }
+            _ => self.roll(
+                writer,
+                self.log_end_offset().max(lowest_offset(header)),
+                now_ms,
+            ),
         }
     }
 
     /// Completes the active segment and starts a new one at `base_offset`.
-    pub(super) fn roll(&self, writer: &mut Writer, base_offset: i64, now_ms: i64) -> Result<Arc<Segment>> {
+    pub(super) fn roll(
+        &self,
+        writer: &mut Writer,
+        base_offset: i64,
+        now_ms: i64,
+    ) -> Result<Arc<Segment>> {
         if let Some(active) = self.active()
             && active.base_offset() == base_offset
         {
@@ -52,8 +64,8 @@ impl Log {
             .map(drop)
     }
 
-    /// Like [`Log::roll`], for removing all existing segments. If the disk is full, the active segment is not
-    /// completed, so that its removal can still free space.
+    /// Like [`Log::roll`], for removing all existing segments. If the disk is full, the active
+    /// segment is not completed, so that its removal can still free space.
     pub(super) fn roll_to_remove(&self, writer: &mut Writer, now_ms: i64) -> Result<()> {
         let end = self.log_end_offset();
         match self.finish_active(writer, end) {
@@ -66,15 +78,20 @@ impl Log {
     fn finish_active(&self, writer: &mut Writer, end: i64) -> Result<()> {
         if let Some(active) = self.active() {
             active.seal()?;
-            // Release preallocated space even if `preallocate` is off now, because it may have been on when the segment
-            // was created.
+            // Release preallocated space even if `preallocate` is off now, because it may have been
+            // on when the segment was created.
             active.release_reserved()?;
         }
         self.write_snapshot(writer, end)
     }
 
     fn create_segment(&self, base_offset: i64, now_ms: i64) -> Result<Arc<Segment>> {
-        let segment = Arc::new(Segment::create(&self.dir, base_offset, self.limits(), now_ms)?);
+        let segment = Arc::new(Segment::create(
+            &self.dir,
+            base_offset,
+            self.limits(),
+            now_ms,
+        )?);
         let mut segments = self.segments.load().to_vec();
         segments.push(Arc::clone(&segment));
         self.segments.store(Arc::new(segments));
@@ -99,9 +116,15 @@ impl Log {
     }
 
     /// Writes a producer snapshot. The next flush syncs it.
-    pub(super) fn write_producer_snapshot(&self, offset: i64, producers: &ProducerState) -> Result<()> {
+    pub(super) fn write_producer_snapshot(
+        &self,
+        offset: i64,
+        producers: &ProducerState,
+    ) -> Result<()> {
         let path = self.dir.file(FileKind::Snapshot, offset);
-        self.disk().overwrite(&path, &producers.to_snapshot()).map(drop)
+        self.disk()
+            .overwrite(&path, &producers.to_snapshot())
+            .map(drop)
     }
 
     /// Syncs all records of the log. Blocks.
@@ -128,12 +151,12 @@ impl Log {
         // Startup does not accept records without their topic id.
         self.dir.sync_new_dir()?;
         let from = self.recovery_point();
-        // Read the log end before the segment list: if the log rolls in between, the list contains one more segment,
-        // but always the one with this log end.
+        // Read the log end before the segment list: if the log rolls in between, the list contains
+        // one more segment, but always the one with this log end.
         let end = self.end.load();
         let segments = self.segments.load_full();
-        // Sync only the segments before `offset`. Deferred I/O passes the base offset of the active segment, which it
-        // does not sync.
+        // Sync only the segments before `offset`. Deferred I/O passes the base offset of the active
+        // segment, which it does not sync.
         let last = segments.partition_point(|segment| segment.base_offset() < offset);
         let begin = from.min(self.indexed_point.load(Ordering::Acquire));
         let first = index_of(&segments, begin);
@@ -147,15 +170,16 @@ impl Log {
             Some(next) => next.base_offset(),
             None => end.offset,
         };
-        // Recovery does not read the synced batches again, so leader epochs must be durable before the recovery point advances.
+        // Recovery does not read the synced batches again, so leader epochs must be durable before
+        // the recovery point advances.
         self.epochs.lock().persist(synced, Durability::Synced)?;
         self.indexed_point.fetch_max(indexed, Ordering::AcqRel);
         self.recovery_point.fetch_max(synced, Ordering::AcqRel);
         Ok(())
     }
 
-    /// Returns whether everything below `offset` is synced. After a roll, the records of the completed segment may be
-    /// synced while its indexes are not.
+    /// Returns whether everything below `offset` is synced. After a roll, the records of the
+    /// completed segment may be synced while its indexes are not.
     fn is_flushed(&self, offset: i64) -> bool {
         let indexed = self.indexed_point.load(Ordering::Acquire);
         self.recovery_point() >= offset && indexed >= self.end.load().segment_base.min(offset)
@@ -208,7 +232,8 @@ impl Log {
         }
     }
 
-    /// Like [`Log::release`], unless the log is being written to. Called when the file descriptor limit is reached.
+    /// Like [`Log::release`], unless the log is being written to. Called when the file descriptor
+    /// limit is reached.
     pub(crate) fn release_if_idle(&self) {
         if let Some(_writer) = self.writer.try_lock() {
             for segment in self.segments.load().iter() {
@@ -217,8 +242,8 @@ impl Log {
         }
     }
 
-    /// Closes the files of completed segments. A log that rolls often would otherwise keep all of them open for
-    /// minutes.
+    /// Closes the files of completed segments. A log that rolls often would otherwise keep all of
+    /// them open for minutes.
     pub(crate) fn release_rolled(&self) {
         let _writer = self.lock_writer();
         if let Some((_active, rolled)) = self.segments.load().split_last() {
@@ -226,9 +251,11 @@ impl Log {
         }
     }
 
-    /// Closes the files of segments that were not used since the last call. Called by the log manager.
+    /// Closes the files of segments that were not used since the last call. Called by the log
+    /// manager.
     ///
-    /// Batches that were written before the last call may have left the page cache, so reads check them again.
+    /// Batches that were written before the last call may have left the page cache, so reads check
+    /// them again.
     pub fn close_unused_files(&self) -> Result<()> {
         let mut writer = self.lock_writer();
         // Do not create files in a closed log: its files are complete or about to be deleted.
@@ -258,7 +285,8 @@ impl Log {
     }
 }
 
-/// Returns an offset that is not above the first record of the batch, and close enough to be the base offset of its segment.
+/// Returns an offset that is not above the first record of the batch, and close enough to be the
+/// base offset of its segment.
 fn lowest_offset(header: &BatchHeader) -> i64 {
     match header.magic {
         // The header of a compressed message set contains only its last offset.
@@ -267,8 +295,8 @@ fn lowest_offset(header: &BatchHeader) -> i64 {
     }
 }
 
-/// Returns whether the segment takes `count` batches that end with `last`, without a roll in between. The age of an empty segment
-/// is unknown, so it takes only one batch.
+/// Returns whether the segment takes `count` batches that end with `last`, without a roll in
+/// between. The age of an empty segment is unknown, so it takes only one batch.
 pub(super) fn fits_without_roll(
     writer: &Writer,
     config: &LogConfig,
@@ -291,11 +319,13 @@ fn must_roll(
     header: &BatchHeader,
     now_ms: i64,
 ) -> Result<bool> {
-    // This also applies to an empty segment: on a follower of a compacted log, the first batch may have any offset.
+    // This also applies to an empty segment: on a follower of a compacted log, the first batch may
+    // have any offset.
     if header.last_offset() - active.base_offset() > OFFSET_SPAN_MAX {
         return Ok(true);
     }
-    // The last entry of the time index is reserved for the maximum timestamp, which is added when the segment is completed.
+    // The last entry of the time index is reserved for the maximum timestamp, which is added when
+    // the segment is completed.
     let is_full = active.size_bytes() + size_bytes > config.segment_bytes()
         || active.offset_index().free_count() == 0
         || active.time_index().free_count() <= 1;

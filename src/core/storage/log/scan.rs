@@ -1,8 +1,9 @@
 //! Finds the intact batches of a segment file.
 //!
-//! The checksum of a batch covers neither its offset nor its position. A valid batch may therefore have a damaged offset, be part
-//! of a record, or be at a position where the disk should not have written it. One rule decides: of the valid batches, the log
-//! consists of the largest sequence with increasing offsets. All other bytes are damaged.
+//! The checksum of a batch covers neither its offset nor its position. A valid batch may therefore
+//! have a damaged offset, be part of a record, or be at a position where the disk should not have
+//! written it. One rule decides: of the valid batches, the log consists of the largest sequence
+//! with increasing offsets. All other bytes are damaged.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -21,13 +22,16 @@ type Result<T> = std::result::Result<T, BatchIterError>;
 
 /// Number of bytes that are read at a time during the search for a valid batch.
 const SEARCH_CHUNK_BYTES: usize = 1 << 20;
-/// Maximum size of a damaged batch whose records are not searched: eight times the default of `max.message.bytes`.
+/// Maximum size of a damaged batch whose records are not searched: eight times the default of
+/// `max.message.bytes`.
 const SKIPPED_BYTES_MAX: usize = 8 << 20;
-/// A record may contain thousands of headers that each declare the rest of the segment. When the search has verified invalid
-/// batches of this multiple of the segment size, it ignores batches above [`LARGE_BATCH_BYTES`].
+/// A record may contain thousands of headers that each declare the rest of the segment. When the
+/// search has verified invalid batches of this multiple of the segment size, it ignores batches
+/// above [`LARGE_BATCH_BYTES`].
 const INVALID_BYTES_FACTOR_MAX: u64 = 8;
 const LARGE_BATCH_BYTES: u64 = 2 << 20;
-/// From this number of runs on, an offset gap no longer starts a new one. This limits the memory for compacted segments.
+/// From this number of runs on, an offset gap no longer starts a new one. This limits the memory
+/// for compacted segments.
 const RUNS_MAX: usize = 1 << 18;
 
 /// Adjacent valid batches with consecutive offsets.
@@ -39,13 +43,16 @@ struct Run {
 }
 
 impl Run {
-    /// Returns whether the damage before this run appears to have zeroed the high bytes of its offset.
+    /// Returns whether the damage before this run appears to have zeroed the high bytes of its
+    /// offset.
     fn has_zeroed_offset(&self, next_offset: Option<i64>) -> bool {
-        let zeroed =
-            |bytes: u32, next: i64| (next - (self.offsets.end - self.offsets.start)) % 256_i64.pow(bytes);
+        let zeroed = |bytes: u32, next: i64| {
+            (next - (self.offsets.end - self.offsets.start)) % 256_i64.pow(bytes)
+        };
         self.is_single_batch
             && next_offset.is_some_and(|next| {
-                next > self.offsets.end && (1..4).any(|bytes| zeroed(bytes, next) == self.offsets.start)
+                next > self.offsets.end
+                    && (1..4).any(|bytes| zeroed(bytes, next) == self.offsets.start)
             })
     }
 }
@@ -54,7 +61,8 @@ impl Run {
 pub(super) struct Scan<'a> {
     pub segment: &'a Segment,
     pub size: u64,
-    /// Offset that no batch exceeds, if it is known. The segment was then synced or completed, so its end is not torn.
+    /// Offset that no batch exceeds, if it is known. The segment was then synced or completed, so
+    /// its end is not torn.
     pub end_offset: Option<i64>,
     /// Whether the log was never compacted.
     pub is_uncompacted: bool,
@@ -80,22 +88,29 @@ impl Scan<'_> {
         let mut runs = largest_increasing(&runs).into_iter().peekable();
         let (mut damaged_ranges, mut end) = (Vec::new(), (0, self.segment.base_offset()));
         while let Some(run) = runs.next() {
-            // No later batch confirms the offset of the last one. It cannot skip more offsets than the damage before it has bytes.
-            let is_unconfirmed = runs.peek().is_none() && run.is_single_batch && self.end_offset.is_none();
+            // No later batch confirms the offset of the last one. It cannot skip more offsets than
+            // the damage before it has bytes.
+            let is_unconfirmed =
+                runs.peek().is_none() && run.is_single_batch && self.end_offset.is_none();
             let skipped = run.offsets.start.abs_diff(end.1);
             if is_unconfirmed && self.is_uncompacted && skipped > run.positions.start - end.0 {
                 break;
             }
-            let next_offset = runs.peek().map(|next| next.offsets.start).or(self.end_offset);
+            let next_offset = runs
+                .peek()
+                .map(|next| next.offsets.start)
+                .or(self.end_offset);
             if run.positions.start > end.0 && run.has_zeroed_offset(next_offset) {
                 continue;
             }
-            // A misplaced write can leave valid batches with later offsets, so that only its end is invalid.
+            // A misplaced write can leave valid batches with later offsets, so that only its end is
+            // invalid.
             let next_position = runs
                 .peek()
                 .map(|next| next.positions.start)
                 .or(self.end_offset.map(|_| self.size));
-            let is_misplaced = self.is_uncompacted && skipped > 0 && next_position > Some(run.positions.end);
+            let is_misplaced =
+                self.is_uncompacted && skipped > 0 && next_position > Some(run.positions.end);
             if run.positions.start > end.0 || is_misplaced {
                 let (positions, offsets) = (end.0..run.positions.start, end.1..run.offsets.start);
                 damaged_ranges.push(damaged(self.segment, positions, offsets));
@@ -109,7 +124,8 @@ impl Scan<'_> {
         })
     }
 
-    /// Returns all valid batches whose offsets can be in this segment, and the position after the last valid batch.
+    /// Returns all valid batches whose offsets can be in this segment, and the position after the
+    /// last valid batch.
     fn runs(&self, file: &File) -> Result<(Vec<Run>, u64)> {
         let (mut runs, mut position, mut invalid_bytes, mut valid_end) = (Vec::new(), 0, 0, 0);
         loop {
@@ -138,7 +154,8 @@ impl Scan<'_> {
     }
 
     fn add(&self, runs: &mut Vec<Run>, positioned: &PositionedBatch, bytes: &[u8]) {
-        // In a segment of Apache Kafka, a compressed message set of magic 0 or 1 may start before the base offset.
+        // In a segment of Apache Kafka, a compressed message set of magic 0 or 1 may start before
+        // the base offset.
         let first = positioned
             .batch
             .first_offset(bytes)
@@ -148,7 +165,8 @@ impl Scan<'_> {
             .iter()
             .nth_back(1)
             .map_or(self.segment.base_offset(), |run| run.offsets.end);
-        // The previous batch has a damaged offset if it follows an offset gap, and this batch starts before its end.
+        // The previous batch has a damaged offset if it follows an offset gap, and this batch
+        // starts before its end.
         runs.pop_if(|last| {
             let is_adjacent = last.is_single_batch && last.positions.end == positioned.position;
             is_adjacent
@@ -156,8 +174,9 @@ impl Scan<'_> {
                 && (before_last + 1..last.offsets.end).contains(&first)
         });
         // The file name confirms the first run.
-        let is_confirmed =
-            |run: &&Run| run.positions.start == 0 && run.offsets.start == self.segment.base_offset();
+        let is_confirmed = |run: &&Run| {
+            run.positions.start == 0 && run.offsets.start == self.segment.base_offset()
+        };
         if runs
             .first()
             .filter(is_confirmed)
@@ -166,7 +185,8 @@ impl Scan<'_> {
             return;
         }
         match runs.last_mut() {
-            // Split the run at the end offset of the previous run, which may be a misplaced copy of its first batches.
+            // Split the run at the end offset of the previous run, which may be a misplaced copy of
+            // its first batches.
             Some(last)
                 if last.positions.end == positioned.position
                     && first != before_last
@@ -192,7 +212,8 @@ impl Scan<'_> {
             && self.end_offset.is_none_or(|end| last < end)
     }
 
-    /// Returns the position of the first valid batch after the invalid one at `invalid`, which should have the offset `expected`.
+    /// Returns the position of the first valid batch after the invalid one at `invalid`, which
+    /// should have the offset `expected`.
     fn next_valid(
         &self,
         file: &File,
@@ -204,7 +225,8 @@ impl Scan<'_> {
         let front_bytes = expected.map_or(HEADER_BYTES, |_| SKIPPED_BYTES_MAX);
         let front = bytes.bytes_at(invalid, front_bytes)?;
         let skipped = match AnyBatch::parse(front) {
-            // The search does not find messages of magic 0 and 1, because a compressed set may contain them verbatim.
+            // The search does not find messages of magic 0 and 1, because a compressed set may
+            // contain them verbatim.
             Ok(AnyBatch::Legacy(message))
                 if self.is_valid_at(file, invalid + message.size_bytes() as u64)? =>
             {
@@ -215,17 +237,22 @@ impl Scan<'_> {
             }
             _ => None,
         };
-        for start in (invalid + skipped.unwrap_or(1) as u64..self.size).step_by(SEARCH_CHUNK_BYTES) {
+        for start in (invalid + skipped.unwrap_or(1) as u64..self.size).step_by(SEARCH_CHUNK_BYTES)
+        {
             let chunk = bytes.bytes_at(start, SEARCH_CHUNK_BYTES + HEADER_BYTES - 1)?;
             let windows = (start..).zip(chunk.windows(HEADER_BYTES));
-            for (position, window) in windows.filter(|(_, window)| window.get(header::MAGIC_AT) == Some(&2)) {
+            for (position, window) in
+                windows.filter(|(_, window)| window.get(header::MAGIC_AT) == Some(&2))
+            {
                 let Ok(batch) = AnyBatch::parse(window) else {
                     continue;
                 };
-                let (candidate, size_bytes) =
-                    (PositionedBatch { batch, position }, batch.size_bytes() as u64);
-                let is_exhausted =
-                    size_bytes > LARGE_BATCH_BYTES && *invalid_bytes > self.size * INVALID_BYTES_FACTOR_MAX;
+                let (candidate, size_bytes) = (
+                    PositionedBatch { batch, position },
+                    batch.size_bytes() as u64,
+                );
+                let is_exhausted = size_bytes > LARGE_BATCH_BYTES
+                    && *invalid_bytes > self.size * INVALID_BYTES_FACTOR_MAX;
                 if self.fits(&candidate) && candidate.end() <= self.size && !is_exhausted {
                     if self.is_valid_at(file, position)? {
                         return Ok(Some(position));
@@ -243,7 +270,8 @@ impl Scan<'_> {
     }
 }
 
-/// Returns the runs with increasing offsets that have the most bytes. Of two equal runs, the later one wins.
+/// Returns the runs with increasing offsets that have the most bytes. Of two equal runs, the later
+/// one wins.
 fn largest_increasing(runs: &[Run]) -> Vec<&Run> {
     // Size and last run of the best sequence for each end offset. Sizes increase with the offsets.
     let mut best: BTreeMap<i64, (u64, usize)> = BTreeMap::new();
@@ -271,8 +299,9 @@ fn largest_increasing(runs: &[Run]) -> Vec<&Run> {
     chosen
 }
 
-/// Returns the size of the damaged or torn batch at the start of `bytes`, unless its header looks damaged. Producers choose the
-/// content of records, so the search must not accept a batch inside them.
+/// Returns the size of the damaged or torn batch at the start of `bytes`, unless its header looks
+/// damaged. Producers choose the content of records, so the search must not accept a batch inside
+/// them.
 fn damaged_size(header: &BatchHeader, bytes: &[u8]) -> Option<usize> {
     if header.record_count <= 0 || header.last_offset_delta != header.record_count - 1 {
         return None;
@@ -281,7 +310,8 @@ fn damaged_size(header: &BatchHeader, bytes: &[u8]) -> Option<usize> {
     (size_bytes <= SKIPPED_BYTES_MAX).then_some(size_bytes)
 }
 
-/// Returns the actual size of a batch if only its length is damaged. It ends where the checksum matches and a later offset follows.
+/// Returns the actual size of a batch if only its length is damaged. It ends where the checksum
+/// matches and a later offset follows.
 fn size_by_checksum(mut header: BatchHeader, bytes: &[u8]) -> Option<usize> {
     let later_offsets = header.next_offset()..=header.base_offset.saturating_add(i32::MAX.into());
     let is_later_offset = |window: &[u8]| {
@@ -289,7 +319,10 @@ fn size_by_checksum(mut header: BatchHeader, bytes: &[u8]) -> Option<usize> {
             .try_into()
             .is_ok_and(|offset| later_offsets.contains(&i64::from_be_bytes(offset)))
     };
-    let windows = bytes.windows(size_of::<i64>()).enumerate().skip(HEADER_BYTES);
+    let windows = bytes
+        .windows(size_of::<i64>())
+        .enumerate()
+        .skip(HEADER_BYTES);
     let (mut digest, mut digested) = (Digest::new(CrcAlgorithm::Crc32Iscsi), header::CRC_FROM);
     for (end, _) in windows.filter(|(_, window)| is_later_offset(window)) {
         digest.update(bytes.get(digested..end)?);
@@ -305,7 +338,8 @@ fn size_by_checksum(mut header: BatchHeader, bytes: &[u8]) -> Option<usize> {
     None
 }
 
-/// Converts an invalid batch to `None`. A read error remains an error, because the bytes on disk may be intact.
+/// Converts an invalid batch to `None`. A read error remains an error, because the bytes on disk
+/// may be intact.
 fn none_if_invalid<T>(next: Option<Result<T>>) -> Result<Option<T>> {
     match next {
         Some(Err(BatchIterError::Batch { .. })) => Ok(None),
@@ -314,7 +348,11 @@ fn none_if_invalid<T>(next: Option<Result<T>>) -> Result<Option<T>> {
 }
 
 /// Logs and returns a damaged range.
-pub(super) fn damaged(segment: &Segment, positions: Range<u64>, offsets: Range<i64>) -> DamagedRange {
+pub(super) fn damaged(
+    segment: &Segment,
+    positions: Range<u64>,
+    offsets: Range<i64>,
+) -> DamagedRange {
     tracing::error!(segment = %segment.log().path().display(), ?positions, ?offsets, "segment contains damaged records");
     DamagedRange {
         segment_base: segment.base_offset(),
@@ -326,7 +364,8 @@ pub(super) fn damaged(segment: &Segment, positions: Range<u64>, offsets: Range<i
     }
 }
 
-/// Returns the damaged ranges in the first `size` bytes of a segment that ends at `end_offset`. Changes no file.
+/// Returns the damaged ranges in the first `size` bytes of a segment that ends at `end_offset`.
+/// Changes no file.
 pub(super) fn find_damage(
     segment: &Segment,
     size: u64,

@@ -5,8 +5,8 @@
 //! <base>.log.swap      ready                     the next start replaces the old segments
 //! <base>.log           the old ones are .deleted, the new one has its final name
 //! ```
-//! Appends are blocked only during the final renames. Readers are not blocked: the old files are opened beforehand,
-//! because their names will refer to other files.
+//! Appends are blocked only during the final renames. Readers are not blocked: the old files are
+//! opened beforehand, because their names will refer to other files.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -21,8 +21,9 @@ use crate::error::Result;
 use crate::names::{CLEANED_SUFFIX, FileKind, SWAP_SUFFIX};
 use crate::segment::Segment;
 
-/// File types of a segment in the order of renaming. The `.log` file is renamed first and determines the state of the
-/// replacement. If the process ends before the other files are renamed, the next start completes the operation.
+/// File types of a segment in the order of renaming. The `.log` file is renamed first and
+/// determines the state of the replacement. If the process ends before the other files are renamed,
+/// the next start completes the operation.
 const FILES: [FileKind; 4] = [
     FileKind::Log,
     FileKind::OffsetIndex,
@@ -31,8 +32,8 @@ const FILES: [FileKind; 4] = [
 ];
 
 impl Log {
-    /// Replaces the segments `old` by the finished `.cleaned` files with the ascending base offsets `bases`, unless the log was
-    /// truncated since `truncations` was read.
+    /// Replaces the segments `old` by the finished `.cleaned` files with the ascending base offsets
+    /// `bases`, unless the log was truncated since `truncations` was read.
     pub(crate) fn exchange_segments(
         &self,
         old: &[Arc<Segment>],
@@ -41,9 +42,11 @@ impl Log {
         now_ms: i64,
     ) -> Result<(), CleanError> {
         self.check_unchanged(old, truncations)?;
-        // All names must be durable before the first rename, because a segment without a transaction index is valid.
+        // All names must be durable before the first rename, because a segment without a
+        // transaction index is valid.
         self.disk().sync_dir(&self.dir.path())?;
-        // Startup discards the `.swap` files after a `.cleaned` one, so the last rename commits all segments.
+        // Startup discards the `.swap` files after a `.cleaned` one, so the last rename commits all
+        // segments.
         let commit = |base: &i64| self.rename_files(*base, CLEANED_SUFFIX, SWAP_SUFFIX);
         let renamed = bases.iter().rev().try_for_each(commit);
         let synced = renamed.and_then(|()| self.disk().sync_dir(&self.dir.path()));
@@ -53,8 +56,9 @@ impl Log {
             .check_unchanged(old, truncations)
             .and_then(|()| Ok(synced.and_then(|()| pin())?));
         if let Err(error) = is_ready {
-            // Startup discards all `.swap` files once a `.cleaned` file exists. If they were removed one by one instead, a crash
-            // could leave the compacted indexes beside the old `.log` file. The caller removes the `.cleaned` files.
+            // Startup discards all `.swap` files once a `.cleaned` file exists. If they were
+            // removed one by one instead, a crash could leave the compacted indexes beside the old
+            // `.log` file. The caller removes the `.cleaned` files.
             for base in bases {
                 self.rename_files(*base, SWAP_SUFFIX, CLEANED_SUFFIX)?;
             }
@@ -63,7 +67,8 @@ impl Log {
         }
         let set_aside = self.swap(&writer, old, bases, now_ms)?;
         drop(writer);
-        // Delete the old files even if there is no file descriptor for the sync. The `.swap` files are durable.
+        // Delete the old files even if there is no file descriptor for the sync. The `.swap` files
+        // are durable.
         let synced = self.disk().sync_dir(&self.dir.path());
         let delay_ms = self.config.load().file_delete_delay_ms;
         self.deferred_io
@@ -71,7 +76,8 @@ impl Log {
         Ok(synced?)
     }
 
-    /// Like [`Log::exchange_segments`]. Deletes the files that the quarantine has `kept` of the old segments if these stay in the log.
+    /// Like [`Log::exchange_segments`]. Deletes the files that the quarantine has `kept` of the old
+    /// segments if these stay in the log.
     pub(crate) fn exchange_kept_segments(
         &self,
         old: &[Arc<Segment>],
@@ -86,25 +92,30 @@ impl Log {
             Err(CleanError::Aborted) => true,
             // The error may have occurred during or after the renames.
             Err(_) => {
-                let is_uncommitted =
-                    |base: &i64| with_suffix(&self.dir.file(FileKind::Log, *base), CLEANED_SUFFIX).exists();
+                let is_uncommitted = |base: &i64| {
+                    with_suffix(&self.dir.file(FileKind::Log, *base), CLEANED_SUFFIX).exists()
+                };
                 bases.first().is_some_and(is_uncommitted)
             }
         };
         if is_unchanged {
             // After a failure, the links expire like other files of the quarantine.
-            drop(self.disk().delete_quarantined(kept.iter().map(PathBuf::as_path)));
+            drop(
+                self.disk()
+                    .delete_quarantined(kept.iter().map(PathBuf::as_path)),
+            );
         }
         exchanged
     }
 
-    /// Removes the producer snapshots before `offset`, because the log will be compacted there. The snapshots may
-    /// contain open transactions whose markers compaction removes; recovery would then treat these transactions as open
-    /// forever. Later snapshots include all earlier state.
+    /// Removes the producer snapshots before `offset`, because the log will be compacted there. The
+    /// snapshots may contain open transactions whose markers compaction removes; recovery would
+    /// then treat these transactions as open forever. Later snapshots include all earlier state.
     pub(crate) fn remove_snapshots_before(&self, offset: i64) -> Result<()> {
         let _writer = self.lock_writer();
         for old in offsets_of(&self.dir, FileKind::Snapshot)?.range(..offset) {
-            self.disk().remove(&self.dir.file(FileKind::Snapshot, *old))?;
+            self.disk()
+                .remove(&self.dir.file(FileKind::Snapshot, *old))?;
         }
         Ok(())
     }
@@ -126,7 +137,8 @@ impl Log {
             self.rename_files(*base, SWAP_SUFFIX, "")?;
             let exists = |kind| self.dir.file(kind, *base).exists();
             let segment = Segment::open(&self.dir, *base, self.limits(), now_ms, exists);
-            // This loads the checksums of the entries. An index that cannot be read fails again when it is used.
+            // This loads the checksums of the entries. An index that cannot be read fails again
+            // when it is used.
             drop(segment.txn_index().sanity_check());
             new.push(Arc::new(segment));
         }
@@ -144,10 +156,16 @@ impl Log {
         Ok(set_aside)
     }
 
-    /// Returns an error if segments in `old` were removed by retention, the log was truncated, or the partition was
-    /// deleted. Truncations are counted, because a truncated segment remains the same object.
-    pub(crate) fn check_unchanged(&self, old: &[Arc<Segment>], truncations: u64) -> Result<(), CleanError> {
-        let is_same = self.truncations() == truncations && position_of(&self.segments.load(), old).is_some();
+    /// Returns an error if segments in `old` were removed by retention, the log was truncated, or
+    /// the partition was deleted. Truncations are counted, because a truncated segment remains the
+    /// same object.
+    pub(crate) fn check_unchanged(
+        &self,
+        old: &[Arc<Segment>],
+        truncations: u64,
+    ) -> Result<(), CleanError> {
+        let is_same =
+            self.truncations() == truncations && position_of(&self.segments.load(), old).is_some();
         if is_same && !self.is_closed() {
             Ok(())
         } else {
@@ -155,8 +173,13 @@ impl Log {
         }
     }
 
-    /// Stores the offset up to which the log is compacted, unless the log was truncated in the meantime.
-    pub(crate) fn set_cleaned_offset(&self, cleaned_to: i64, truncations: u64) -> Result<(), CleanError> {
+    /// Stores the offset up to which the log is compacted, unless the log was truncated in the
+    /// meantime.
+    pub(crate) fn set_cleaned_offset(
+        &self,
+        cleaned_to: i64,
+        truncations: u64,
+    ) -> Result<(), CleanError> {
         let _writer = self.lock_writer();
         if self.truncations() != truncations {
             return Err(CleanError::Aborted);
@@ -165,11 +188,15 @@ impl Log {
         Ok(())
     }
 
-    /// Applies the cleaner's checkpoint at startup. An offset after the log end would apply to the next appended records.
+    /// Applies the cleaner's checkpoint at startup. An offset after the log end would apply to the
+    /// next appended records.
     pub(super) fn restore_cleaned_offset(&self, offset: i64) {
         let is_valid = offset <= self.log_end_offset();
-        self.cleaning
-            .set_cleaned_to(if is_valid { offset } else { self.log_start_offset() });
+        self.cleaning.set_cleaned_to(if is_valid {
+            offset
+        } else {
+            self.log_start_offset()
+        });
     }
 
     fn rename_files(&self, base_offset: i64, from: &str, to: &str) -> Result<()> {
@@ -184,11 +211,13 @@ impl Log {
     }
 }
 
-/// Returns the position of `old` in `segments`, or `None` if the `old` segments are not consecutive there or include
-/// the active segment.
+/// Returns the position of `old` in `segments`, or `None` if the `old` segments are not consecutive
+/// there or include the active segment.
 fn position_of(segments: &[Arc<Segment>], old: &[Arc<Segment>]) -> Option<usize> {
     let first = old.first()?;
-    let at = segments.iter().position(|segment| Arc::ptr_eq(segment, first))?;
+    let at = segments
+        .iter()
+        .position(|segment| Arc::ptr_eq(segment, first))?;
     let found = segments.get(at..at + old.len())?;
     let is_same = found.iter().zip(old).all(|(a, b)| Arc::ptr_eq(a, b));
     (is_same && at + old.len() < segments.len()).then_some(at)

@@ -4,8 +4,9 @@
 //!  log start             local start        tiered end        log end
 //!      |   only remote       |   remote and local  |   only local   |
 //! ```
-//! The log does not access remote storage. The caller copies the segments and reports its progress with [`Log::set_tiered_end`].
-//! The leader epochs reach back to the log start offset, because they identify the remote segments of this log.
+//! The log does not access remote storage. The caller copies the segments and reports its progress
+//! with [`Log::set_tiered_end`]. The leader epochs reach back to the log start offset, because they
+//! identify the remote segments of this log.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -36,7 +37,8 @@ pub struct SealedSegment {
     pub end: LogPrefix,
 }
 
-/// The state that the records before `end_offset` leave in a log. A replica can continue from it without these records.
+/// The state that the records before `end_offset` leave in a log. A replica can continue from it
+/// without these records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogPrefix {
     pub end_offset: i64,
@@ -46,18 +48,21 @@ pub struct LogPrefix {
 }
 
 impl Log {
-    /// Returns the first offset that is on the local disk. Without tiered storage, it is the log start offset.
+    /// Returns the first offset that is on the local disk. Without tiered storage, it is the log
+    /// start offset.
     pub fn local_start_offset(&self) -> i64 {
         self.local_start.load(Ordering::Acquire)
     }
 
-    /// Returns the offset below which remote storage is known to have all records. It is 0 until [`Log::set_tiered_end`] is called.
+    /// Returns the offset below which remote storage is known to have all records. It is 0 until
+    /// [`Log::set_tiered_end`] is called.
     pub fn tiered_end(&self) -> i64 {
         self.tiered_end.load(Ordering::Acquire)
     }
 
-    /// Permits local retention to delete the segments below `offset`. Does nothing if [`Log::truncations`] has changed since
-    /// the caller compared this log with the remote segments. Takes the lock of the log.
+    /// Permits local retention to delete the segments below `offset`. Does nothing if
+    /// [`Log::truncations`] has changed since the caller compared this log with the remote
+    /// segments. Takes the lock of the log.
     pub fn set_tiered_end(&self, offset: i64, truncations: u64) {
         let _writer = self.lock_writer();
         if self.truncations() == truncations && self.config.load().remote.is_some() {
@@ -65,10 +70,12 @@ impl Log {
         }
     }
 
-    /// Resolves the offset gaps that startup has found between segments (decision 41). [`Log::tiered_end`] must be current. Blocks.
+    /// Resolves the offset gaps that startup has found between segments (decision 41).
+    /// [`Log::tiered_end`] must be current. Blocks.
     ///
-    /// If remote storage continues into a gap, the segments before it are removed as by local retention, so that readers get the remote
-    /// records. Such segments are left by a copy of the directory that deletes no files. The other gaps are passed to the repair.
+    /// If remote storage continues into a gap, the segments before it are removed as by local
+    /// retention, so that readers get the remote records. Such segments are left by a copy of the
+    /// directory that deletes no files. The other gaps are passed to the repair.
     pub fn compare_gaps_with_remote(&self, now_ms: i64) -> Result<()> {
         let gaps = self.uncompared_gaps.lock().clone();
         if gaps.is_empty() {
@@ -77,7 +84,8 @@ impl Log {
         let writer = self.lock_writer();
         let (segments, tiered_end) = (self.segments(), self.tiered_end());
         let is_remote = |gap: &&Range<i64>| {
-            gap.start.max(self.local_start_offset()) < tiered_end && Some(gap.end) > self.cleaned_to()
+            gap.start.max(self.local_start_offset()) < tiered_end
+                && Some(gap.end) > self.cleaned_to()
         };
         // A repair or a truncation may have put records without a remote copy into the gap.
         if let Some(gap) = gaps.iter().rfind(is_remote)
@@ -86,7 +94,8 @@ impl Log {
             && last.next_offset()? <= tiered_end
         {
             tracing::warn!(partition = %self.topic_partition, offsets = ?gap,
-                "log has an offset gap between two segments; serving the offsets up to its end from remote storage");
+                "log has an offset gap between two segments; serving the offsets up to its end \
+                 from remote storage");
             self.remove_oldest(&writer, true, before.len(), now_ms)?;
             self.high_watermark
                 .fetch_max(self.local_start_offset(), Ordering::AcqRel);
@@ -96,7 +105,8 @@ impl Log {
         Ok(())
     }
 
-    /// Returns whether remote storage may have records at `offsets`, at which a read has found no local batch.
+    /// Returns whether remote storage may have records at `offsets`, at which a read has found no
+    /// local batch.
     #[cold]
     pub(super) fn may_be_remote(&self, offsets: Range<i64>) -> bool {
         let is_skipped = |gap: &Range<i64>| gap.start < offsets.end && offsets.start < gap.end;
@@ -133,13 +143,21 @@ impl Log {
         )
     }
 
-    /// Returns the state at the start of the segment that contains `offset`. Fails if damaged batches affect it. Blocks.
+    /// Returns the state at the start of the segment that contains `offset`. Fails if damaged
+    /// batches affect it. Blocks.
     pub fn prefix_before(&self, offset: i64) -> Result<LogPrefix> {
         let segments = self.segments.load_full();
-        let up_to = segments.get(..=index_of(&segments, offset)).unwrap_or_default();
+        let up_to = segments
+            .get(..=index_of(&segments, offset))
+            .unwrap_or_default();
         let mut damaged_ranges = self.damaged_ranges.load().to_vec();
-        let producers =
-            producers::at_last_segment(&self.dir, up_to, &mut damaged_ranges, true, self.tiered_start())?;
+        let producers = producers::at_last_segment(
+            &self.dir,
+            up_to,
+            &mut damaged_ranges,
+            true,
+            self.tiered_start(),
+        )?;
         if producers.has_skipped_damage
             || (self.has_skipped_damage() && self.first_damaged_offset().is_some())
         {
@@ -155,8 +173,9 @@ impl Log {
         })
     }
 
-    /// Removes all records, and continues after `prefix`, whose records from `log_start` on are in remote storage. After a crash,
-    /// the log is either complete or empty at its log start offset. Fails without a change if the producer snapshot is invalid.
+    /// Removes all records, and continues after `prefix`, whose records from `log_start` on are in
+    /// remote storage. After a crash, the log is either complete or empty at its log start offset.
+    /// Fails without a change if the producer snapshot is invalid.
     pub fn restart_after(&self, log_start: i64, prefix: &LogPrefix) -> Result<()> {
         let path = self.dir.file(FileKind::Snapshot, prefix.end_offset);
         ProducerState::from_snapshot(&prefix.producer_snapshot, prefix.end_offset)
@@ -177,22 +196,25 @@ impl Log {
         Some(self.log_start_offset()).filter(|start| *start < self.local_start_offset())
     }
 
-    /// Returns whether retention may delete only segments that have a remote copy. If copies are disabled, the others expire after the
-    /// remote ones.
+    /// Returns whether retention may delete only segments that have a remote copy. If copies are
+    /// disabled, the others expire after the remote ones.
     pub(super) fn needs_remote_copies(&self, config: &LogConfig) -> bool {
         config
             .remote
             .is_some_and(|remote| !remote.is_copy_disabled || self.tiered_start().is_some())
     }
 
-    /// Syncs the state that recovery could no longer rebuild once the segments before `offset` are deleted.
+    /// Syncs the state that recovery could no longer rebuild once the segments before `offset` are
+    /// deleted.
     pub(super) fn sync_prefix(&self, _writer: &Writer, offset: i64) -> Result<()> {
         if offset <= self.log_start_offset() {
             return Ok(());
         }
         // Recovery may have removed the snapshot, or the disk may have damaged it.
         let path = self.dir.file(FileKind::Snapshot, offset);
-        if read_if_exists(&path)?.is_none_or(|bytes| ProducerState::from_snapshot(&bytes, offset).is_err()) {
+        if read_if_exists(&path)?
+            .is_none_or(|bytes| ProducerState::from_snapshot(&bytes, offset).is_err())
+        {
             self.disk()
                 .replace(&path, &self.prefix_before(offset)?.producer_snapshot)?;
         }

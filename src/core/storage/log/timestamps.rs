@@ -1,4 +1,5 @@
-//! Finds offsets by timestamp, exact to the record, for ListOffsets and for the recovery of transactions.
+//! Finds offsets by timestamp, exact to the record, for ListOffsets and for the recovery of
+//! transactions.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -17,8 +18,8 @@ use crate::producer_state::Marker;
 use crate::reads::Blocking;
 use crate::segment::Segment;
 
-/// Bytes of a large batch that are read first, together with its header. With `LogAppendTime`, all records have the
-/// same timestamp, so the first one is the result.
+/// Bytes of a large batch that are read first, together with its header. With `LogAppendTime`, all
+/// records have the same timestamp, so the first one is the result.
 const FRONT_BYTES: usize = HEADER_CHUNK_BYTES;
 
 /// Offset and timestamp of a record.
@@ -31,9 +32,14 @@ pub struct FoundTimestamp {
 }
 
 impl Log {
-    /// Returns the first record whose timestamp is at least `timestamp`. If a damaged range directly precedes it and may contain
-    /// such a record, returns the start of that range, so that a consumer does not skip it without an error.
-    pub fn offset_for_timestamp(&self, timestamp: i64, blocking: Blocking) -> Result<Option<FoundTimestamp>> {
+    /// Returns the first record whose timestamp is at least `timestamp`. If a damaged range
+    /// directly precedes it and may contain such a record, returns the start of that range, so that
+    /// a consumer does not skip it without an error.
+    pub fn offset_for_timestamp(
+        &self,
+        timestamp: i64,
+        blocking: Blocking,
+    ) -> Result<Option<FoundTimestamp>> {
         let find = || {
             retry_if_deleted(
                 || self.find_timestamp(timestamp, blocking),
@@ -51,21 +57,28 @@ impl Log {
             self.damaged_ranges.load(),
             found.map_or(self.log_end_offset(), |found| found.offset),
         );
-        let before = damaged_ranges.iter().filter(|range| range.next_offset == next);
-        let damaged = first_damaged_offset(before, self.local_start_offset()).map(|offset| FoundTimestamp {
-            offset,
-            timestamp,
-            leader_epoch: self.epoch_of(offset).unwrap_or(NO_LEADER_EPOCH),
-        });
+        let before = damaged_ranges
+            .iter()
+            .filter(|range| range.next_offset == next);
+        let damaged =
+            first_damaged_offset(before, self.local_start_offset()).map(|offset| FoundTimestamp {
+                offset,
+                timestamp,
+                leader_epoch: self.epoch_of(offset).unwrap_or(NO_LEADER_EPOCH),
+            });
         Ok(damaged.or(found))
     }
 
     /// Returns the first record with the maximum timestamp of the log.
     pub fn max_timestamp_offset(&self, blocking: Blocking) -> Result<Option<FoundTimestamp>> {
-        retry_if_deleted(|| self.find_max_timestamp(blocking), StorageError::is_not_found)
+        retry_if_deleted(
+            || self.find_max_timestamp(blocking),
+            StorageError::is_not_found,
+        )
     }
 
-    /// Returns the kind of the last marker of a producer, if its timestamp is at least `since_ms`. Blocks.
+    /// Returns the kind of the last marker of a producer, if its timestamp is at least `since_ms`.
+    /// Blocks.
     pub fn last_marker_since(&self, producer_id: i64, since_ms: i64) -> Result<Option<EndTxn>> {
         let Some(since) = self.offset_for_timestamp(since_ms, Blocking::Allowed)? else {
             return Ok(None);
@@ -78,14 +91,21 @@ impl Log {
             let file = segment.open_log()?;
             let failed = |error| segment.walk_failed(error);
             let end = segment.size_bytes();
-            let mut walk =
-                segment.batches_after(&file, since.offset - 1, end, &damaged_ranges, Blocking::Allowed)?;
+            let mut walk = segment.batches_after(
+                &file,
+                since.offset - 1,
+                end,
+                &damaged_ranges,
+                Blocking::Allowed,
+            )?;
             while let Some(next) = walk.next_header().transpose().map_err(failed)? {
                 if let AnyBatch::Current(header) = next.batch
                     && header.is_control()
                     && header.producer_id == producer_id
-                    && let Ok(Some(marker)) =
-                        Marker::of(&header, walk.front(&next, header.size_bytes()).map_err(failed)?)
+                    && let Ok(Some(marker)) = Marker::of(
+                        &header,
+                        walk.front(&next, header.size_bytes()).map_err(failed)?,
+                    )
                 {
                     last = (header.max_timestamp >= since_ms).then_some(marker.kind);
                 }
@@ -112,7 +132,10 @@ impl Log {
         let mut newest: Option<(i64, Arc<Segment>)> = None;
         for segment in self.segments.load_full().iter() {
             let timestamp = segment.largest_timestamp(blocking)?.timestamp;
-            if newest.as_ref().is_none_or(|(largest, _)| timestamp > *largest) {
+            if newest
+                .as_ref()
+                .is_none_or(|(largest, _)| timestamp > *largest)
+            {
                 newest = Some((timestamp, Arc::clone(segment)));
             }
         }
@@ -131,16 +154,18 @@ impl Log {
         log_start: i64,
         blocking: Blocking,
     ) -> Result<Option<FoundTimestamp>> {
-        // An entry below `timestamp` shows that all batches up to its offset are older. An entry with exactly
-        // `timestamp` may refer to the batch to return.
+        // An entry below `timestamp` shows that all batches up to its offset are older. An entry
+        // with exactly `timestamp` may refer to the batch to return.
         let split = segment
             .time_index()
             .split_at(blocking, |entry| entry.timestamp < timestamp);
         let split = segment.unless_truncated(split, blocking)?;
-        let floor = split.before.map_or(segment.base_offset(), |entry| entry.offset);
-        // A batch that increases the maximum timestamp gets an entry in both indexes. All batches that end before the
-        // next entry are therefore not newer than `floor`, and need not be read even if thousands have the same
-        // timestamp.
+        let floor = split
+            .before
+            .map_or(segment.base_offset(), |entry| entry.offset);
+        // A batch that increases the maximum timestamp gets an entry in both indexes. All batches
+        // that end before the next entry are therefore not newer than `floor`, and need not be read
+        // even if thousands have the same timestamp.
         let older = split.after.map_or(floor, |next| floor.max(next.offset - 1));
         let file = segment.open_log_with(blocking)?;
         let damaged_ranges = self.damaged_ranges.load();
@@ -148,10 +173,19 @@ impl Log {
         let mut walk = segment.batches_after(&file, from, end, &damaged_ranges, blocking)?;
         while let Some(positioned) = walk.next_header() {
             let positioned = positioned.map_err(|error| segment.walk_failed(error))?;
-            if positioned.batch.max_timestamp() < timestamp || positioned.batch.last_offset() < log_start {
+            if positioned.batch.max_timestamp() < timestamp
+                || positioned.batch.last_offset() < log_start
+            {
                 continue;
             }
-            let found = record_at(segment, &mut walk, &positioned, timestamp, log_start, blocking)?;
+            let found = record_at(
+                segment,
+                &mut walk,
+                &positioned,
+                timestamp,
+                log_start,
+                blocking,
+            )?;
             if found.is_some() {
                 return Ok(found);
             }
@@ -169,7 +203,8 @@ fn record_at(
     blocking: Blocking,
 ) -> Result<Option<FoundTimestamp>> {
     let unread = |error| segment.walk_failed(error);
-    let damaged = |error: BatchError| StorageError::corrupt(&segment.log().path(), error.to_string());
+    let damaged =
+        |error: BatchError| StorageError::corrupt(&segment.log().path(), error.to_string());
     let is_it = |offset: i64, time: i64| time >= timestamp && offset >= log_start;
     let found = |(offset, timestamp): (i64, i64)| FoundTimestamp {
         offset,
@@ -179,7 +214,8 @@ fn record_at(
     let size = positioned.batch.size_bytes();
     if size > FRONT_BYTES
         && let Some(records) =
-            batch::records_of_front(walk.front(positioned, FRONT_BYTES).map_err(unread)?).map_err(damaged)?
+            batch::records_of_front(walk.front(positioned, FRONT_BYTES).map_err(unread)?)
+                .map_err(damaged)?
         && let Some(record) = records
             .map_while(Result::ok)
             .find(|record| is_it(record.offset, record.timestamp))
@@ -187,7 +223,8 @@ fn record_at(
         return Ok(Some(found((record.offset, record.timestamp))));
     }
     if !matches!(positioned.batch, AnyBatch::Current(header) if header.codec() == Ok(Codec::None)) {
-        // Decompression can take as long as a disk access, so it is allowed only on threads that may block.
+        // Decompression can take as long as a disk access, so it is allowed only on threads that
+        // may block.
         blocking.check()?;
     }
     let whole = walk.front(positioned, size).map_err(unread)?;

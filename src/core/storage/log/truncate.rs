@@ -22,8 +22,8 @@ const SMALL_FILES_BYTES: usize = 64 << 10;
 const NO_SEGMENT: i64 = -1;
 
 impl Log {
-    /// Removes all records from `offset` on, also for concurrent readers. Batches are removed as a whole, so the log
-    /// may end before `offset`; the leader sends the rest again.
+    /// Removes all records from `offset` on, also for concurrent readers. Batches are removed as a
+    /// whole, so the log may end before `offset`; the leader sends the rest again.
     pub fn truncate_to(&self, offset: i64) -> Result<()> {
         self.keep_and_truncate(offset, || self.keep_committed_records(offset))
     }
@@ -33,8 +33,13 @@ impl Log {
         self.keep_and_truncate(offset, || Ok(()))
     }
 
-    /// Like [`Log::truncate_to`]. `keep` adds the removed batches to the quarantine. If it fails, no batch is removed.
-    pub(super) fn keep_and_truncate(&self, offset: i64, keep: impl FnOnce() -> Result<()>) -> Result<()> {
+    /// Like [`Log::truncate_to`]. `keep` adds the removed batches to the quarantine. If it fails,
+    /// no batch is removed.
+    pub(super) fn keep_and_truncate(
+        &self,
+        offset: i64,
+        keep: impl FnOnce() -> Result<()>,
+    ) -> Result<()> {
         if offset < self.log_end_offset() {
             self.replace_missing_files()?;
             // Retention may remove the segment during the check.
@@ -50,8 +55,8 @@ impl Log {
         let _no_flush = self.flushing.lock();
         let mut writer = self.lock_writer();
         if offset >= self.log_end_offset() {
-            // A leader records its epoch before it writes records. If it wrote none, followers of the next leader must not
-            // report that epoch.
+            // A leader records its epoch before it writes records. If it wrote none, followers of
+            // the next leader must not report that epoch.
             return self.change_epochs(|epochs| epochs.truncate_from_end(self.log_end_offset()));
         }
         self.check_resources(offset)?;
@@ -59,10 +64,13 @@ impl Log {
         self.complete_or_offline(self.cut_to(&mut writer, offset))
     }
 
-    /// Adds the batches from `offset` on to the quarantine, if some of them may be committed. A follower removes committed records only
-    /// after an unclean election, or if the leader has lost them. Blocks.
+    /// Adds the batches from `offset` on to the quarantine, if some of them may be committed. A
+    /// follower removes committed records only after an unclean election, or if the leader has lost
+    /// them. Blocks.
     pub fn keep_committed_records(&self, offset: i64) -> Result<()> {
-        let committed_end = self.high_watermark().max(self.loaded_end.load(Ordering::Acquire));
+        let committed_end = self
+            .high_watermark()
+            .max(self.loaded_end.load(Ordering::Acquire));
         if offset.max(self.local_start_offset()) >= committed_end {
             return Ok(());
         }
@@ -84,11 +92,14 @@ impl Log {
         self.quarantine().link(Reason::Truncation, cut).map(drop)
     }
 
-    /// Fails if there is too little disk space or there are too few file descriptors to truncate at `offset`. The log is
-    /// then unchanged and the caller can retry, whereas a failure during the truncation takes the directory offline.
+    /// Fails if there is too little disk space or there are too few file descriptors to truncate at
+    /// `offset`. The log is then unchanged and the caller can retry, whereas a failure during the
+    /// truncation takes the directory offline.
     fn check_resources(&self, offset: i64) -> Result<()> {
         let segments = self.segments.load();
-        let last = segments.iter().rfind(|segment| segment.base_offset() <= offset);
+        let last = segments
+            .iter()
+            .rfind(|segment| segment.base_offset() <= offset);
         // The indexes of the last remaining segment are copied.
         let index_bytes = last.map_or(0, |last| {
             last.offset_index().size_bytes() + last.time_index().size_bytes()
@@ -96,17 +107,19 @@ impl Log {
         self.check_writable(usize::try_from(index_bytes).unwrap_or(0) + SMALL_FILES_BYTES)
     }
 
-    /// Checks that files can be created in the directory of the log, and that `bytes` can be written. Blocks.
+    /// Checks that files can be created in the directory of the log, and that `bytes` can be
+    /// written. Blocks.
     pub fn check_writable(&self, bytes: usize) -> Result<()> {
         // After a crash, both Ottla and Apache Kafka remove files with this suffix.
         let path = self.dir.path().join(format!("space-check{DELETED_SUFFIX}"));
         self.disk().check_resources(&path, bytes)
     }
 
-    /// If truncation fails halfway, records may remain after the log end. The log directory therefore goes offline, and
-    /// the next start determines the log end from the files.
+    /// If truncation fails halfway, records may remain after the log end. The log directory
+    /// therefore goes offline, and the next start determines the log end from the files.
     fn complete_or_offline(&self, outcome: Result<()>) -> Result<()> {
-        // Do not take the log directory offline for a closed log, because its files may no longer exist.
+        // Do not take the log directory offline for a closed log, because its files may no longer
+        // exist.
         if let Err(error) = &outcome
             && !self.is_closed()
         {
@@ -121,7 +134,8 @@ impl Log {
         let kept = segments.partition_point(|segment| segment.base_offset() <= offset);
         let (kept, cut) = segments.split_at_checked(kept).unwrap_or((&segments, &[]));
         let Some(last) = kept.last() else {
-            // The records before `offset` may be in remote storage. A follower gets their state when it fetches from the log start.
+            // The records before `offset` may be in remote storage. A follower gets their state
+            // when it fetches from the log start.
             let start = offset.min(self.log_start_offset());
             return self.restart_at(writer, start, || Ok(start));
         };
@@ -129,8 +143,8 @@ impl Log {
         self.segments.store(Arc::new(kept.to_vec()));
         self.unlink_now(cut)?;
         if !cut.is_empty() {
-            // Sync the deletions first. Otherwise, a power failure could restore the deleted segments, and recovery would
-            // skip the truncated one.
+            // Sync the deletions first. Otherwise, a power failure could restore the deleted
+            // segments, and recovery would skip the truncated one.
             self.disk().sync_dir(&self.dir.path())?;
         }
         let end = last.truncate_to(offset, &self.damaged_ranges.load())?;
@@ -140,20 +154,25 @@ impl Log {
         self.finish_truncation(writer, end)
     }
 
-    /// Number of truncations so far. If it changes while the log is being cleaned or copied to another directory, the
-    /// result is outdated.
+    /// Number of truncations so far. If it changes while the log is being cleaned or copied to
+    /// another directory, the result is outdated.
     pub fn truncations(&self) -> u64 {
         self.truncations.load(Ordering::Acquire)
     }
 
-    /// Removes all records and starts an empty log at `offset`. Used if the leader has already deleted the records that
-    /// this follower needs next.
+    /// Removes all records and starts an empty log at `offset`. Used if the leader has already
+    /// deleted the records that this follower needs next.
     pub fn truncate_fully_and_start_at(&self, offset: i64) -> Result<()> {
         self.restart_with(offset, || Ok(offset))
     }
 
-    /// Removes all records and starts a segment at `offset`. `restore` runs while the log has no segment, and returns the log start offset.
-    pub(super) fn restart_with(&self, offset: i64, restore: impl FnOnce() -> Result<i64>) -> Result<()> {
+    /// Removes all records and starts a segment at `offset`. `restore` runs while the log has no
+    /// segment, and returns the log start offset.
+    pub(super) fn restart_with(
+        &self,
+        offset: i64,
+        restore: impl FnOnce() -> Result<i64>,
+    ) -> Result<()> {
         let _no_flush = self.flushing.lock();
         let mut writer = self.lock_writer();
         self.check_resources(NO_SEGMENT)?;
@@ -171,15 +190,18 @@ impl Log {
         self.lower_checkpointed_offsets(offset);
         // Remove the old files first, because the new segment may have the same name.
         self.unlink_now(&old)?;
-        // The snapshot of the last shutdown belongs to no segment, and may have the offset of the new one.
+        // The snapshot of the last shutdown belongs to no segment, and may have the offset of the
+        // new one.
         for snapshot in offsets_of(&self.dir, FileKind::Snapshot)? {
-            self.disk().remove(&self.dir.file(FileKind::Snapshot, snapshot))?;
+            self.disk()
+                .remove(&self.dir.file(FileKind::Snapshot, snapshot))?;
         }
-        // Sync before raising the offsets, so that a power failure cannot restore the old segments or lose the topic id.
+        // Sync before raising the offsets, so that a power failure cannot restore the old segments
+        // or lose the topic id.
         self.disk().sync_dir(&self.dir.path())?;
         self.dir.sync_new_dir()?;
-        // The leader epoch of the record before `offset` is unknown. If an old epoch were kept, the leader would report a
-        // diverging epoch.
+        // The leader epoch of the record before `offset` is unknown. If an old epoch were kept, the
+        // leader would report a diverging epoch.
         self.epochs.lock().truncate_from_end(0)?;
         let log_start = restore()?;
         self.high_watermark.store(offset, Ordering::Release);
@@ -218,8 +240,8 @@ impl Log {
         self.checkpoints.get_or_init(|| checkpoints);
     }
 
-    /// Records that the checkpoint entries may be above the log end. Deferred I/O lowers them, or the next append if it comes
-    /// first, so logs that are truncated together share the writes.
+    /// Records that the checkpoint entries may be above the log end. Deferred I/O lowers them, or
+    /// the next append if it comes first, so logs that are truncated together share the writes.
     pub(crate) fn invalidate_checkpoints(&self) {
         if self.checkpoints.get().is_some() {
             self.has_outdated_checkpoints.store(true, Ordering::Release);
@@ -233,8 +255,8 @@ impl Log {
         self.has_outdated_checkpoints.load(Ordering::Acquire)
     }
 
-    /// Lowers the checkpoint entries after a truncation, so that the next append need not wait for it. After a failure, that
-    /// append tries again. Blocks.
+    /// Lowers the checkpoint entries after a truncation, so that the next append need not wait for
+    /// it. After a failure, that append tries again. Blocks.
     pub fn try_lower_checkpoints(&self) {
         if self.has_outdated_checkpoints()
             && let Err(error) = self.lower_checkpoints(&self.lock_writer())
@@ -243,14 +265,15 @@ impl Log {
         }
     }
 
-    /// Lowers the checkpoint entries. `_writer` proves that the append lock is held, which prevents a concurrent
-    /// truncation.
+    /// Lowers the checkpoint entries. `_writer` proves that the append lock is held, which prevents
+    /// a concurrent truncation.
     #[cold]
     pub(super) fn lower_checkpoints(&self, _writer: &Writer) -> Result<()> {
         if let Some(checkpoints) = self.checkpoints.get() {
             checkpoints.lower(self)?;
         }
-        self.has_outdated_checkpoints.store(false, Ordering::Release);
+        self.has_outdated_checkpoints
+            .store(false, Ordering::Release);
         Ok(())
     }
 
@@ -265,8 +288,8 @@ impl Log {
         self.cleaning.truncated(offset);
     }
 
-    /// Lowers the high watermark and the other offsets to `offset`. Called before records are removed, so that readers
-    /// do not access them.
+    /// Lowers the high watermark and the other offsets to `offset`. Called before records are
+    /// removed, so that readers do not access them.
     fn lower_bounds(&self, offset: i64) {
         self.lower_checkpointed_offsets(offset);
         let end = self.end.load();
@@ -281,7 +304,8 @@ impl Log {
         for segment in segments.iter().rev() {
             // Indexes without their `.log` file would count as damage after a crash.
             for kind in FileKind::ALL.into_iter().rev() {
-                self.disk().remove(&self.dir.file(kind, segment.base_offset()))?;
+                self.disk()
+                    .remove(&self.dir.file(kind, segment.base_offset()))?;
             }
         }
         Ok(())

@@ -1,7 +1,8 @@
 //! Holes that a power failure has left in the unsynced part of a log (decision 4).
 //!
-//! The only replica of a partition cannot fetch these records, and their durability was not promised. It truncates at the first
-//! hole, as Apache Kafka does. Unlike a log with holes, a prefix is a state that the partition and its coordinators once had.
+//! The only replica of a partition cannot fetch these records, and their durability was not
+//! promised. It truncates at the first hole, as Apache Kafka does. Unlike a log with holes, a
+//! prefix is a state that the partition and its coordinators once had.
 
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -17,19 +18,23 @@ use crate::{AppendError, AppendOrigin, StorageError};
 const READ_CHUNK_BYTES: usize = 64 << 10;
 
 impl Log {
-    /// Returns whether a recovery has found the record at `offset` damaged, and it was not known to be synced at that time.
+    /// Returns whether a recovery has found the record at `offset` damaged, and it was not known to
+    /// be synced at that time.
     pub fn was_unsynced(&self, offset: i64) -> bool {
-        let contains = |range: &DamagedRange| (range.first_offset..range.next_offset).contains(&offset);
+        let contains =
+            |range: &DamagedRange| (range.first_offset..range.next_offset).contains(&offset);
         self.damage_at_start.lock().iter().any(contains)
     }
 
-    /// Records the damage that a power failure can have caused. `earlier` has the [`Log::unsynced_damage`] of the
-    /// previous run. Called at the end of recovery. Blocks.
+    /// Records the damage that a power failure can have caused. `earlier` has the
+    /// [`Log::unsynced_damage`] of the previous run. Called at the end of recovery. Blocks.
     pub(super) fn record_damage_at_start(&self, earlier: &[Range<i64>]) {
         let mut found = self.damaged_ranges().to_vec();
         found.retain_mut(|range| {
             // A range with another end has grown into records that were synced since.
-            let same = earlier.iter().find(|offsets| offsets.end == range.next_offset);
+            let same = earlier
+                .iter()
+                .find(|offsets| offsets.end == range.next_offset);
             let synced_end = same
                 .map_or(i64::MAX, |offsets| offsets.start)
                 .min(self.unsynced_at_start.start);
@@ -40,8 +45,8 @@ impl Log {
         *self.damage_at_start.lock() = found;
     }
 
-    /// Returns the offsets that [were unsynced](Log::was_unsynced) and are still damaged. The next start cannot derive them from
-    /// the recovery point, which passes them with the next flush.
+    /// Returns the offsets that [were unsynced](Log::was_unsynced) and are still damaged. The next
+    /// start cannot derive them from the recovery point, which passes them with the next flush.
     pub(super) fn unsynced_damage(&self) -> Vec<Range<i64>> {
         let current = self.damaged_ranges.load();
         let is_damaged = |offsets: &Range<i64>| {
@@ -56,7 +61,8 @@ impl Log {
             .collect()
     }
 
-    /// Forgets the recorded damage that is repaired or removed, so that later damage at the same offsets is not dropped.
+    /// Forgets the recorded damage that is repaired or removed, so that later damage at the same
+    /// offsets is not dropped.
     pub(super) fn forget_repaired_damage(&self) {
         let current = self.damaged_ranges.load();
         self.damage_at_start.lock().retain(|found| {
@@ -66,9 +72,14 @@ impl Log {
         });
     }
 
-    /// Removes the damage that a power failure can have caused. The quarantine keeps the truncated batches. `high_watermark` is
-    /// the checkpointed one. Called for the only replica of a partition, after an unclean shutdown. Blocks.
-    pub(crate) fn drop_unsynced_damage(&self, high_watermark: i64, now_ms: i64) -> Result<(), AppendError> {
+    /// Removes the damage that a power failure can have caused. The quarantine keeps the truncated
+    /// batches. `high_watermark` is the checkpointed one. Called for the only replica of a
+    /// partition, after an unclean shutdown. Blocks.
+    pub(crate) fn drop_unsynced_damage(
+        &self,
+        high_watermark: i64,
+        now_ms: i64,
+    ) -> Result<(), AppendError> {
         let start_offset = self.local_start_offset();
         let end_offset = self.log_end_offset();
         let missing_start = self.missing_start();
@@ -85,7 +96,8 @@ impl Log {
         found.retain(|range| self.damage_at_start.lock().contains(range));
         let dropped: Vec<_> = found.iter().filter(is_unsynced).copied().collect();
 
-        // Apache Kafka keeps the segments after one that only ends early. That is safe unless the gap may have had a marker.
+        // Apache Kafka keeps the segments after one that only ends early. That is safe unless the
+        // gap may have had a marker.
         let is_hole = |range: &&DamagedRange| {
             range.position < range.end || range.first_undecided_offset < range.first_offset
         };
@@ -107,7 +119,8 @@ impl Log {
         if lost_from < lost_end {
             self.report_dropped(lost_from, lost_end);
 
-            // If each batch is synced, a power failure removes no acknowledged one. The coordinator sends such a marker again.
+            // If each batch is synced, a power failure removes no acknowledged one. The coordinator
+            // sends such a marker again.
             let syncs_each_batch = self.config.load().flush_messages == 1;
             if !syncs_each_batch || lost_from < high_watermark {
                 self.abort_open_transactions(now_ms)?;
@@ -116,7 +129,8 @@ impl Log {
         Ok(())
     }
 
-    /// Returns whether the disk returns the bytes of `range`. A read error is not a lost write, and may be temporary.
+    /// Returns whether the disk returns the bytes of `range`. A read error is not a lost write, and
+    /// may be temporary.
     fn is_readable(&self, range: &DamagedRange) -> bool {
         let segments = self.segments();
         let Some(segment) = segments
@@ -141,11 +155,15 @@ impl Log {
     /// Adds the bytes from `hole` on to the quarantine.
     fn keep_from(&self, hole: &DamagedRange) -> Result<(), StorageError> {
         let segments = self.segments();
-        let (kept, removed) =
-            segments.split_at(segments.partition_point(|segment| segment.base_offset() <= hole.first_offset));
-        let Some(cut) = kept.last() else { return Ok(()) };
+        let (kept, removed) = segments.split_at(
+            segments.partition_point(|segment| segment.base_offset() <= hole.first_offset),
+        );
+        let Some(cut) = kept.last() else {
+            return Ok(());
+        };
 
-        // If invalid bytes follow the last batch of a segment, the truncation starts in the next one.
+        // If invalid bytes follow the last batch of a segment, the truncation starts in the next
+        // one.
         let position = if cut.base_offset() == hole.segment_base {
             hole.position
         } else {
@@ -157,16 +175,19 @@ impl Log {
         }
 
         let removed = removed.iter().map(|segment| segment.log().path());
-        self.quarantine().link(Reason::Truncation, removed).map(drop)
+        self.quarantine()
+            .link(Reason::Truncation, removed)
+            .map(drop)
     }
 
     fn report_dropped(&self, first_offset: i64, next_offset: i64) {
         tracing::warn!(partition = %self.topic_partition, first_offset, last_offset = next_offset - 1,
-            "dropped unsynced records after an unclean shutdown; the partition has no other replica");
+            "dropped unsynced records after an unclean shutdown; the partition has no other \
+             replica");
     }
 
-    /// Aborts the transactions whose marker may be lost. Otherwise, the next marker of their producer would decide about them, and
-    /// could commit aborted records.
+    /// Aborts the transactions whose marker may be lost. Otherwise, the next marker of their
+    /// producer would decide about them, and could commit aborted records.
     fn abort_open_transactions(&self, now_ms: i64) -> Result<(), AppendError> {
         let mut open = self.active_producers();
         open.retain(|producer| producer.current_txn_start_offset >= 0);
@@ -174,7 +195,8 @@ impl Log {
             return Ok(());
         }
 
-        // The epochs stay the same, so that the partition still accepts the markers of the coordinator.
+        // The epochs stay the same, so that the partition still accepts the markers of the
+        // coordinator.
         let origin = AppendOrigin::TxnMarker {
             transaction_version: 0,
         };
@@ -196,8 +218,9 @@ impl Log {
     }
 }
 
-/// Returns whether the file of `range` only ends early, after an intact batch or inside the next one, like the copy of a
-/// growing file. Damage rarely has this form. A file without a complete header does not count. Blocks.
+/// Returns whether the file of `range` only ends early, after an intact batch or inside the next
+/// one, like the copy of a growing file. Damage rarely has this form. A file without a complete
+/// header does not count. Blocks.
 pub(super) fn is_missing_end(segments: &Segments, range: &DamagedRange) -> bool {
     let Some(segment) = segments.get(index_of(segments, range.segment_base)) else {
         return false;

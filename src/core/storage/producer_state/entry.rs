@@ -7,15 +7,16 @@ use crate::batch::control::{EndTxn, end_txn_of};
 use crate::batch::header::{NO_LEADER_EPOCH, NO_PRODUCER_EPOCH, NO_SEQUENCE};
 use crate::batch::{BatchError, BatchHeader};
 
-/// Number of batches remembered per producer to detect duplicates: the maximum number of requests in flight. After a
-/// leader change, the last batches of the previous leader epoch are retained in addition, because the client may send
-/// them again after the new leader has accepted others.
+/// Number of batches remembered per producer to detect duplicates: the maximum number of requests
+/// in flight. After a leader change, the last batches of the previous leader epoch are retained in
+/// addition, because the client may send them again after the new leader has accepted others.
 const BATCHES_MAX: usize = 5;
 
 /// First `transaction.version` in which each transaction raises the producer epoch (KIP-890).
 const TRANSACTION_VERSION_2: i16 = 2;
 
-/// Origin of an append. Only batches of clients have sequence numbers; markers are written by transaction coordinators.
+/// Origin of an append. Only batches of clients have sequence numbers; markers are written by
+/// transaction coordinators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppendOrigin {
     Client,
@@ -59,10 +60,12 @@ pub struct Marker {
 impl Marker {
     /// Returns the marker in a complete batch, if it has one.
     pub(crate) fn of(header: &BatchHeader, batch: &[u8]) -> Result<Option<Self>, BatchError> {
-        Ok(end_txn_of(header, batch)?.map(|(kind, coordinator_epoch)| Self {
-            kind,
-            coordinator_epoch,
-        }))
+        Ok(
+            end_txn_of(header, batch)?.map(|(kind, coordinator_epoch)| Self {
+                kind,
+                coordinator_epoch,
+            }),
+        )
     }
 }
 
@@ -76,7 +79,11 @@ pub enum ProducerError {
         current: i16,
     },
     #[error("producer {producer_id} sent sequence {found} after {last}")]
-    OutOfOrderSequence { producer_id: i64, found: i32, last: i32 },
+    OutOfOrderSequence {
+        producer_id: i64,
+        found: i32,
+        last: i32,
+    },
     #[error("producer {producer_id} sent a batch outside its open transaction")]
     InvalidTxnState { producer_id: i64 },
     #[error("producer {producer_id} sent a batch of an unverified transaction")]
@@ -148,7 +155,8 @@ impl ProducerEntry {
 
     /// −1 if no batch of the current epoch is known.
     pub fn last_sequence(&self) -> i32 {
-        self.last_batch().map_or(NO_SEQUENCE, |batch| batch.last_sequence)
+        self.last_batch()
+            .map_or(NO_SEQUENCE, |batch| batch.last_sequence)
     }
 
     pub(super) fn push(&mut self, batch: BatchMark, leader_epoch: i32) {
@@ -177,7 +185,11 @@ impl ProducerEntry {
         Ok(())
     }
 
-    pub(super) fn check_data(&self, header: &BatchHeader, origin: AppendOrigin) -> Result<(), ProducerError> {
+    pub(super) fn check_data(
+        &self,
+        header: &BatchHeader,
+        origin: AppendOrigin,
+    ) -> Result<(), ProducerError> {
         self.check_epoch(header.producer_epoch)?;
         if origin.is_client() {
             self.check_sequence(header)?;
@@ -205,8 +217,8 @@ impl ProducerEntry {
     fn check_sequence(&self, header: &BatchHeader) -> Result<(), ProducerError> {
         let found = header.base_sequence;
         let last = self.last_sequence();
-        // If all records of a producer were deleted, its last sequence is unknown, so it may continue with any
-        // sequence.
+        // If all records of a producer were deleted, its last sequence is unknown, so it may
+        // continue with any sequence.
         let fits = if self.epoch == NO_PRODUCER_EPOCH {
             true
         } else if header.producer_epoch != self.epoch {
@@ -232,9 +244,10 @@ impl ProducerEntry {
     ) -> Result<(), ProducerError> {
         let raises_epoch = matches!(origin, AppendOrigin::TxnMarker { transaction_version }
             if transaction_version >= TRANSACTION_VERSION_2);
-        // With `transaction.version` 2, each marker raises the epoch. A marker with the current epoch is therefore a
-        // retry, and is invalid if a new transaction has started. The maximum epoch cannot be raised, so a transaction
-        // with this epoch is completed with the same epoch.
+        // With `transaction.version` 2, each marker raises the epoch. A marker with the current
+        // epoch is therefore a retry, and is invalid if a new transaction has started. The maximum
+        // epoch cannot be raised, so a transaction with this epoch is completed with the same
+        // epoch.
         let is_last_epoch = header.producer_epoch == i16::MAX;
         let is_too_old = if raises_epoch && self.txn_first_offset.is_some() && !is_last_epoch {
             header.producer_epoch <= self.epoch

@@ -1,4 +1,5 @@
-//! Producer state of a partition, to detect duplicates, fence old producers, and track open transactions.
+//! Producer state of a partition, to detect duplicates, fence old producers, and track open
+//! transactions.
 //!
 //! ```text
 //!          check (rules of entry.rs)          apply (after the bytes are written)
@@ -6,8 +7,9 @@
 //!             duplicate: original offsets       transactional data: `ongoing`
 //!                                               marker: `ongoing` -> `ending` until it is below the high watermark
 //! ```
-//! The last stable offset is the first offset of the oldest transaction in `ongoing` or `ending`, or the high
-//! watermark. The state is rebuilt from the latest `.snapshot` and the following batches.
+//! The last stable offset is the first offset of the oldest transaction in `ongoing` or `ending`,
+//! or the high watermark. The state is rebuilt from the latest `.snapshot` and the following
+//! batches.
 
 mod entry;
 mod snapshot;
@@ -29,7 +31,8 @@ pub struct ProducerState {
     entries: HashMap<i64, ProducerEntry>,
     /// Open transactions: first offset to producer id.
     ongoing: BTreeMap<i64, i64>,
-    /// Completed transactions whose marker is not below the high watermark: first offset to marker offset.
+    /// Completed transactions whose marker is not below the high watermark: first offset to marker
+    /// offset.
     ending: BTreeMap<i64, i64>,
     /// All batches below this offset have been applied to this state.
     end_offset: i64,
@@ -84,8 +87,8 @@ impl ProducerState {
         self.entries.values()
     }
 
-    /// Checks the batch of a producer. Returns the original batch if this one is a duplicate. Only a verified batch may
-    /// start a transaction.
+    /// Checks the batch of a producer. Returns the original batch if this one is a duplicate. Only
+    /// a verified batch may start a transaction.
     pub fn check(
         &self,
         header: &BatchHeader,
@@ -130,7 +133,8 @@ impl ProducerState {
         Ok(!entry.has_open_transaction(epoch))
     }
 
-    /// Returns the entry for the transaction index if the batch aborts a transaction. Call it before [`Self::apply`].
+    /// Returns the entry for the transaction index if the batch aborts a transaction. Call it
+    /// before [`Self::apply`].
     pub fn aborted_by(&self, header: &BatchHeader, marker: Option<Marker>) -> Option<AbortedTxn> {
         marker.filter(|marker| marker.kind == EndTxn::Abort)?;
         let first_offset = self.entries.get(&header.producer_id)?.txn_first_offset?;
@@ -164,14 +168,17 @@ impl ProducerState {
         }
     }
 
-    /// Takes the producers from the `later` state that have written no data since this one, unless it has their last batch. A
-    /// replay cannot restore a producer whose batches are deleted, but that producer can still send a retry (KIP-360).
+    /// Takes the producers from the `later` state that have written no data since this one, unless
+    /// it has their last batch. A replay cannot restore a producer whose batches are deleted, but
+    /// that producer can still send a retry (KIP-360).
     pub(crate) fn add_idle_producers(&mut self, later: &Self) {
         for entry in later.entries() {
             let last_offset = entry.last_batch().map(|batch| batch.last_offset);
             let is_idle = last_offset.is_none_or(|offset| offset < self.end_offset);
             let is_missing = self.get(entry.producer_id).is_none_or(|own| {
-                last_offset.is_some() && own.last_batch().is_none() && own.txn_first_offset.is_none()
+                last_offset.is_some()
+                    && own.last_batch().is_none()
+                    && own.txn_first_offset.is_none()
             });
             if !is_idle || !is_missing {
                 continue;
@@ -184,7 +191,8 @@ impl ProducerState {
         }
     }
 
-    /// Ends the open transactions for which `has_records` returns false. It receives the producer id and the first offset.
+    /// Ends the open transactions for which `has_records` returns false. It receives the producer
+    /// id and the first offset.
     pub fn retain_transactions(&mut self, has_records: impl Fn(i64, i64) -> bool) {
         self.ongoing.retain(|first, id| has_records(*id, *first));
         for entry in self.entries.values_mut() {
@@ -210,7 +218,8 @@ impl ProducerState {
     pub fn expire(&mut self, now_ms: i64, expiration_ms: i64) -> usize {
         let before = self.entries.len();
         self.entries.retain(|_, entry| {
-            entry.txn_first_offset.is_some() || now_ms.saturating_sub(entry.last_timestamp_ms) < expiration_ms
+            entry.txn_first_offset.is_some()
+                || now_ms.saturating_sub(entry.last_timestamp_ms) < expiration_ms
         });
         before - self.entries.len()
     }

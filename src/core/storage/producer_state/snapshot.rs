@@ -69,16 +69,16 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<ProducerEntry>, SnapshotError> {
         return Err(SnapshotError::BadCrc);
     }
     let count = i32::from_be_bytes(fields.take()?);
-    let fits =
-        usize::try_from(count).is_ok_and(|count| Some(fields.0.len()) == count.checked_mul(ENTRY_BYTES));
+    let fits = usize::try_from(count)
+        .is_ok_and(|count| Some(fields.0.len()) == count.checked_mul(ENTRY_BYTES));
     if !fits {
         return Err(SnapshotError::BadSize);
     }
     (0..count).map(|_| entry(&mut fields)).collect()
 }
 
-/// Returns a snapshot that has only the producers with an open transaction, and only the state that its abort needs. After the abort, such a
-/// producer id can be used again.
+/// Returns a snapshot that has only the producers with an open transaction, and only the state that
+/// its abort needs. After the abort, such a producer id can be used again.
 pub fn only_open_transactions(snapshot: &[u8]) -> Result<Vec<u8>, SnapshotError> {
     let open = decode(snapshot)?.into_iter().filter_map(|old| {
         let mut entry = ProducerEntry::new(old.producer_id);
@@ -115,7 +115,10 @@ struct Fields<'a>(&'a [u8]);
 
 impl Fields<'_> {
     fn take<const N: usize>(&mut self) -> Result<[u8; N], SnapshotError> {
-        let (field, rest) = self.0.split_first_chunk::<N>().ok_or(SnapshotError::BadSize)?;
+        let (field, rest) = self
+            .0
+            .split_first_chunk::<N>()
+            .ok_or(SnapshotError::BadSize)?;
         self.0 = rest;
         Ok(*field)
     }

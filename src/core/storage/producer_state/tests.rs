@@ -53,11 +53,13 @@ fn the_last_five_batches_are_recognised() {
     for i in 0..7 {
         state.apply(&data(i * 2, 1, 0, i as i32 * 2, 2, false), None);
     }
-    let check = |sequence, count| state.check(&data(99, 1, 0, sequence, count, false), None, CLIENT, true);
+    let check =
+        |sequence, count| state.check(&data(99, 1, 0, sequence, count, false), None, CLIENT, true);
     assert_eq!(check(12, 2).unwrap().unwrap().first_offset(), 12);
     assert_eq!(check(4, 2).unwrap().unwrap().first_offset(), 4);
     assert_eq!(check(14, 1), Ok(None));
-    // As in Kafka, the sixth batch back is out of order. A client with five requests in flight never retries it.
+    // As in Kafka, the sixth batch back is out of order. A client with five requests in flight
+    // never retries it.
     for (sequence, count) in [(12, 1), (15, 1), (2, 2)] {
         assert!(matches!(
             check(sequence, count),
@@ -66,9 +68,9 @@ fn the_last_five_batches_are_recognised() {
     }
 }
 
-/// Five batches are in flight when the leader changes. Their requests fail one after the other, and meanwhile the
-/// client sends new batches to the new leader. The retries must be recognized as duplicates; otherwise a Java producer
-/// retries for two minutes and fails.
+/// Five batches are in flight when the leader changes. Their requests fail one after the other, and
+/// meanwhile the client sends new batches to the new leader. The retries must be recognized as
+/// duplicates; otherwise a Java producer retries for two minutes and fails.
 #[test]
 fn duplicates_of_requests_to_the_previous_leader_are_detected() {
     let mut state = ProducerState::default();
@@ -94,7 +96,8 @@ fn duplicates_of_requests_to_the_previous_leader_are_detected() {
 fn new_epochs_fence_and_start_with_sequence_zero() {
     let mut state = ProducerState::default();
     state.apply(&data(0, 1, 3, 7, 1, false), None);
-    let check = |epoch, sequence| state.check(&data(1, 1, epoch, sequence, 1, false), None, CLIENT, true);
+    let check =
+        |epoch, sequence| state.check(&data(1, 1, epoch, sequence, 1, false), None, CLIENT, true);
     assert!(matches!(
         check(2, 8),
         Err(ProducerError::InvalidEpoch { current: 3, .. })
@@ -133,7 +136,10 @@ fn transactions_hold_the_stable_offset_until_the_high_watermark_passes_their_mar
     state.apply(&data(5, 2, 0, 0, 5, true), None);
     assert_eq!(state.first_unstable_offset(), Some(0));
     let plain = state.check(&data(10, 1, 0, 5, 1, false), None, CLIENT, true);
-    assert_eq!(plain, Err(ProducerError::InvalidTxnState { producer_id: 1 }));
+    assert_eq!(
+        plain,
+        Err(ProducerError::InvalidTxnState { producer_id: 1 })
+    );
 
     let (header, marker) = end(10, 1, 0, EndTxn::Abort, 4);
     let txn = state.aborted_by(&header, marker).unwrap();
@@ -147,7 +153,13 @@ fn transactions_hold_the_stable_offset_until_the_high_watermark_passes_their_mar
     assert_eq!(state.first_unstable_offset(), Some(5));
 
     let (header, marker) = end(11, 2, 0, EndTxn::Abort, 4);
-    assert_eq!(state.aborted_by(&header, marker).unwrap().last_stable_offset, 12);
+    assert_eq!(
+        state
+            .aborted_by(&header, marker)
+            .unwrap()
+            .last_stable_offset,
+        12
+    );
     state.apply(&header, marker);
     state.on_high_watermark(12);
     assert_eq!(state.first_unstable_offset(), None);
@@ -167,7 +179,8 @@ fn markers_are_fenced_by_epoch_and_coordinator() {
     assert!(check(&state, 4, 0, TV2).is_ok());
     let (header, marker) = end(1, 1, 4, EndTxn::Commit, 7);
     state.apply(&header, marker);
-    // The same marker from the same coordinator is a retry (KAFKA-19999); a marker from an older coordinator is fenced.
+    // The same marker from the same coordinator is a retry (KAFKA-19999); a marker from an older
+    // coordinator is fenced.
     assert!(check(&state, 4, 7, TV2).is_ok());
     assert!(matches!(
         check(&state, 4, 6, TV2),

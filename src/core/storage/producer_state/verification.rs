@@ -1,23 +1,25 @@
-//! Transaction verification (KIP-890): the coordinator must confirm a transaction before its first batch is appended.
+//! Transaction verification (KIP-890): the coordinator must confirm a transaction before its first
+//! batch is appended.
 //!
 //! ```text
 //!  first batch ──► start: guard ──► coordinator: the partition is in the open transaction ──► append with the guard
 //!                    │                                                                           │
 //!                    └─ a marker written in between invalidates the guard ──► append is rejected ◄┘
 //! ```
-//! Guards are unique, so a response for an earlier transaction cannot open another one. The state is only in memory;
-//! after a restart, clients retry and the verification starts again.
+//! Guards are unique, so a response for an earlier transaction cannot open another one. The state
+//! is only in memory; after a restart, clients retry and the verification starts again.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
 use super::{BatchHeader, ProducerError};
 
-/// Maximum number of producers with a pending verification per partition. Without a limit, clients could fill the
-/// memory by using arbitrary producer ids.
+/// Maximum number of producers with a pending verification per partition. Without a limit, clients
+/// could fill the memory by using arbitrary producer ids.
 const PENDING_MAX: usize = 10_000;
 
-/// Proof that a transaction was verified. Valid until a batch or marker of the transaction is written.
+/// Proof that a transaction was verified. Valid until a batch or marker of the transaction is
+/// written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerificationGuard(u64);
 
@@ -43,15 +45,16 @@ pub(crate) struct Verifications {
 struct Pending {
     guard: VerificationGuard,
     epoch: i16,
-    /// Lowest sequence waiting for verification. The client sends the batch again if verification fails, so later
-    /// batches must not be written before it.
+    /// Lowest sequence waiting for verification. The client sends the batch again if verification
+    /// fails, so later batches must not be written before it.
     lowest_sequence: i32,
     raises_epoch: bool,
     since_ms: i64,
 }
 
 impl Verifications {
-    /// Numbers the guards from `seed`, so that guards of a deleted log are not valid for the log that replaces it.
+    /// Numbers the guards from `seed`, so that guards of a deleted log are not valid for the log
+    /// that replaces it.
     pub fn new(seed: u64) -> Self {
         Self {
             pending: HashMap::new(),
@@ -94,12 +97,18 @@ impl Verifications {
         pending.is_some() && pending == guard
     }
 
-    /// Checks the sequence of a batch before it is written. `last_sequence` is −1 for an unknown producer.
-    pub fn check_sequence(&self, header: &BatchHeader, last_sequence: i32) -> Result<(), ProducerError> {
+    /// Checks the sequence of a batch before it is written. `last_sequence` is −1 for an unknown
+    /// producer.
+    pub fn check_sequence(
+        &self,
+        header: &BatchHeader,
+        last_sequence: i32,
+    ) -> Result<(), ProducerError> {
         let Some(pending) = self.pending.get(&header.producer_id) else {
             return Ok(());
         };
-        // With `transaction.version` 2, the first batch of a transaction has sequence 0, also for an unknown producer.
+        // With `transaction.version` 2, the first batch of a transaction has sequence 0, also for
+        // an unknown producer.
         let must_be_first = pending.raises_epoch && last_sequence < 0;
         let found = header.base_sequence;
         if (must_be_first && found != 0) || found > pending.lowest_sequence {
@@ -117,8 +126,8 @@ impl Verifications {
         let Entry::Occupied(entry) = self.pending.entry(header.producer_id) else {
             return;
         };
-        // A marker has the epoch of the next transaction, so a pending verification with that epoch belongs to the next
-        // transaction and is kept.
+        // A marker has the epoch of the next transaction, so a pending verification with that epoch
+        // belongs to the next transaction and is kept.
         let pending = entry.get();
         let is_of_the_next =
             pending.raises_epoch && header.is_control() && header.producer_epoch == pending.epoch;
@@ -133,7 +142,10 @@ impl Verifications {
     }
 
     fn remove_oldest(&mut self) {
-        let oldest = self.pending.iter().min_by_key(|(_, pending)| pending.since_ms);
+        let oldest = self
+            .pending
+            .iter()
+            .min_by_key(|(_, pending)| pending.since_ms);
         if let Some(producer_id) = oldest.map(|(producer_id, _)| *producer_id) {
             self.pending.remove(&producer_id);
         }

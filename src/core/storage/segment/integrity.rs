@@ -1,5 +1,5 @@
-//! Tracks which parts of a segment this process has checked. Startup does not read the segments below the recovery
-//! point, so their batches and index entries are checked when they are used.
+//! Tracks which parts of a segment this process has checked. Startup does not read the segments
+//! below the recovery point, so their batches and index entries are checked when they are used.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -18,15 +18,16 @@ use crate::offset_index::OffsetPosition;
 use crate::reads::Blocking;
 use crate::time_index::TimestampOffset;
 
-/// Maximum number of unchecked ranges per segment. Each consumer that starts inside a range splits it.
+/// Maximum number of unchecked ranges per segment. Each consumer that starts inside a range splits
+/// it.
 const UNCHECKED_RANGES_MAX: usize = 64;
 
 /// All flags are false for a segment that this process has written or recovered.
 #[derive(Default)]
 pub(crate) struct Integrity {
     has_unchecked_batches: AtomicBool,
-    /// Sorted, disjoint ranges of positions. The position after the last batch is unchecked until a read has verified
-    /// that the file has not lost its end.
+    /// Sorted, disjoint ranges of positions. The position after the last batch is unchecked until a
+    /// read has verified that the file has not lost its end.
     unchecked: Mutex<Vec<Range<u64>>>,
     /// Highest end offset of a checked batch.
     checked_end_offset: AtomicI64,
@@ -41,7 +42,8 @@ pub(crate) struct Integrity {
 }
 
 impl Integrity {
-    /// Marks a segment of `size` bytes that was loaded without recovery. Later appends need no check.
+    /// Marks a segment of `size` bytes that was loaded without recovery. Later appends need no
+    /// check.
     pub fn set_unchecked(&self, size: u64) {
         self.set_unchecked_batches(size);
         self.has_unchecked_index.store(true, Ordering::Release);
@@ -57,13 +59,15 @@ impl Integrity {
         self.has_unchecked_batches.load(Ordering::Acquire)
     }
 
-    /// Returns whether an offset gap requires a scan: in unchecked batches, or the first time that a read finds one.
+    /// Returns whether an offset gap requires a scan: in unchecked batches, or the first time that
+    /// a read finds one.
     pub fn suspects_offset_gap(&self) -> bool {
         !self.has_known_offset_gap.swap(true, Ordering::AcqRel) || self.has_unchecked_batches()
     }
 
     pub fn is_checked(&self, positions: Range<u64>) -> bool {
-        let overlaps = |range: &Range<u64>| range.start < positions.end && positions.start < range.end;
+        let overlaps =
+            |range: &Range<u64>| range.start < positions.end && positions.start < range.end;
         !self.unchecked.lock().iter().any(overlaps)
     }
 
@@ -140,19 +144,23 @@ impl Segment {
         &self.integrity
     }
 
-    /// Returns whether an offset index entry points to a batch that starts at or before its offset. Older versions of
-    /// Apache Kafka write one entry for several batches, so the batch may also end before that offset.
+    /// Returns whether an offset index entry points to a batch that starts at or before its offset.
+    /// Older versions of Apache Kafka write one entry for several batches, so the batch may also
+    /// end before that offset.
     pub(crate) fn is_valid_entry(&self, entry: OffsetPosition, blocking: Blocking) -> Result<bool> {
         if !self.integrity.has_unchecked_index.load(Ordering::Acquire) {
             return Ok(true);
         }
         let batch = self.batch_at(u64::from(entry.position), self.size_bytes(), blocking)?;
         Ok(batch.is_some_and(|positioned| match positioned.batch {
-            AnyBatch::Current(header) => (self.base_offset..=entry.offset).contains(&header.base_offset),
-            // The entry may contain the first offset of a compressed message set, whose header has only the last one.
-            AnyBatch::Legacy(header) => {
-                (self.base_offset..=self.base_offset.saturating_add(i32::MAX.into())).contains(&header.offset)
+            AnyBatch::Current(header) => {
+                (self.base_offset..=entry.offset).contains(&header.base_offset)
             }
+            // The entry may contain the first offset of a compressed message set, whose header has
+            // only the last one.
+            AnyBatch::Legacy(header) => (self.base_offset
+                ..=self.base_offset.saturating_add(i32::MAX.into()))
+                .contains(&header.offset),
         }))
     }
 
@@ -164,7 +172,8 @@ impl Segment {
             || (!self.txn_index.is_empty() && !self.txn_index.file().exists())
     }
 
-    /// Replaces a missing offset index or time index by an empty one, and requests a rebuild. Requires the lock of the log.
+    /// Replaces a missing offset index or time index by an empty one, and requests a rebuild.
+    /// Requires the lock of the log.
     pub(crate) fn replace_missing_indexes(&self) -> Result<()> {
         if self.offset_index.is_missing() {
             self.offset_index.clear()?;
@@ -177,29 +186,37 @@ impl Segment {
         Ok(())
     }
 
-    /// Returns whether the segment has neither records nor indexes. Unless it is the active one, it stands for
-    /// [missing segments](crate::Log::missing_start).
+    /// Returns whether the segment has neither records nor indexes. Unless it is the active one, it
+    /// stands for [missing segments](crate::Log::missing_start).
     pub(crate) fn is_placeholder(&self) -> bool {
         self.size_bytes() == 0 && !self.has_some_index()
     }
 
-    /// Gives the log file the modification time of another one. Retention uses that time for a segment without records.
+    /// Gives the log file the modification time of another one. Retention uses that time for a
+    /// segment without records.
     pub(crate) fn date_like(&self, other: &Self) -> Result<()> {
-        let modified = other.log.path().metadata().and_then(|other| other.modified());
+        let modified = other
+            .log
+            .path()
+            .metadata()
+            .and_then(|other| other.modified());
         let file = self.open_log()?;
         let dated = modified.and_then(|modified| file.set_modified(modified));
         dated.map_err(StorageError::io("date", &self.log.path()))
     }
 
     pub(super) fn report_damaged_index(&self) {
-        if self.integrity.request_rewrite(self.base_offset..self.base_offset) {
+        if self
+            .integrity
+            .request_rewrite(self.base_offset..self.base_offset)
+        {
             tracing::warn!(segment = %self.log.path().display(), "index does not match the segment; rebuilding it");
             self.dir.disk.report_damage();
         }
     }
 
-    /// Passes on the result of an index lookup. If the index is truncated, requests a new one and returns no entries, so
-    /// that the caller iterates from the start of the segment.
+    /// Passes on the result of an index lookup. If the index is truncated, requests a new one and
+    /// returns no entries, so that the caller iterates from the start of the segment.
     pub(crate) fn unless_truncated<E>(
         &self,
         found: Result<Split<E>>,
@@ -223,10 +240,15 @@ impl Segment {
         self.report_damaged_index();
     }
 
-    /// Compares the maximum timestamp in the time index with the batches, and corrects it in memory. The index has no
-    /// checksum, and retention would delete the segment too early if the timestamp were too low. Blocks.
+    /// Compares the maximum timestamp in the time index with the batches, and corrects it in
+    /// memory. The index has no checksum, and retention would delete the segment too early if the
+    /// timestamp were too low. Blocks.
     pub(crate) fn check_largest_timestamp(&self) -> Result<()> {
-        if !self.integrity.has_unchecked_timestamp.load(Ordering::Acquire) {
+        if !self
+            .integrity
+            .has_unchecked_timestamp
+            .load(Ordering::Acquire)
+        {
             return Ok(());
         }
         let indexed = self.largest_timestamp(Blocking::Allowed)?;
@@ -266,19 +288,19 @@ impl Segment {
         }
     }
 
-    /// Returns whether an index refers to an offset from `first` up to `end`. If the last batch ends before such an
-    /// offset, the file has lost batches. The missing offsets alone prove nothing, because compaction removes offsets. Neither does
-    /// an index that is damaged itself.
+    /// Returns whether an index refers to an offset from `first` up to `end`. If the last batch
+    /// ends before such an offset, the file has lost batches. The missing offsets alone prove
+    /// nothing, because compaction removes offsets. Neither does an index that is damaged itself.
     pub(crate) fn indexes_refer_to(&self, first: i64, end: i64) -> Result<bool> {
         let unless_damaged = |found| match found {
             Err(StorageError::Corrupt { .. }) => Ok(false),
             found => found,
         };
         let missing = first..end;
-        let by_offset =
-            (self.offset_index.last()).map(|last| last.position > 0 && missing.contains(&last.offset));
-        let by_time =
-            (self.time_index.last()).map(|last| last.timestamp > 0 && missing.contains(&last.offset));
+        let by_offset = (self.offset_index.last())
+            .map(|last| last.position > 0 && missing.contains(&last.offset));
+        let by_time = (self.time_index.last())
+            .map(|last| last.timestamp > 0 && missing.contains(&last.offset));
         Ok(unless_damaged(by_offset)? || unless_damaged(by_time)?)
     }
 }

@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use super::Segment;
 use crate::batch::AnyBatch;
-use crate::batch_iter::{BatchIter, BatchIterError, DamagedRange, HEADER_CHUNK_BYTES, PositionedBatch};
+use crate::batch_iter::{
+    BatchIter, BatchIterError, DamagedRange, HEADER_CHUNK_BYTES, PositionedBatch,
+};
 use crate::error::Result;
 use crate::index_file::Split;
 use crate::reads::Blocking;
@@ -41,7 +43,8 @@ impl Segment {
         Ok(None)
     }
 
-    /// Like [`Segment::find`], for reads of records: consumers and followers usually request the batch after their last one.
+    /// Like [`Segment::find`], for reads of records: consumers and followers usually request the
+    /// batch after their last one.
     pub(crate) fn find_next_read(
         &self,
         offset: i64,
@@ -79,8 +82,8 @@ impl Segment {
         }
     }
 
-    /// Returns the offset of the first record of a batch. The header of a compressed message set of magic 0 or 1 contains only the
-    /// last offset.
+    /// Returns the offset of the first record of a batch. The header of a compressed message set of
+    /// magic 0 or 1 contains only the last offset.
     pub(super) fn first_record_offset(&self, positioned: &PositionedBatch) -> Result<i64> {
         if let AnyBatch::Current(header) = positioned.batch {
             return Ok(header.base_offset);
@@ -108,8 +111,9 @@ impl Segment {
             let walk = self.walk_headers(file, u64::from(position), end, damaged_ranges);
             walk.with_blocking(blocking)
         };
-        // Large batches have one index entry each. If the batch at `after` directly follows the batch at `before`,
-        // which cannot be the result, start there and do not read the batch at `before`.
+        // Large batches have one index entry each. If the batch at `after` directly follows the
+        // batch at `before`, which cannot be the result, start there and do not read the batch at
+        // `before`.
         if let (Some(before), Some(after)) = (before, after)
             && damaged_ranges.is_empty()
             && after.position.saturating_sub(before.position) as usize > HEADER_CHUNK_BYTES

@@ -1,7 +1,7 @@
 //! A segment: a `.log` file with its offset index, time index and transaction index.
 //!
-//! Appending requires the lock of the log. Readers see the new batches after the segment size is published. The
-//! [`Tail`] of the active segment holds the state for the next index entry.
+//! Appending requires the lock of the log. Readers see the new batches after the segment size is
+//! published. The [`Tail`] of the active segment holds the state for the next index entry.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -29,7 +29,8 @@ use crate::time_index::{TimeIndex, TimestampOffset};
 use crate::txn_index::{AbortedTxn, TxnIndex};
 use integrity::Integrity;
 
-/// Maximum range of offsets in a segment. The indexes store offsets relative to the base offset in 31 bits.
+/// Maximum range of offsets in a segment. The indexes store offsets relative to the base offset in
+/// 31 bits.
 pub(crate) const OFFSET_SPAN_MAX: i64 = i32::MAX as i64;
 
 /// Log settings that affect segments.
@@ -81,7 +82,12 @@ impl Segment {
             base_offset,
             size_bytes: AtomicU64::new(log.size_on_disk()),
             log,
-            offset_index: OffsetIndex::new(dir, base_offset, bytes_max, exists(FileKind::OffsetIndex)),
+            offset_index: OffsetIndex::new(
+                dir,
+                base_offset,
+                bytes_max,
+                exists(FileKind::OffsetIndex),
+            ),
             time_index: TimeIndex::new(dir, base_offset, bytes_max, exists(FileKind::TimeIndex)),
             txn_index: TxnIndex::new(Arc::clone(dir), base_offset, exists(FileKind::TxnIndex)),
             tail: Mutex::new(Tail {
@@ -97,14 +103,15 @@ impl Segment {
         }
     }
 
-    /// First segment of a log without records, at offset 0. It has no files until the first append or a clean shutdown,
-    /// because creating files takes most of the time when thousands of partitions are created.
+    /// First segment of a log without records, at offset 0. It has no files until the first append
+    /// or a clean shutdown, because creating files takes most of the time when thousands of
+    /// partitions are created.
     pub(crate) fn unwritten(dir: &Arc<PartitionDir>, limits: SegmentLimits, now_ms: i64) -> Self {
         Self::open(dir, 0, limits, now_ms, |_| false)
     }
 
-    /// Creates a segment. The log file is created immediately, because its name contains the end offset of the previous
-    /// segment; indexes are created with their first entry.
+    /// Creates a segment. The log file is created immediately, because its name contains the end
+    /// offset of the previous segment; indexes are created with their first entry.
     pub(crate) fn create(
         dir: &Arc<PartitionDir>,
         base_offset: i64,
@@ -158,7 +165,8 @@ impl Segment {
         }
     }
 
-    /// Writes `batches`, given as `parts`, at the end. If it fails, [`Segment::undo_append`] must be called.
+    /// Writes `batches`, given as `parts`, at the end. If it fails, [`Segment::undo_append`] must
+    /// be called.
     pub(crate) fn append(
         &self,
         parts: &mut [IoSlice<'_>],
@@ -175,7 +183,9 @@ impl Segment {
         if start == 0 && limits.reserved_bytes > 0 {
             self.dir.disk.reserve(&file, limits.reserved_bytes);
         }
-        self.dir.disk.write_at(&file, &|| self.log.path(), start, parts)?;
+        self.dir
+            .disk
+            .write_at(&file, &|| self.log.path(), start, parts)?;
         let mut position = start;
         let mut tail = self.tail.lock();
         let mut new_tail = *tail;
@@ -195,8 +205,8 @@ impl Segment {
         first_offset: i64,
         damaged_ranges: &[DamagedRange],
     ) -> Result<()> {
-        // The append has not changed files that are closed. Opening them could fail for the same reason as the append:
-        // there may be no file descriptors.
+        // The append has not changed files that are closed. Opening them could fail for the same
+        // reason as the append: there may be no file descriptors.
         if !self.log.is_open() {
             return Ok(());
         }
@@ -219,7 +229,13 @@ impl Segment {
     }
 
     /// Adds the index entries for a batch at `position`, both for appends and for recovery.
-    fn index(&self, tail: &mut Tail, batch: &AnyBatch, position: u64, limits: SegmentLimits) -> Result<()> {
+    fn index(
+        &self,
+        tail: &mut Tail,
+        batch: &AnyBatch,
+        position: u64,
+        limits: SegmentLimits,
+    ) -> Result<()> {
         let mut largest = self.largest(tail)?;
         largest.raise_to(batch);
         tail.largest = Some(largest);
@@ -231,7 +247,8 @@ impl Segment {
                 StorageError::corrupt(&self.log.path(), "it is larger than an index can address")
             })?;
             let offset = batch.last_offset();
-            self.offset_index.append(OffsetPosition { offset, position })?;
+            self.offset_index
+                .append(OffsetPosition { offset, position })?;
             self.time_index.maybe_append(largest)?;
             tail.bytes_since_index_entry = 0;
         }
@@ -239,8 +256,8 @@ impl Segment {
         Ok(())
     }
 
-    /// Starts a rebuild of the indexes. [`Segment::reindex`] then adds the batches, and [`Segment::finish_rebuild`]
-    /// completes it. No file changes until then.
+    /// Starts a rebuild of the indexes. [`Segment::reindex`] then adds the batches, and
+    /// [`Segment::finish_rebuild`] completes it. No file changes until then.
     pub(crate) fn start_rebuild(&self) {
         self.offset_index.start_rebuild();
         self.time_index.start_rebuild();
@@ -249,7 +266,11 @@ impl Segment {
         tail.largest = None;
     }
 
-    pub(crate) fn reindex(&self, positioned: &PositionedBatch, limits: SegmentLimits) -> Result<()> {
+    pub(crate) fn reindex(
+        &self,
+        positioned: &PositionedBatch,
+        limits: SegmentLimits,
+    ) -> Result<()> {
         let mut tail = self.tail.lock();
         self.index(&mut tail, &positioned.batch, positioned.position, limits)
     }
@@ -261,7 +282,8 @@ impl Segment {
         is_closed: bool,
         durability: Durability,
     ) -> Result<()> {
-        // The transaction index comes first: startup trusts a segment as soon as the other two exist.
+        // The transaction index comes first: startup trusts a segment as soon as the other two
+        // exist.
         self.txn_index.replace(aborts, durability)?;
         if is_closed {
             self.store_largest_timestamp()?;
@@ -287,7 +309,9 @@ impl Segment {
             return Ok(());
         }
         let file = self.open_log()?;
-        self.dir.disk.truncate(&file, &self.log.path(), self.size_bytes())
+        self.dir
+            .disk
+            .truncate(&file, &self.log.path(), self.size_bytes())
     }
 
     fn store_largest_timestamp(&self) -> Result<()> {
@@ -335,8 +359,9 @@ impl Segment {
         self.modified_ms()
     }
 
-    /// Like [`Self::newest_ms`], but returns the modification time instead of a timestamp after `now_ms`. Otherwise, one such record would
-    /// keep all later segments of a tiered topic on the disk (KAFKA-20609). Blocks.
+    /// Like [`Self::newest_ms`], but returns the modification time instead of a timestamp after
+    /// `now_ms`. Otherwise, one such record would keep all later segments of a tiered topic on the
+    /// disk (KAFKA-20609). Blocks.
     pub fn newest_past_ms(&self, now_ms: i64) -> Result<i64> {
         match self.newest_ms(Blocking::Allowed)? {
             newest_ms if newest_ms > now_ms => self.modified_ms(),
@@ -372,7 +397,8 @@ impl Segment {
     pub(crate) fn first_batch_timestamp(&self) -> Result<Option<i64>> {
         let mut tail = self.tail.lock();
         if tail.first_batch_timestamp.is_none()
-            && let Some(Ok(first)) = BatchIter::one(&*self.open_log()?, 0, self.size_bytes()).next_header()
+            && let Some(Ok(first)) =
+                BatchIter::one(&*self.open_log()?, 0, self.size_bytes()).next_header()
         {
             tail.first_batch_timestamp = Some(first.batch.max_timestamp());
         }
@@ -403,15 +429,15 @@ impl Segment {
         }
     }
 
-    /// Returns the offset after the last batch, by iterating from the last index entry. The entry must match the batch
-    /// at its position; otherwise records could be hidden and overwritten.
+    /// Returns the offset after the last batch, by iterating from the last index entry. The entry
+    /// must match the batch at its position; otherwise records could be hidden and overwritten.
     pub(crate) fn next_offset(&self) -> Result<i64> {
         let size = self.size_bytes();
         let entries = self.offset_index.count();
         let last = self.offset_index.last()?;
         let lies = |what: &str| StorageError::corrupt(&self.offset_index.path(), what);
-        // The first batch never has an index entry. An entry with the base offset is therefore invalid: it consists of
-        // zeros from a preallocated file.
+        // The first batch never has an index entry. An entry with the base offset is therefore
+        // invalid: it consists of zeros from a preallocated file.
         if entries > 0 && last.offset <= self.base_offset {
             return Err(lies("its last entry is none"));
         }
@@ -429,7 +455,9 @@ impl Segment {
             next = positioned.batch.next_offset();
         }
         if entries > 0 && next <= last.offset {
-            return Err(lies("its last entry names an offset that the log does not reach"));
+            return Err(lies(
+                "its last entry names an offset that the log does not reach",
+            ));
         }
         Ok(next)
     }
@@ -443,8 +471,9 @@ impl Segment {
         self.dir.disk.truncate(&file, &self.log.path(), position)
     }
 
-    /// Removes the batches that contain `offset` or later ones, and their index entries. Returns the first removed
-    /// offset, which is less than `offset` if that is inside a batch or a damaged range.
+    /// Removes the batches that contain `offset` or later ones, and their index entries. Returns
+    /// the first removed offset, which is less than `offset` if that is inside a batch or a damaged
+    /// range.
     pub(crate) fn truncate_to(&self, offset: i64, damaged_ranges: &[DamagedRange]) -> Result<i64> {
         let in_segment = damaged_ranges
             .iter()
@@ -461,8 +490,10 @@ impl Segment {
         let Some(position) = positions.into_iter().flatten().min() else {
             return Ok(offset);
         };
-        let first_offset = first_cut.map_or(Ok(offset), |batch| self.first_record_offset(&batch))?;
-        // In a segment of Apache Kafka, a compressed message set of magic 0 or 1 may start before the base offset.
+        let first_offset =
+            first_cut.map_or(Ok(offset), |batch| self.first_record_offset(&batch))?;
+        // In a segment of Apache Kafka, a compressed message set of magic 0 or 1 may start before
+        // the base offset.
         let offset = offset.min(first_offset.max(self.base_offset));
         self.offset_index.truncate_to(offset)?;
         self.time_index.truncate_to(offset)?;
@@ -499,7 +530,8 @@ impl Segment {
         self.txn_index.file().close();
     }
 
-    /// Like [`Segment::release`], if the segment was not used since the last call. Writes buffered index entries.
+    /// Like [`Segment::release`], if the segment was not used since the last call. Writes buffered
+    /// index entries.
     pub(crate) fn close_files_if_unused(&self) -> Result<()> {
         if self.touched.swap(false, Ordering::Relaxed) {
             return Ok(());
@@ -535,7 +567,10 @@ impl Segment {
         let (offsets, times) = (self.offset_index.last(), self.time_index.last());
         let opened = [offsets.err(), times.err(), self.txn_index.entries().err()];
         // A damaged index may be the reason for the replacement.
-        let failure = opened.into_iter().flatten().find(|error| !error.is_damage());
+        let failure = opened
+            .into_iter()
+            .flatten()
+            .find(|error| !error.is_damage());
         failure.map_or(Ok(()), Err)
     }
 

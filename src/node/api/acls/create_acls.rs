@@ -1,5 +1,5 @@
-//! CreateAcls (30), versions 1-3: creates ACLs. Each one succeeds or fails independently. ACLs that already exist are
-//! left unchanged.
+//! CreateAcls (30), versions 1-3: creates ACLs. Each one succeeds or fails independently. ACLs that
+//! already exist are left unchanged.
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
@@ -16,7 +16,11 @@ use crate::{Ctx, MaybeReady, Response};
 pub fn handle(ctx: &Ctx, request: CreateAclsRequest) -> MaybeReady<Response<CreateAclsResponse>> {
     const ANY: i8 = 1;
     const MATCH: i8 = 2;
-    if request.creations.iter().any(|acl| codes(acl).contains(&UNKNOWN)) {
+    if request
+        .creations
+        .iter()
+        .any(|acl| codes(acl).contains(&UNKNOWN))
+    {
         return MaybeReady::Now(Response::close(UNREADABLE));
     }
     let count = request.creations.len();
@@ -24,7 +28,8 @@ pub fn handle(ctx: &Ctx, request: CreateAclsRequest) -> MaybeReady<Response<Crea
         return MaybeReady::Now(response(vec![Err(problem); count]));
     }
     // ANY and MATCH are only valid in filters. As in Kafka, the error gives no details.
-    let is_filter = |acl: &AclCreation| codes(acl).contains(&ANY) || acl.resource_pattern_type == MATCH;
+    let is_filter =
+        |acl: &AclCreation| codes(acl).contains(&ANY) || acl.resource_pattern_type == MATCH;
     if request.creations.iter().any(is_filter) {
         let problem = Problem::new(ErrorCode::UnknownServerError, "");
         return MaybeReady::Now(response(vec![Err(problem); count]));
@@ -63,7 +68,10 @@ fn acl(acl: &AclCreation) -> Acl {
 fn response(results: Vec<Result<(), Problem>>) -> Response<CreateAclsResponse> {
     let result = |result| match result {
         Ok(()) => AclCreationResult::default(),
-        Err(Problem { code, message: text }) => AclCreationResult::default()
+        Err(Problem {
+            code,
+            message: text,
+        }) => AclCreationResult::default()
             .with_error_code(code.code())
             .with_error_message(message(&text)),
     };

@@ -1,10 +1,12 @@
-//! DeleteAcls (31), versions 1-3: deletes the ACLs that match the filters. The response lists the deleted ACLs of each
-//! filter.
+//! DeleteAcls (31), versions 1-3: deletes the ACLs that match the filters. The response lists the
+//! deleted ACLs of each filter.
 
 use std::sync::Arc;
 
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
-use kafka_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
+use kafka_protocol::messages::delete_acls_response::{
+    DeleteAclsFilterResult, DeleteAclsMatchingAcl,
+};
 use kafka_protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
 use ottla_metadata::Problem;
 use ottla_metadata::image::{Acl, AclFilter};
@@ -16,7 +18,10 @@ use crate::{Ctx, MaybeReady, Response};
 
 pub fn handle(ctx: &Ctx, request: DeleteAclsRequest) -> MaybeReady<Response<DeleteAclsResponse>> {
     let filters: Vec<AclFilter> = request.filters.iter().map(filter).collect();
-    if filters.iter().any(|filter| filter.codes().contains(&UNKNOWN)) {
+    if filters
+        .iter()
+        .any(|filter| filter.codes().contains(&UNKNOWN))
+    {
         return MaybeReady::Now(Response::close(UNREADABLE));
     }
     let count = filters.len();
@@ -50,12 +55,17 @@ fn response(results: Vec<Result<Vec<Arc<Acl>>, Problem>>) -> Response<DeleteAcls
         Ok(acls) => DeleteAclsFilterResult::default()
             .with_error_message(None)
             .with_matching_acls(acls.iter().map(|acl| matching(acl)).collect()),
-        Err(Problem { code, message: text }) => DeleteAclsFilterResult::default()
+        Err(Problem {
+            code,
+            message: text,
+        }) => DeleteAclsFilterResult::default()
             .with_error_code(code.code())
             .with_error_message(message(&text)),
     };
     let results = results.into_iter().map(result).collect();
-    DeleteAclsResponse::default().with_filter_results(results).into()
+    DeleteAclsResponse::default()
+        .with_filter_results(results)
+        .into()
 }
 
 fn matching(acl: &Acl) -> DeleteAclsMatchingAcl {

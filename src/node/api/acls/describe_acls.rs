@@ -11,7 +11,10 @@ use crate::authorizer::Operation;
 use crate::conversions::{message, text};
 use crate::{Ctx, MaybeReady, Response};
 
-pub fn handle(ctx: &Ctx, request: DescribeAclsRequest) -> MaybeReady<Response<DescribeAclsResponse>> {
+pub fn handle(
+    ctx: &Ctx,
+    request: DescribeAclsRequest,
+) -> MaybeReady<Response<DescribeAclsResponse>> {
     let filter = filter(&request);
     if filter.codes().contains(&UNKNOWN) {
         return MaybeReady::Now(Response::close(UNREADABLE));
@@ -30,7 +33,11 @@ pub fn handle(ctx: &Ctx, request: DescribeAclsRequest) -> MaybeReady<Response<De
             .with_host(text(&acl.host))
             .with_operation(acl.operation)
             .with_permission_type(acl.permission_type);
-        let resource = (acl.resource_type, acl.resource_name.as_str(), acl.pattern_type);
+        let resource = (
+            acl.resource_type,
+            acl.resource_name.as_str(),
+            acl.pattern_type,
+        );
         resources.entry(resource).or_default().push(description);
     }
     let resources = resources.into_iter().map(|((kind, name, pattern), acls)| {

@@ -1,8 +1,8 @@
 //! Access control lists. One file per API.
 //!
-//! Without an authorizer, these APIs return SECURITY_DISABLED. Clients rely on that: MirrorMaker 2 requests the ACLs of
-//! every source cluster. It takes this error to mean that there are no ACLs to mirror, and any other error as a
-//! failure.
+//! Without an authorizer, these APIs return SECURITY_DISABLED. Clients rely on that: MirrorMaker 2
+//! requests the ACLs of every source cluster. It takes this error to mean that there are no ACLs to
+//! mirror, and any other error as a failure.
 
 pub mod create_acls;
 pub mod delete_acls;
@@ -14,7 +14,8 @@ use ottla_metadata::Problem;
 use super::Ctx;
 use super::authorizer::Operation;
 
-/// Code 0 (UNKNOWN) of each enum. Kafka fails to parse requests that contain it and closes the connection.
+/// Code 0 (UNKNOWN) of each enum. Kafka fails to parse requests that contain it and closes the
+/// connection.
 const UNKNOWN: i8 = 0;
 const UNREADABLE: &str = "an ACL of an unknown kind";
 

@@ -1,12 +1,14 @@
 //! DescribeActivity, a private request: see [`ottla_wire::activity`].
 //!
-//! It requires Describe on the cluster, and the report names only resources that the client may describe. A client with
-//! ClusterAction gets everything: it is another node, whose console filters the report for its user.
+//! It requires Describe on the cluster, and the report names only resources that the client may
+//! describe. A client with ClusterAction gets everything: it is another node, whose console filters
+//! the report for its user.
 
 use std::cmp::Reverse;
 
 use ottla_activity::{
-    Application, Certificate, PartitionTraffic, Query, Report, ResourceKind, Series, SeriesName, Subject,
+    Application, Certificate, PartitionTraffic, Query, Report, ResourceKind, Series, SeriesName,
+    Subject,
 };
 use ottla_base::ErrorCode;
 use ottla_replica::TrafficRates;
@@ -39,7 +41,8 @@ pub(crate) fn handle(ctx: Ctx, body: &[u8]) -> MaybeReady<Response> {
             if !is_node {
                 retain_visible(ctx, &mut report);
             }
-            // In the other order, the remaining applications would reveal the users of a hidden topic.
+            // In the other order, the remaining applications would reveal the users of a hidden
+            // topic.
             if let Some(topic) = &query.topic {
                 report.retain_topic(topic);
             }
@@ -50,8 +53,8 @@ pub(crate) fn handle(ctx: Ctx, body: &[u8]) -> MaybeReady<Response> {
     })
 }
 
-/// Removes everything from a report that names a resource which the principal of `ctx` may not describe. The caller must
-/// check Describe on the cluster.
+/// Removes everything from a report that names a resource which the principal of `ctx` may not
+/// describe. The caller must check Describe on the cluster.
 pub fn retain_visible(ctx: &Ctx, report: &mut Report) {
     report.retain_visible(|kind, name| {
         let (operation, resource) = match kind {
@@ -67,7 +70,8 @@ pub fn retain_visible(ctx: &Ctx, report: &mut Report) {
     // Java consumers name their topics in the reason for joining (KIP-800).
     let image = ctx.image();
     let is_hidden = |name: &str| {
-        image.topics.by_name(name).is_some() && !ctx.allows(Operation::Describe, Resource::Topic, name)
+        image.topics.by_name(name).is_some()
+            && !ctx.allows(Operation::Describe, Resource::Topic, name)
     };
     for rebalance in &mut report.rebalances {
         rebalance.reason = mask_names(&rebalance.reason, "(hidden)", is_hidden);
@@ -143,7 +147,12 @@ fn traffic(node: &Node) -> Vec<PartitionTraffic> {
             });
         }
     }
-    rows.sort_by_key(|row| Reverse(row.produced_bytes_per_s.saturating_add(row.consumed_bytes_per_s)));
+    rows.sort_by_key(|row| {
+        Reverse(
+            row.produced_bytes_per_s
+                .saturating_add(row.consumed_bytes_per_s),
+        )
+    });
     rows
 }
 
@@ -193,10 +202,15 @@ fn series(node: &Node, query: &Query) -> Vec<Series> {
     let mut names = Vec::new();
     for name in &query.series {
         if name.subject.is_none() && name.metric.subject() == Subject::Disk {
-            names.extend(history.names(Subject::Disk).into_iter().map(|path| SeriesName {
-                metric: name.metric,
-                subject: Some(path),
-            }));
+            names.extend(
+                history
+                    .names(Subject::Disk)
+                    .into_iter()
+                    .map(|path| SeriesName {
+                        metric: name.metric,
+                        subject: Some(path),
+                    }),
+            );
         } else {
             names.push(name.clone());
         }

@@ -1,7 +1,8 @@
-//! Monitoring of clients, and the history of the node (decision 23). The tables are in [`ottla_activity`].
+//! Monitoring of clients, and the history of the node (decision 23). The tables are in
+//! [`ottla_activity`].
 //!
-//! `recording` has the calls with which handlers count requests and refusals. `sampler` collects the counts every 10
-//! seconds, and `describe` serves the private request that returns them.
+//! `recording` has the calls with which handlers count requests and refusals. `sampler` collects
+//! the counts every 10 seconds, and `describe` serves the private request that returns them.
 
 mod describe;
 mod recording;
@@ -12,7 +13,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ottla_activity::{
-    BalancerActivity, Cause, Clients, History, PrincipalUsage, Progress, Rebalances, Refusals, RefusedClient,
+    BalancerActivity, Cause, Clients, History, PrincipalUsage, Progress, Rebalances, Refusals,
+    RefusedClient,
 };
 use ottla_coordinator::request::TakeRebalances;
 use parking_lot::Mutex;
@@ -83,7 +85,10 @@ impl Node {
     /// Replaces the history with one that covers all traffic until now.
     pub fn replace_history(&self, history: History) {
         collect_counters(self);
-        self.activity.clients.lock().restart_rates(self.clock.now_ms());
+        self.activity
+            .clients
+            .lock()
+            .restart_rates(self.clock.now_ms());
         *self.activity.history.lock() = history;
     }
 

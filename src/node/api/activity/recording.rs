@@ -12,8 +12,8 @@ use crate::authorizer::{Operation, Resource};
 use crate::table::{Class, Row};
 use crate::{Ctx, Node};
 
-/// APIs that do not show that a connection belongs to a client: they precede authentication, or other brokers use them
-/// too. The Fetch handler recognizes consumers itself.
+/// APIs that do not show that a connection belongs to a client: they precede authentication, or
+/// other brokers use them too. The Fetch handler recognizes consumers itself.
 const UNSPECIFIC_APIS: [i16; 7] = [
     ApiKey::Fetch as i16,
     ApiKey::ApiVersions as i16,
@@ -24,8 +24,8 @@ const UNSPECIFIC_APIS: [i16; 7] = [
     ApiKey::AddPartitionsToTxn as i16,
 ];
 
-/// Part of the state of a connection. Collects its counters when the connection has closed and its last request has
-/// completed.
+/// Part of the state of a connection. Collects its counters when the connection has closed and its
+/// last request has completed.
 struct Registration {
     node: Weak<Node>,
     id: u64,
@@ -33,10 +33,15 @@ struct Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        let Some(node) = self.node.upgrade() else { return };
+        let Some(node) = self.node.upgrade() else {
+            return;
+        };
         let (image, now_ms) = (node.image.load_full(), node.clock.now_ms());
         let topic_name = |id| image.topics.by_id(id).map(|topic| topic.name.clone());
-        node.activity.clients.lock().close(self.id, &topic_name, now_ms);
+        node.activity
+            .clients
+            .lock()
+            .close(self.id, &topic_name, now_ms);
     }
 }
 
@@ -54,7 +59,8 @@ impl Ctx {
         }
     }
 
-    /// Creates the counters of the connection, and counts this request. Its client id applies to all later requests.
+    /// Creates the counters of the connection, and counts this request. Its client id applies to
+    /// all later requests.
     #[cold]
     pub(crate) fn register_client(&self) {
         let connection = &self.connection;
@@ -85,8 +91,8 @@ impl Ctx {
         counters.record_request(self.api_key, self.api_version);
     }
 
-    /// Returns whether the client may be a member of the group and commit its offsets. If so, the group counts as active,
-    /// and as a group of the client's application.
+    /// Returns whether the client may be a member of the group and commit its offsets. If so, the
+    /// group counts as active, and as a group of the client's application.
     pub(crate) fn authorize_member(&self, group_id: &str) -> bool {
         let is_allowed = self.authorize(Operation::Read, Resource::Group, group_id);
         if is_allowed && let Some(counters) = self.counters() {
@@ -99,9 +105,12 @@ impl Ctx {
     pub(crate) fn record_write_error(&self, topic: &TopicKey, error: ErrorCode) {
         let topic = self.find_topic(topic);
         if let Some(counters) = self.counters() {
-            counters.record_write_error(topic.as_ref().map_or(Uuid::nil(), |topic| topic.id), error);
+            counters
+                .record_write_error(topic.as_ref().map_or(Uuid::nil(), |topic| topic.id), error);
         }
-        if let (Some(topic), ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge) = (topic, error) {
+        if let (Some(topic), ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge) =
+            (topic, error)
+        {
             let topic = topic.name.to_string();
             self.record_refusal(Cause::RecordTooLarge { topic });
         }
@@ -144,7 +153,8 @@ impl Ctx {
 
     pub(crate) fn record_refusal(&self, cause: Cause) {
         let mut client = self.connection.refused_client();
-        // A request can cause a refusal for each of its elements, so a long client id must not be copied.
+        // A request can cause a refusal for each of its elements, so a long client id must not be
+        // copied.
         client.client_id = Some(shortened(self.client_id()).to_owned());
         self.node.record_refusal(client, cause);
     }

@@ -1,8 +1,9 @@
 //! Background task that collects the counters of the connections and writes the history.
 //!
-//! Its work follows the traffic. Every 10 seconds, it samples the topics that clients have written or read, and the groups
-//! whose members have sent requests. Every 2 minutes, it also samples the other groups, but only if clients have written to
-//! this node since the last time. On an idle node, it reads only the free disk space.
+//! Its work follows the traffic. Every 10 seconds, it samples the topics that clients have written
+//! or read, and the groups whose members have sent requests. Every 2 minutes, it also samples the
+//! other groups, but only if clients have written to this node since the last time. On an idle
+//! node, it reads only the free disk space.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
@@ -22,7 +23,8 @@ use crate::request_metrics::Quantity;
 const INTERVAL: Duration = Duration::from_millis(SAMPLE_INTERVAL_MS as u64);
 /// Time limit for the offsets of all groups. If it expires, the groups have a gap in their history.
 const GROUPS_WAIT_MAX: Duration = Duration::from_secs(6);
-/// Maximum numbers of groups and of committed offsets in one sample. The groups with the most requests come first.
+/// Maximum numbers of groups and of committed offsets in one sample. The groups with the most
+/// requests come first.
 const GROUPS_MAX: usize = 1_000;
 const OFFSETS_MAX: usize = 50_000;
 
@@ -72,7 +74,9 @@ impl Sampler {
             .is_some_and(|reader| !reader.is_finished());
         if (is_long_step || traffic.total.bytes_in > 0) && !is_reading_disks {
             let node = node.clone();
-            self.disk_reader = Some(spawn_blocking(move || record(&node, Subject::Disk, disks(&node))));
+            self.disk_reader = Some(spawn_blocking(move || {
+                record(&node, Subject::Disk, disks(&node))
+            }));
         }
         record(node, Subject::Node, vec![throughput(node, &traffic)]);
         if !traffic.topics.is_empty() {
@@ -80,7 +84,11 @@ impl Sampler {
         }
         if is_complete || !traffic.groups.is_empty() {
             collect_rebalances(node).await;
-            let offsets = timeout(GROUPS_WAIT_MAX, group_offsets(node, &traffic.groups, is_complete)).await;
+            let offsets = timeout(
+                GROUPS_WAIT_MAX,
+                group_offsets(node, &traffic.groups, is_complete),
+            )
+            .await;
             let offsets = offsets.unwrap_or_default();
             record_progress(node, &traffic.groups, &offsets).await;
             record(node, Subject::Group, groups(node, &traffic.groups, offsets));
@@ -101,12 +109,27 @@ fn throughput(node: &Node, traffic: &Traffic) -> Sample {
     if traffic.total.bytes_in > 0 {
         values.push((Metric::NodeBytesIn, traffic.total.bytes_in as f64));
         values.push((Metric::NodeRecordsIn, traffic.total.records_in as f64));
-        latencies.push((Metric::NodeProduceP50Ms, "Produce", Quantity::TotalTime, 0.5));
-        latencies.push((Metric::NodeProduceP99Ms, "Produce", Quantity::TotalTime, 0.99));
+        latencies.push((
+            Metric::NodeProduceP50Ms,
+            "Produce",
+            Quantity::TotalTime,
+            0.5,
+        ));
+        latencies.push((
+            Metric::NodeProduceP99Ms,
+            "Produce",
+            Quantity::TotalTime,
+            0.99,
+        ));
     }
     if traffic.total.bytes_out > 0 {
         values.push((Metric::NodeBytesOut, traffic.total.bytes_out as f64));
-        latencies.push((Metric::NodeFetchP99Ms, "FetchConsumer", Quantity::LocalTime, 0.99));
+        latencies.push((
+            Metric::NodeFetchP99Ms,
+            "FetchConsumer",
+            Quantity::LocalTime,
+            0.99,
+        ));
     }
     for (metric, api, quantity, share) in latencies {
         let mut apis = node.meters.distributions(quantity, &[share]).into_iter();
@@ -165,8 +188,9 @@ fn topics(traffic: &Traffic) -> Vec<Sample> {
     samples.collect()
 }
 
-/// Returns the committed offsets and the end offsets of the active groups, or of all groups if `is_complete` is set. Omits
-/// share groups, whose offsets are stored elsewhere, and the groups of other coordinators.
+/// Returns the committed offsets and the end offsets of the active groups, or of all groups if
+/// `is_complete` is set. Omits share groups, whose offsets are stored elsewhere, and the groups of
+/// other coordinators.
 async fn group_offsets(
     node: &Node,
     active: &HashMap<String, u64>,
@@ -217,7 +241,10 @@ async fn record_progress(
         });
         stalled.map(GroupOffset::topic_partition).collect()
     };
-    let stable = node.end_offsets.stable(&node.image.load_full(), stalled).await;
+    let stable = node
+        .end_offsets
+        .stable(&node.image.load_full(), stalled)
+        .await;
     let now_ms = node.clock.now_ms();
     let mut progress = node.activity.progress.lock();
     progress.expire(now_ms);
@@ -261,7 +288,8 @@ fn groups(
                 .remove(&id)
                 .map(|count| (Metric::GroupRebalances, count as f64)),
         );
-        // The logarithm keeps abandoned groups with a large lag from displacing all groups with members.
+        // The logarithm keeps abandoned groups with a large lag from displacing all groups with
+        // members.
         let requests = active.get(&id).copied().unwrap_or(0);
         let weight = 1.0 + 10.0 * requests as f64 + lag.unwrap_or(0.0).ln_1p();
         samples.push(Sample {

@@ -1,11 +1,17 @@
-//! AllocateProducerIds (67), version 0: allocates a block of unused producer ids to a broker (KIP-730).
+//! AllocateProducerIds (67), version 0: allocates a block of unused producer ids to a broker
+//! (KIP-730).
 
-use kafka_protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse, ProducerId};
+use kafka_protocol::messages::{
+    AllocateProducerIdsRequest, AllocateProducerIdsResponse, ProducerId,
+};
 
 use super::run_on_controller;
 use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: AllocateProducerIdsRequest) -> MaybeReady<AllocateProducerIdsResponse> {
+pub fn handle(
+    ctx: &Ctx,
+    request: AllocateProducerIdsRequest,
+) -> MaybeReady<AllocateProducerIdsResponse> {
     let ctx = ctx.clone();
     let (broker_id, epoch) = (request.broker_id.0, request.broker_epoch);
     MaybeReady::later(async move {
@@ -16,7 +22,9 @@ pub fn handle(ctx: &Ctx, request: AllocateProducerIdsRequest) -> MaybeReady<Allo
             Ok(block) => AllocateProducerIdsResponse::default()
                 .with_producer_id_start(ProducerId(block.first))
                 .with_producer_id_len(block.count),
-            Err(problem) => AllocateProducerIdsResponse::default().with_error_code(problem.code.code()),
+            Err(problem) => {
+                AllocateProducerIdsResponse::default().with_error_code(problem.code.code())
+            }
         }
     })
 }

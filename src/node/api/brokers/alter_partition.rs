@@ -1,7 +1,10 @@
-//! AlterPartition (56), versions 2-3: a leader changes the ISR of its partitions. Version 3 adds the broker epochs, so
-//! that a broker that has restarted in the meantime is not added to the ISR (KIP-903).
+//! AlterPartition (56), versions 2-3: a leader changes the ISR of its partitions. Version 3 adds
+//! the broker epochs, so that a broker that has restarted in the meantime is not added to the ISR
+//! (KIP-903).
 
-use kafka_protocol::messages::alter_partition_request::{PartitionData as RequestPartition, TopicData};
+use kafka_protocol::messages::alter_partition_request::{
+    PartitionData as RequestPartition, TopicData,
+};
 use kafka_protocol::messages::alter_partition_response::{
     PartitionData as ResponsePartition, TopicData as ResponseTopic,
 };
@@ -29,7 +32,9 @@ pub fn handle(ctx: &Ctx, request: AlterPartitionRequest) -> MaybeReady<AlterPart
             c.alter_partition(image, broker_id, epoch, &changes)
         });
         match altered.await {
-            Ok(results) => AlterPartitionResponse::default().with_topics(topics(&request.topics, results)),
+            Ok(results) => {
+                AlterPartitionResponse::default().with_topics(topics(&request.topics, results))
+            }
             Err(problem) => AlterPartitionResponse::default().with_error_code(problem.code.code()),
         }
     })
@@ -42,7 +47,11 @@ fn change(topic_id: Uuid, partition: &RequestPartition, has_epochs: bool) -> Alt
             .map(|member| (member.broker_id, member.broker_epoch))
             .collect()
     } else {
-        partition.new_isr.iter().map(|id| (*id, -1)).collect::<Vec<_>>()
+        partition
+            .new_isr
+            .iter()
+            .map(|id| (*id, -1))
+            .collect::<Vec<_>>()
     };
     let member = |(id, broker_epoch): (BrokerId, i64)| IsrMember {
         broker_id: id.0,
@@ -63,8 +72,8 @@ fn topics(requested: &[TopicData], results: Vec<AlterPartitionResult>) -> Vec<Re
     let mut results = results.into_iter();
     let topics = requested.iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(results.by_ref());
-        let partitions =
-            partitions.map(|(partition, result)| partition_result(partition.partition_index, result));
+        let partitions = partitions
+            .map(|(partition, result)| partition_result(partition.partition_index, result));
         ResponseTopic::default()
             .with_topic_id(topic.topic_id)
             .with_partitions(partitions.collect())

@@ -1,4 +1,5 @@
-//! AssignReplicasToDirs (73), version 0: a broker reports which of its log directories contains each replica (KIP-858).
+//! AssignReplicasToDirs (73), version 0: a broker reports which of its log directories contains
+//! each replica (KIP-858).
 
 use kafka_protocol::messages::assign_replicas_to_dirs_request::DirectoryData;
 use kafka_protocol::messages::assign_replicas_to_dirs_response as response;
@@ -8,7 +9,10 @@ use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
 use super::run_on_controller;
 use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: AssignReplicasToDirsRequest) -> MaybeReady<AssignReplicasToDirsResponse> {
+pub fn handle(
+    ctx: &Ctx,
+    request: AssignReplicasToDirsRequest,
+) -> MaybeReady<AssignReplicasToDirsResponse> {
     let replicas = replicas(&request.directories);
     let (broker_id, epoch) = (request.broker_id.0, request.broker_epoch);
     let ctx = ctx.clone();
@@ -19,7 +23,9 @@ pub fn handle(ctx: &Ctx, request: AssignReplicasToDirsRequest) -> MaybeReady<Ass
         match assigned.await {
             Ok(errors) => AssignReplicasToDirsResponse::default()
                 .with_directories(directories(&request.directories, errors)),
-            Err(problem) => AssignReplicasToDirsResponse::default().with_error_code(problem.code.code()),
+            Err(problem) => {
+                AssignReplicasToDirsResponse::default().with_error_code(problem.code.code())
+            }
         }
     })
 }
@@ -41,7 +47,10 @@ fn replicas(directories: &[DirectoryData]) -> Vec<(TopicIdPartition, Uuid)> {
 }
 
 /// The errors are in the order of the request.
-fn directories(requested: &[DirectoryData], errors: Vec<ErrorCode>) -> Vec<response::DirectoryData> {
+fn directories(
+    requested: &[DirectoryData],
+    errors: Vec<ErrorCode>,
+) -> Vec<response::DirectoryData> {
     let mut errors = errors.into_iter();
     let mut directories = Vec::with_capacity(requested.len());
     for directory in requested {

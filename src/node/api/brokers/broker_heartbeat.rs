@@ -1,6 +1,7 @@
-//! BrokerHeartbeat (63), versions 0-2: a broker reports that it is alive, the metadata offset that it has applied, and
-//! the state that it wants to enter. Version 1 adds the failed log directories, version 2 the cordoned ones.
-//! Brokers of Ottla add a report about their replicas in a tagged field (decision 31).
+//! BrokerHeartbeat (63), versions 0-2: a broker reports that it is alive, the metadata offset that
+//! it has applied, and the state that it wants to enter. Version 1 adds the failed log directories,
+//! version 2 the cordoned ones. Brokers of Ottla add a report about their replicas in a tagged
+//! field (decision 31).
 
 use kafka_protocol::messages::BrokerHeartbeatResponse;
 use ottla_kraft::controller_loop::ended_brokers::HeartbeatConnection;
@@ -21,7 +22,9 @@ pub fn handle(ctx: &Ctx, request: BrokerHeartbeatRequest) -> MaybeReady<BrokerHe
             Ok(accepted) => {
                 if let Ok(controller) = ctx.node.controller.local_handle() {
                     let state = &ctx.connection.state;
-                    state.with(|c: &mut HeartbeatConnection| c.record(controller, broker_id, broker_epoch));
+                    state.with(|c: &mut HeartbeatConnection| {
+                        c.record(controller, broker_id, broker_epoch)
+                    });
                 }
                 BrokerHeartbeatResponse::default()
                     .with_is_caught_up(accepted.is_caught_up)

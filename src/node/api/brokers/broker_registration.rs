@@ -1,5 +1,6 @@
-//! BrokerRegistration (62), versions 0-4: registers a broker, which is fenced at first. The response contains the
-//! broker epoch. Version 2 adds the log directories, version 3 the broker epoch of the last clean shutdown.
+//! BrokerRegistration (62), versions 0-4: registers a broker, which is fenced at first. The
+//! response contains the broker epoch. Version 2 adds the log directories, version 3 the broker
+//! epoch of the last clean shutdown.
 
 use kafka_protocol::messages::{BrokerRegistrationRequest, BrokerRegistrationResponse};
 use ottla_base::ErrorCode;
@@ -11,7 +12,10 @@ use tracing::warn;
 use super::run_on_controller;
 use crate::{Ctx, MaybeReady, Node};
 
-pub fn handle(ctx: &Ctx, request: BrokerRegistrationRequest) -> MaybeReady<BrokerRegistrationResponse> {
+pub fn handle(
+    ctx: &Ctx,
+    request: BrokerRegistrationRequest,
+) -> MaybeReady<BrokerRegistrationResponse> {
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         let broker_id = request.broker_id.0;
@@ -41,14 +45,24 @@ fn check(node: &Node, request: &BrokerRegistrationRequest) -> Result<(), Problem
         );
         return Err(Problem::new(ErrorCode::InconsistentClusterId, message));
     }
-    // Brokers and controllers share one id space, so another broker must not use the id of this controller. With
-    // several controllers, the broker in this process also registers through this API, with the same id.
-    if request.broker_id.0 == node.config.node_id && node.controller.remote_controllers().is_none() {
+    // Brokers and controllers share one id space, so another broker must not use the id of this
+    // controller. With several controllers, the broker in this process also registers through this
+    // API, with the same id.
+    if request.broker_id.0 == node.config.node_id && node.controller.remote_controllers().is_none()
+    {
         let message = "The controller itself has that id.";
-        return Err(Problem::new(ErrorCode::DuplicateBrokerRegistration, message));
+        return Err(Problem::new(
+            ErrorCode::DuplicateBrokerRegistration,
+            message,
+        ));
     }
-    if let Some(why) = node.unreachable_peers.as_ref().filter(|_| node.config.is_broker) {
-        let message = format!("This node is also a broker and cannot connect to the other brokers: {why}");
+    if let Some(why) = node
+        .unreachable_peers
+        .as_ref()
+        .filter(|_| node.config.is_broker)
+    {
+        let message =
+            format!("This node is also a broker and cannot connect to the other brokers: {why}");
         return Err(Problem::new(ErrorCode::InvalidRegistration, message));
     }
     if request.is_migrating_zk_broker {

@@ -1,10 +1,11 @@
-//! Envelope (58), version 0: a client request that a broker forwards, with the principal and the address of the client
-//! (KIP-590).
+//! Envelope (58), version 0: a client request that a broker forwards, with the principal and the
+//! address of the client (KIP-590).
 //!
-//! The request is handled as if the client had sent it to this node: with the permissions, quotas and address of the
-//! client. Only forwardable APIs are accepted. Errors of the envelope are returned in the envelope response, errors of
-//! the contained request in its own response. The exception is a request that cannot be parsed: the envelope then
-//! returns UNSUPPORTED_VERSION, which shows the broker that this controller is older.
+//! The request is handled as if the client had sent it to this node: with the permissions, quotas
+//! and address of the client. Only forwardable APIs are accepted. Errors of the envelope are
+//! returned in the envelope response, errors of the contained request in its own response. The
+//! exception is a request that cannot be parsed: the envelope then returns UNSUPPORTED_VERSION,
+//! which shows the broker that this controller is older.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -29,7 +30,9 @@ pub fn handle(ctx: &Ctx, request: EnvelopeRequest) -> MaybeReady<EnvelopeRespons
     let opened = opened.and_then(|()| open(&ctx.connection, &request));
     let opened = opened.and_then(|client| check_leads(ctx).map(|()| client));
     let api = InnerApi::of(&request.request_data);
-    match opened.and_then(|client| dispatch::handle_forwarded(&ctx.node, &client, request.request_data)) {
+    match opened
+        .and_then(|client| dispatch::handle_forwarded(&ctx.node, &client, request.request_data))
+    {
         Ok(response) => response.map(move |response| sealed(api, response)),
         Err(error) => MaybeReady::Now(EnvelopeResponse::default().with_error_code(error.code())),
     }
@@ -50,7 +53,10 @@ fn check_leads(ctx: &Ctx) -> Result<(), ErrorCode> {
 }
 
 /// Returns the connection that the client would have if it were connected to this node.
-fn open(outer: &ConnectionInfo, request: &EnvelopeRequest) -> Result<Arc<ConnectionInfo>, ErrorCode> {
+fn open(
+    outer: &ConnectionInfo,
+    request: &EnvelopeRequest,
+) -> Result<Arc<ConnectionInfo>, ErrorCode> {
     let principal = request.request_principal.clone().and_then(principal);
     let principal = principal.ok_or(ErrorCode::PrincipalDeserializationFailure)?;
     let client = address(&request.client_host_address).ok_or(ErrorCode::InvalidRequest)?;
@@ -88,15 +94,19 @@ struct InnerApi {
 
 impl InnerApi {
     fn of(request: &[u8]) -> Self {
-        let number = |at: usize| request.get(at..).and_then(|bytes| bytes.first_chunk().copied());
+        let number = |at: usize| {
+            request
+                .get(at..)
+                .and_then(|bytes| bytes.first_chunk().copied())
+        };
         Self {
             api_key: i16::from_be_bytes(number(0).unwrap_or_default()),
             api_version: i16::from_be_bytes(number(2).unwrap_or_default()),
         }
     }
 
-    /// Returns whether any error in the response shows that this node is not the active controller. Leadership may have
-    /// moved since the request arrived.
+    /// Returns whether any error in the response shows that this node is not the active controller.
+    /// Leadership may have moved since the request arrived.
     fn has_missed_the_leader(self, response: &Bytes) -> bool {
         let code = if self.api_key == ApiKey::DescribeQuorum as i16 {
             ErrorCode::NotLeaderOrFollower
@@ -109,14 +119,16 @@ impl InnerApi {
     }
 }
 
-/// Puts the client's response, header and body, into an Envelope response. The throttle time is part of the body.
+/// Puts the client's response, header and body, into an Envelope response. The throttle time is
+/// part of the body.
 fn sealed(api: InnerApi, response: Response) -> EnvelopeResponse {
     if let (None, Next::Close(why)) = (&response.body, &response.then) {
         tracing::info!(why, "rejected malformed Envelope request");
         return EnvelopeResponse::default().with_error_code(ErrorCode::UnsupportedVersion.code());
     }
     match response.body.and_then(Body::into_bytes) {
-        // The forwarding broker retries with another controller only if the envelope itself returns this error.
+        // The forwarding broker retries with another controller only if the envelope itself returns
+        // this error.
         Some(bytes) if api.has_missed_the_leader(&bytes) => {
             EnvelopeResponse::default().with_error_code(ErrorCode::NotController.code())
         }
@@ -132,7 +144,8 @@ mod tests {
     use super::*;
     use crate::tokens;
 
-    /// Opens an envelope with `principal`, forwarded by a broker on a listener without authentication.
+    /// Opens an envelope with `principal`, forwarded by a broker on a listener without
+    /// authentication.
     fn opened(principal: &'static [u8]) -> Arc<ConnectionInfo> {
         let listener = Listener {
             name: "CONTROLLER".to_owned(),
@@ -159,13 +172,16 @@ mod tests {
         assert_eq!(&**alice.principal, "User:alice");
         assert!(tokens::may_manage_tokens(&alice));
         let by_token = opened(b"\0\0\x05User\x06alice\x01\0");
-        assert!(!tokens::may_manage_tokens(&by_token), "a token makes no tokens");
+        assert!(
+            !tokens::may_manage_tokens(&by_token),
+            "a token makes no tokens"
+        );
     }
 
     #[test]
     fn requests_to_a_former_controller_get_not_controller() {
-        // DeleteTopics version 4: header with tagged fields, throttle time 0, topics `a` and `b` with an error code
-        // each, no tagged fields.
+        // DeleteTopics version 4: header with tagged fields, throttle time 0, topics `a` and `b`
+        // with an error code each, no tagged fields.
         let response_with_code = |code: u8| {
             let topic = |name: u8, code: u8| [2, name, 0, code, 0];
             let (header, throttle_ms, topics) =
@@ -174,7 +190,10 @@ mod tests {
             Response::from(Body::from(Bytes::from(bytes)))
         };
         let api = InnerApi::of(&[0, 20, 0, 4, 0, 0, 0, 9]);
-        let response = sealed(api, response_with_code(ErrorCode::NotController.code() as u8));
+        let response = sealed(
+            api,
+            response_with_code(ErrorCode::NotController.code() as u8),
+        );
         assert_eq!((response.error_code, response.response_data), (41, None));
         let response = sealed(
             api,

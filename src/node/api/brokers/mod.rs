@@ -1,8 +1,9 @@
-//! Requests of brokers to the active controller: registration, heartbeats, ISR changes and forwarded client requests.
-//! They are served on controller listeners only and require CLUSTER_ACTION on the cluster. One file per API.
+//! Requests of brokers to the active controller: registration, heartbeats, ISR changes and
+//! forwarded client requests. They are served on controller listeners only and require
+//! CLUSTER_ACTION on the cluster. One file per API.
 //!
-//! Responses are sent after the change is committed. Brokers, including the one in this process, learn about changes
-//! from the metadata log.
+//! Responses are sent after the change is committed. Brokers, including the one in this process,
+//! learn about changes from the metadata log.
 
 pub mod allocate_producer_ids;
 pub mod alter_partition;
@@ -16,11 +17,16 @@ use ottla_metadata::{Controller, Image, Outcome, Problem};
 use super::Ctx;
 use super::authorizer::Operation;
 
-/// Runs an operation on the controller of this node on behalf of another node, which needs CLUSTER_ACTION.
+/// Runs an operation on the controller of this node on behalf of another node, which needs
+/// CLUSTER_ACTION.
 pub(super) async fn run_on_controller<T: Send + 'static>(
     ctx: &Ctx,
     operation: impl FnOnce(&mut Controller, &Image, i64) -> Result<Outcome<T>, Problem> + Send + 'static,
 ) -> Result<T, Problem> {
     ctx.check_cluster(Operation::ClusterAction)?;
-    ctx.node.controller.local_handle()?.try_commit(operation).await
+    ctx.node
+        .controller
+        .local_handle()?
+        .try_commit(operation)
+        .await
 }

@@ -1,15 +1,20 @@
-//! ApiVersions (18), versions 0-5: the supported API versions of this node, and the features of the cluster.
+//! ApiVersions (18), versions 0-5: the supported API versions of this node, and the features of the
+//! cluster.
 //!
-//! Requests above version 5 get UNSUPPORTED_VERSION in the format of version 0, with the supported range of
-//! ApiVersions, so that any client can parse the response and retry. Version 3 and newer contain name and version of
-//! the client software. Invalid names are rejected with INVALID_REQUEST, because they appear in metrics and logs.
-//! Version 5 can name the cluster and the node that the client expects. A broker with other ids responds with
-//! REBOOTSTRAP_REQUIRED (KIP-1242).
+//! Requests above version 5 get UNSUPPORTED_VERSION in the format of version 0, with the supported
+//! range of ApiVersions, so that any client can parse the response and retry. Version 3 and newer
+//! contain name and version of the client software. Invalid names are rejected with
+//! INVALID_REQUEST, because they appear in metrics and logs. Version 5 can name the cluster and the
+//! node that the client expects. A broker with other ids responds with REBOOTSTRAP_REQUIRED
+//! (KIP-1242).
 //!
-//! For Ottla's own clients, tagged fields announce the private requests of [`ottla_wire::activity`] and [`ottla_wire::repair`].
+//! For Ottla's own clients, tagged fields announce the private requests of [`ottla_wire::activity`]
+//! and [`ottla_wire::repair`].
 
 use bytes::Bytes;
-use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
+use kafka_protocol::messages::api_versions_response::{
+    ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
+};
 use kafka_protocol::messages::{ApiKey, ApiVersionsResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
@@ -36,10 +41,10 @@ pub fn handle(ctx: &Ctx, request: ApiVersionsRequest) -> MaybeReady<Response<Api
     let is_ottla = request.client_software_name == activity::SOFTWARE_NAME;
     if ctx.api_version >= 3 {
         // If the client sends ApiVersions again, the first name and version are kept.
-        let _ = ctx
-            .connection
-            .client_software
-            .set((request.client_software_name, request.client_software_version));
+        let _ = ctx.connection.client_software.set((
+            request.client_software_name,
+            request.client_software_version,
+        ));
     }
     let controller = ctx
         .controllers()
@@ -47,21 +52,31 @@ pub fn handle(ctx: &Ctx, request: ApiVersionsRequest) -> MaybeReady<Response<Api
     let listener = &ctx.connection.listener;
     let mut apis = advertised(listener, controller.as_deref());
     if !listener.is_controller && ctx.node.config.get(keys::OTTLA_CLIENT_TELEMETRY_ENABLE) {
-        let telemetry = table::rows().iter().filter(|row| row.class == Class::Metrics);
+        let telemetry = table::rows()
+            .iter()
+            .filter(|row| row.class == Class::Metrics);
         apis.extend(telemetry.filter_map(api_version));
         apis.sort_by_key(|api| api.api_key);
     }
     let mut response = response(&ctx.image(), apis, ctx.api_version);
     if is_ottla && !listener.is_controller {
-        response.unknown_tagged_fields.insert(activity::TAG, Bytes::new());
-        response.unknown_tagged_fields.insert(repair::TAG, Bytes::new());
+        response
+            .unknown_tagged_fields
+            .insert(activity::TAG, Bytes::new());
+        response
+            .unknown_tagged_fields
+            .insert(repair::TAG, Bytes::new());
     }
     MaybeReady::Now(response.into())
 }
 
 fn check(ctx: &Ctx, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
-    let software = [&request.client_software_name, &request.client_software_version];
-    let has_valid_software = ctx.api_version < 3 || software.iter().all(|text| is_software_name(text));
+    let software = [
+        &request.client_software_name,
+        &request.client_software_version,
+    ];
+    let has_valid_software =
+        ctx.api_version < 3 || software.iter().all(|text| is_software_name(text));
     if !has_valid_software || request.cluster_id.is_some() != (request.node_id != -1) {
         return Err(ErrorCode::InvalidRequest);
     }
@@ -69,7 +84,8 @@ fn check(ctx: &Ctx, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
     let checks_ids = !ctx.connection.listener.is_controller && ctx.connection.principal.is_known();
     match &request.cluster_id {
         Some(id)
-            if checks_ids && (*id != ctx.node.cluster_id || request.node_id != ctx.node.config.node_id) =>
+            if checks_ids
+                && (*id != ctx.node.cluster_id || request.node_id != ctx.node.config.node_id) =>
         {
             Err(ErrorCode::RebootstrapRequired)
         }
@@ -89,7 +105,8 @@ fn response(image: &Image, apis: Vec<ApiVersion>, version: i16) -> ApiVersionsRe
         .with_finalized_features(finalized_features(image))
 }
 
-/// Response to an unsupported version of `key`. Only ApiVersions gets one; `None` for all other APIs.
+/// Response to an unsupported version of `key`. Only ApiVersions gets one; `None` for all other
+/// APIs.
 pub fn unsupported_version(key: i16) -> Option<Result<Body, WireError>> {
     if key != ApiKey::ApiVersions as i16 {
         return None;
@@ -101,8 +118,9 @@ pub fn unsupported_version(key: i16) -> Option<Result<Body, WireError>> {
     Some(ottla_wire::encode(key, 0, response))
 }
 
-/// Returns the API versions to advertise. For forwarded APIs, this is the range that both this node and the active
-/// controller support. If the range of the controller is unknown, that of this node is used.
+/// Returns the API versions to advertise. For forwarded APIs, this is the range that both this node
+/// and the active controller support. If the range of the controller is unknown, that of this node
+/// is used.
 fn advertised(listener: &Listener, controller: Option<&NodeApiVersions>) -> Vec<ApiVersion> {
     let common = |row: &Row| {
         let api = api_version(row)?;
@@ -125,8 +143,8 @@ fn advertised(listener: &Listener, controller: Option<&NodeApiVersions>) -> Vec<
 
 fn api_version(row: &Row) -> Option<ApiVersion> {
     let versions = row.supported_versions()?;
-    // Produce 0-2 are removed, but librdkafka assumes that a broker without them does not support compression. Kafka
-    // therefore advertises them (KAFKA-18659), and so does Ottla.
+    // Produce 0-2 are removed, but librdkafka assumes that a broker without them does not support
+    // compression. Kafka therefore advertises them (KAFKA-18659), and so does Ottla.
     let min = if row.key == ApiKey::Produce as i16 {
         0
     } else {
@@ -140,7 +158,8 @@ fn api_version(row: &Row) -> Option<ApiVersion> {
     )
 }
 
-/// Clients that use a version of ApiVersions before 4 cannot parse features with a minimum level of 0 (KAFKA-17011).
+/// Clients that use a version of ApiVersions before 4 cannot parse features with a minimum level of
+/// 0 (KAFKA-17011).
 fn supported_features(version: i16) -> Vec<SupportedFeatureKey> {
     features::SUPPORTED
         .iter()
@@ -215,8 +234,11 @@ mod tests {
             ApiKey::CreateAcls as i16,
             ApiKey::Metadata as i16,
         );
-        let older =
-            NodeApiVersions::from_iter([(create_topics, 1..=5), (create_acls, 0..=1), (metadata, 0..=1)]);
+        let older = NodeApiVersions::from_iter([
+            (create_topics, 1..=5),
+            (create_acls, 0..=1),
+            (metadata, 0..=1),
+        ]);
         let offered = advertised(&listener(false), Some(&older));
         let range = |key| {
             let api = offered.iter().find(|api| api.api_key == key)?;
@@ -262,7 +284,10 @@ mod tests {
     fn old_clients_get_no_features_with_level_0() {
         let names = |version| -> Vec<String> {
             let features = supported_features(version);
-            features.iter().map(|feature| feature.name.to_string()).collect()
+            features
+                .iter()
+                .map(|feature| feature.name.to_string())
+                .collect()
         };
         assert_eq!(names(3), ["metadata.version"]);
         assert_eq!(names(4).len(), 7);

@@ -1,10 +1,13 @@
-//! DescribeCluster (60), versions 0-2: cluster id, brokers or controllers, and the node for admin requests.
+//! DescribeCluster (60), versions 0-2: cluster id, brokers or controllers, and the node for admin
+//! requests.
 //!
-//! Endpoint type 1 (brokers) is served on broker listeners, type 2 (controllers) on controller listeners (KIP-919).
-//! Using the wrong one of the two returns MISMATCHED_ENDPOINT_TYPE (INVALID_REQUEST in version 0, which has no type),
-//! any other type UNSUPPORTED_ENDPOINT_TYPE. From version 2 on, fenced brokers are included on request (KIP-1073).
+//! Endpoint type 1 (brokers) is served on broker listeners, type 2 (controllers) on controller
+//! listeners (KIP-919). Using the wrong one of the two returns MISMATCHED_ENDPOINT_TYPE
+//! (INVALID_REQUEST in version 0, which has no type), any other type UNSUPPORTED_ENDPOINT_TYPE.
+//! From version 2 on, fenced brokers are included on request (KIP-1073).
 //!
-//! On request, a [private field](ottla_wire::private_fields) lists the incarnation ids, which show that a node has restarted.
+//! On request, a [private field](ottla_wire::private_fields) lists the incarnation ids, which show
+//! that a node has restarted.
 
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
@@ -47,15 +50,18 @@ pub fn handle(ctx: &Ctx, request: DescribeClusterRequest) -> MaybeReady<Describe
         ),
         (BROKERS, true) => refused(
             ErrorCode::MismatchedEndpointType,
-            "The request was sent to an endpoint of type CONTROLLER, but we wanted an endpoint of type BROKER",
+            "The request was sent to an endpoint of type CONTROLLER, but we wanted an endpoint of \
+             type BROKER",
         ),
         (CONTROLLERS, false) => refused(
             ErrorCode::MismatchedEndpointType,
-            "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of type CONTROLLER",
+            "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of \
+             type CONTROLLER",
         ),
         _ => refused(ErrorCode::UnsupportedEndpointType, "unknown endpoint type"),
     };
-    // Only successful responses contain the endpoint type of the request. Errors contain the default type.
+    // Only successful responses contain the endpoint type of the request. Errors contain the
+    // default type.
     MaybeReady::Now(match response.error_code {
         0 => response.with_endpoint_type(request.endpoint_type),
         _ => response,
@@ -77,13 +83,21 @@ fn brokers(ctx: &Ctx, request: &DescribeClusterRequest) -> DescribeClusterRespon
                 .with_is_fenced(broker.fenced)
         });
     let mut response = DescribeClusterResponse::default();
-    if request.unknown_tagged_fields.contains_key(&TAG) && ctx.authorize_cluster(Operation::Describe) {
+    if request.unknown_tagged_fields.contains_key(&TAG)
+        && ctx.authorize_cluster(Operation::Describe)
+    {
         let controllers = image
             .controllers
             .values()
             .map(|node| (node.id, node.incarnation_id));
-        // For a combined node, the broker's id replaces the controller's. The broker registers later.
-        let nodes = controllers.chain(image.brokers.values().map(|node| (node.id, node.incarnation_id)));
+        // For a combined node, the broker's id replaces the controller's. The broker registers
+        // later.
+        let nodes = controllers.chain(
+            image
+                .brokers
+                .values()
+                .map(|node| (node.id, node.incarnation_id)),
+        );
         response
             .unknown_tagged_fields
             .insert(TAG, encode_incarnations(&nodes.collect()));
@@ -98,7 +112,8 @@ fn brokers(ctx: &Ctx, request: &DescribeClusterRequest) -> DescribeClusterRespon
         ))
 }
 
-/// Returns the registered controllers, each with its endpoint for the listener name of this connection.
+/// Returns the registered controllers, each with its endpoint for the listener name of this
+/// connection.
 fn controllers(ctx: &Ctx, request: &DescribeClusterRequest) -> DescribeClusterResponse {
     let image = ctx.image();
     let listed = image.controllers.values().filter_map(|controller| {

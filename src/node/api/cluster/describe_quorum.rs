@@ -1,11 +1,13 @@
-//! DescribeQuorum (55), versions 0-2: the leader of the metadata log, its voters, and the log end offset of each
-//! replica.
+//! DescribeQuorum (55), versions 0-2: the leader of the metadata log, its voters, and the log end
+//! offset of each replica.
 //!
 //! - The request must contain exactly partition 0 of `__cluster_metadata`.
-//! - Version 2 adds directory ids and the endpoints of the nodes. With `kraft.version` 0 the directory ids are unknown.
-//! - Observers are all other nodes that have recently fetched the log: brokers, and controllers that are not voters. A
-//!   combined broker and controller is listed as a voter only.
-//! - Only the leader knows the offsets of the replicas. Other nodes return NOT_LEADER_OR_FOLLOWER for the partition.
+//! - Version 2 adds directory ids and the endpoints of the nodes. With `kraft.version` 0 the
+//!   directory ids are unknown.
+//! - Observers are all other nodes that have recently fetched the log: brokers, and controllers
+//!   that are not voters. A combined broker and controller is listed as a voter only.
+//! - Only the leader knows the offsets of the replicas. Other nodes return NOT_LEADER_OR_FOLLOWER
+//!   for the partition.
 
 use kafka_protocol::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
@@ -90,7 +92,8 @@ fn metadata_partition(ctx: &Ctx, image: &Image) -> PartitionData {
                 .with_last_fetch_timestamp(now_ms)
                 .with_last_caught_up_timestamp(now_ms)
         } else {
-            // Followers are tracked by directory id, so a static voter whose disk was replaced has several entries.
+            // Followers are tracked by directory id, so a static voter whose disk was replaced has
+            // several entries.
             let entries = followers.iter().filter(|(key, _)| voter.matches(key));
             let follower = entries.max_by_key(|(_, progress)| progress.last_fetch_ms);
             replica_state(voter, follower.map(|(_, progress)| progress))
@@ -157,7 +160,12 @@ fn nodes(ctx: &Ctx, image: &Image) -> Vec<Node> {
         .first()
         .cloned()
         .unwrap_or_default();
-    let of_file = |voter: &Voter| node(voter.id, &[(listener.clone(), voter.host.clone(), voter.port)]);
+    let of_file = |voter: &Voter| {
+        node(
+            voter.id,
+            &[(listener.clone(), voter.host.clone(), voter.port)],
+        )
+    };
     config.voters.iter().map(of_file).collect()
 }
 

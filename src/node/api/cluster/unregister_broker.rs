@@ -15,8 +15,8 @@ pub fn handle(ctx: &Ctx, request: UnregisterBrokerRequest) -> MaybeReady<Unregis
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         let controller = &ctx.node.controller;
-        let write =
-            controller.try_write(move |c, image, now_ms| c.unregister_broker(image, broker_id, now_ms));
+        let write = controller
+            .try_write(move |c, image, now_ms| c.unregister_broker(image, broker_id, now_ms));
         response(write.await)
     })
 }

@@ -1,7 +1,9 @@
-//! UpdateFeatures (57), versions 0-2: upgrades and downgrades finalized feature levels, all or none.
+//! UpdateFeatures (57), versions 0-2: upgrades and downgrades finalized feature levels, all or
+//! none.
 //!
-//! Version 0 has a flag for downgrades instead of the upgrade type. Versions 0 and 1 return a result for each feature,
-//! version 2 only a top-level one. Of several updates of a feature, the last one applies.
+//! Version 0 has a flag for downgrades instead of the upgrade type. Versions 0 and 1 return a
+//! result for each feature, version 2 only a top-level one. Of several updates of a feature, the
+//! last one applies.
 
 use std::collections::HashSet;
 
@@ -34,15 +36,24 @@ pub fn handle(ctx: &Ctx, request: UpdateFeaturesRequest) -> MaybeReady<UpdateFea
     })
 }
 
-/// Updates `kraft.version` first, because this update can still fail after all others have been validated.
-async fn update(ctx: &Ctx, updates: Vec<FeatureUpdate>, validate_only: bool) -> Result<(), Problem> {
+/// Updates `kraft.version` first, because this update can still fail after all others have been
+/// validated.
+async fn update(
+    ctx: &Ctx,
+    updates: Vec<FeatureUpdate>,
+    validate_only: bool,
+) -> Result<(), Problem> {
     let controller = &ctx.node.controller;
     let is_of_quorum = |update: &FeatureUpdate| update.name == KRAFT_VERSION;
     if updates.iter().any(is_of_quorum) {
         let checked = updates.clone();
-        let check = move |c: &mut Controller, image: &Image, _| c.update_features(image, &checked, true);
+        let check =
+            move |c: &mut Controller, image: &Image, _| c.update_features(image, &checked, true);
         if controller.try_write(check).await?.is_some() {
-            let upgraded = controller.local_handle()?.upgrade_quorum(validate_only).await;
+            let upgraded = controller
+                .local_handle()?
+                .upgrade_quorum(validate_only)
+                .await;
             upgraded.map_err(failed_for_all)?;
         }
     }
@@ -50,7 +61,9 @@ async fn update(ctx: &Ctx, updates: Vec<FeatureUpdate>, validate_only: bool) -> 
         .into_iter()
         .filter(|update| !is_of_quorum(update))
         .collect();
-    let write = move |c: &mut Controller, image: &Image, _| c.update_features(image, &others, validate_only);
+    let write = move |c: &mut Controller, image: &Image, _| {
+        c.update_features(image, &others, validate_only)
+    };
     controller.try_write(write).await.map(drop)
 }
 

@@ -1,14 +1,16 @@
-//! AlterConfigs (33), versions 0-2: replaces the whole configuration of a resource. Keys that are not in the request
-//! are removed, except those of the balancer.
+//! AlterConfigs (33), versions 0-2: replaces the whole configuration of a resource. Keys that are
+//! not in the request are removed, except those of the balancer.
 //!
-//! Deprecated in favour of IncrementalAlterConfigs, because concurrent clients overwrite each other's changes. Old
-//! clients still use it. Broker loggers cannot be changed with this API.
+//! Deprecated in favour of IncrementalAlterConfigs, because concurrent clients overwrite each
+//! other's changes. Old clients still use it. Broker loggers cannot be changed with this API.
 
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
-use super::validation::{Alteration, RequestedKey, RequestedResource, ResourceResult, alter, error_fields};
+use super::validation::{
+    Alteration, RequestedKey, RequestedResource, ResourceResult, alter, error_fields,
+};
 use crate::{Ctx, MaybeReady};
 
 pub fn handle(ctx: &Ctx, request: AlterConfigsRequest) -> MaybeReady<AlterConfigsResponse> {
@@ -18,7 +20,11 @@ pub fn handle(ctx: &Ctx, request: AlterConfigsRequest) -> MaybeReady<AlterConfig
         replaces_all: true,
     };
     alter(ctx, alteration, |outcomes| {
-        let responses = request.resources.into_iter().zip(outcomes).map(resource_response);
+        let responses = request
+            .resources
+            .into_iter()
+            .zip(outcomes)
+            .map(resource_response);
         AlterConfigsResponse::default().with_responses(responses.collect())
     })
 }

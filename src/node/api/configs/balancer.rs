@@ -1,7 +1,7 @@
 //! Authorization and validation of the keys with the prefix `ottla.balancer.`.
 //!
-//! The receiving broker checks them, because the controller may be Apache Kafka. The controller checks them again, because the
-//! receiving broker may be.
+//! The receiving broker checks them, because the controller may be Apache Kafka. The controller
+//! checks them again, because the receiving broker may be.
 
 use std::time::Duration;
 
@@ -19,11 +19,13 @@ use crate::Ctx;
 use crate::authorizer::Operation;
 use crate::cluster::describe_quorum::voters;
 
-/// Maximum time to wait for the next Fetch request of each voter, and the polling interval meanwhile. Voters fetch every 500 ms.
+/// Maximum time to wait for the next Fetch request of each voter, and the polling interval
+/// meanwhile. Voters fetch every 500 ms.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 const FETCH_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Checks the changes of a broker resource. `replaces_all` is true for AlterConfigs, which changes none of these keys (decision 42).
+/// Checks the changes of a broker resource. `replaces_all` is true for AlterConfigs, which changes
+/// none of these keys (decision 42).
 pub(super) fn check(
     ctx: &Ctx,
     image: &Image,
@@ -31,7 +33,8 @@ pub(super) fn check(
     changes: &[Change],
     replaces_all: bool,
 ) -> Result<(), ConfigError> {
-    // A forwarded request has the values of the forwarding broker (see `with_current_keys`), which the controller ignores.
+    // A forwarded request has the values of the forwarding broker (see `with_current_keys`), which
+    // the controller ignores.
     let is_kept = |change: &Change| {
         let current = image.configs.value(resource, &change.key);
         replaces_all && (ctx.connection.is_forwarded || current == change.value.as_deref())
@@ -47,13 +50,15 @@ pub(super) fn check(
         return Err(ConfigError {
             code: ErrorCode::ClusterAuthorizationFailed,
             message: format!(
-                "Cluster authorization failed: changing or deleting keys with the prefix {PREFIX} needs Alter on the cluster."
+                "Cluster authorization failed: changing or deleting keys with the prefix {PREFIX} \
+                 needs Alter on the cluster."
             ),
         });
     }
     if replaces_all {
         return Err(ConfigError::invalid(format!(
-            "AlterConfigs cannot change {}. Omit the key to keep its value, or use IncrementalAlterConfigs.",
+            "AlterConfigs cannot change {}. Omit the key to keep its value, or use \
+             IncrementalAlterConfigs.",
             first.key
         )));
     }
@@ -65,9 +70,13 @@ pub(super) fn check(
     Ok(())
 }
 
-/// Returns the changes of an AlterConfigs request with the current keys of the balancer. Apache Kafka's controller deletes the keys
-/// that a forwarded request omits.
-pub(super) fn with_current_keys(image: &Image, resource: &ConfigResource, changes: &[Change]) -> Vec<Change> {
+/// Returns the changes of an AlterConfigs request with the current keys of the balancer. Apache
+/// Kafka's controller deletes the keys that a forwarded request omits.
+pub(super) fn with_current_keys(
+    image: &Image,
+    resource: &ConfigResource,
+    changes: &[Change],
+) -> Vec<Change> {
     let kept = image
         .configs
         .with_prefix(resource, PREFIX)
@@ -86,15 +95,22 @@ pub(super) fn with_current_keys(image: &Image, resource: &ConfigResource, change
 }
 
 /// Returns the options for the controller of this node, except for the time.
-pub(super) async fn options(ctx: &Ctx, request: &SplitRequest, validate_only: bool) -> AlterOptions {
+pub(super) async fn options(
+    ctx: &Ctx,
+    request: &SplitRequest,
+    validate_only: bool,
+) -> AlterOptions {
     let of_brokers = request
         .for_controller
         .iter()
         .filter(|(_, resource, _)| resource.kind == ConfigKind::Broker);
-    let may_change_balancer = of_brokers.clone().next().is_some() && ctx.allows_on_cluster(Operation::Alter);
+    let may_change_balancer =
+        of_brokers.clone().next().is_some() && ctx.allows_on_cluster(Operation::Alter);
     let mut stopping = Vec::new();
     for change in of_brokers.flat_map(|(.., changes)| changes) {
-        if let (Op::Set, Some(Directive::Maintenance(id))) = (change.op, Directive::parse(&change.key)) {
+        if let (Op::Set, Some(Directive::Maintenance(id))) =
+            (change.op, Directive::parse(&change.key))
+        {
             stopping.push(id);
         }
     }
@@ -106,8 +122,8 @@ pub(super) async fn options(ctx: &Ctx, request: &SplitRequest, validate_only: bo
     }
 }
 
-/// If a voter is among the nodes to stop, waits until the others have caught up once more. The time of the last fetch does not
-/// distinguish a voter that has just stopped from a running one.
+/// If a voter is among the nodes to stop, waits until the others have caught up once more. The time
+/// of the last fetch does not distinguish a voter that has just stopped from a running one.
 async fn watch_voters(ctx: &Ctx, stopping: &[i32]) -> Voters {
     let keys = voters(ctx, &ctx.image());
     let all: Vec<i32> = keys.iter().map(|voter| voter.id).collect();
@@ -124,7 +140,8 @@ async fn watch_voters(ctx: &Ctx, stopping: &[i32]) -> Voters {
         let mut followers = log.followers(ctx.now_ms());
         followers.retain(|(_, progress)| progress.last_caught_up_ms >= start_ms);
         let caught_up = keys.iter().filter(|voter| {
-            voter.id == ctx.node.config.node_id || followers.iter().any(|(key, _)| voter.matches(key))
+            voter.id == ctx.node.config.node_id
+                || followers.iter().any(|(key, _)| voter.matches(key))
         });
         let caught_up: Vec<i32> = caught_up.map(|voter| voter.id).collect();
         let is_complete = all

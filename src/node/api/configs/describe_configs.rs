@@ -1,15 +1,18 @@
-//! DescribeConfigs (32), versions 1-4: every key of a resource with its value, source, type, documentation and
-//! synonyms.
+//! DescribeConfigs (32), versions 1-4: every key of a resource with its value, source, type,
+//! documentation and synonyms.
 //!
-//! - Topics must exist. Groups and client metrics subscriptions need not: without a configuration, the defaults are
-//!   returned.
-//! - A broker returns its own configuration and, for the empty name, the dynamic defaults of all brokers.
+//! - Topics must exist. Groups and client metrics subscriptions need not: without a configuration,
+//!   the defaults are returned.
+//! - A broker returns its own configuration and, for the empty name, the dynamic defaults of all
+//!   brokers.
 //! - Broker loggers (KIP-412) are the log levels of this process.
-//! - Values of passwords and of unknown keys are null, except for the keys of the balancer. Internal keys are not returned.
-//! - The keys of the balancer are returned only if the request names them or has Ottla's tagged field. Tools that reconcile configs
-//!   would otherwise delete them, or write stale copies back (decision 42).
-//! - The size of the response is limited, because a request can repeat the same broker or name any number of unknown
-//!   groups. Resources beyond the limit get POLICY_VIOLATION.
+//! - Values of passwords and of unknown keys are null, except for the keys of the balancer.
+//!   Internal keys are not returned.
+//! - The keys of the balancer are returned only if the request names them or has Ottla's tagged
+//!   field. Tools that reconcile configs would otherwise delete them, or write stale copies back
+//!   (decision 42).
+//! - The size of the response is limited, because a request can repeat the same broker or name any
+//!   number of unknown groups. Resources beyond the limit get POLICY_VIOLATION.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashSet};
@@ -33,23 +36,27 @@ use crate::authorizer::Operation;
 use crate::conversions::{shortened, text};
 use crate::{Ctx, MaybeReady};
 
-/// Maximum number of keys in a response, in addition to the keys of all existing topics. Each key takes some hundred
-/// bytes.
+/// Maximum number of keys in a response, in addition to the keys of all existing topics. Each key
+/// takes some hundred bytes.
 const KEYS_MAX: usize = 100_000;
 const KEYS_OF_TOPIC: usize = 40;
-/// Maximum size of the settings of resources that a request repeats. A single value can have 32 KiB.
+/// Maximum size of the settings of resources that a request repeats. A single value can have 32
+/// KiB.
 const REPEATED_BYTES_MAX: usize = 1 << 20;
 /// Size of a setting in a response without its texts, rounded up.
 const SETTING_BYTES: usize = 32;
 
 pub fn handle(ctx: &Ctx, request: DescribeConfigsRequest) -> MaybeReady<EncodedResponse> {
     let is_unknown = |resource: &&DescribeConfigsResource| {
-        ConfigKind::from_code(resource.resource_type).is_none() && resource.resource_type != BROKER_LOGGER
+        ConfigKind::from_code(resource.resource_type).is_none()
+            && resource.resource_type != BROKER_LOGGER
     };
     // As in Kafka, an unknown resource type fails the whole request.
     let error = request.resources.iter().find(is_unknown).map(|unknown| {
         let name = quote::name(&unknown.resource_name);
-        ConfigError::bad_request(format!("Unexpected resource type UNKNOWN for resource {name}"))
+        ConfigError::bad_request(format!(
+            "Unexpected resource type UNKNOWN for resource {name}"
+        ))
     });
     let image = ctx.image();
     let context = DescribeContext {
@@ -95,7 +102,9 @@ impl DescribeContext<'_> {
         }
 
         let is_repeated = self.is_repeated(resource);
-        if self.keys_left.get() == 0 || (is_repeated && self.repeated_bytes.get() > REPEATED_BYTES_MAX) {
+        if self.keys_left.get() == 0
+            || (is_repeated && self.repeated_bytes.get() > REPEATED_BYTES_MAX)
+        {
             return refused(resource, &too_many_settings());
         }
 
@@ -139,7 +148,9 @@ impl DescribeContext<'_> {
                 BTreeMap::new(),
             )),
             ConfigKind::Broker => match broker_id(name)? {
-                id if id == self.node_id() => Ok(with_balancer(describe::broker(&self.effective), own())),
+                id if id == self.node_id() => {
+                    Ok(with_balancer(describe::broker(&self.effective), own()))
+                }
                 _ => Err(ConfigError::bad_request(format!(
                     "Unexpected broker id, expected {} or empty string, but received {name}",
                     self.node_id()
@@ -190,7 +201,9 @@ impl DescribeContext<'_> {
         let levels = loggers::all();
         self.reserve_settings(levels.len());
         let is_requested = key_filter(resource);
-        let levels = levels.into_iter().filter(|(logger, _)| is_requested(logger));
+        let levels = levels
+            .into_iter()
+            .filter(|(logger, _)| is_requested(logger));
         let logger = |(logger, level): (String, &'static str)| {
             DescribeConfigsResourceResult::default()
                 .with_name(StrBytes::from_string(logger))
@@ -208,7 +221,9 @@ impl DescribeContext<'_> {
     ) -> Vec<DescribeConfigsResourceResult> {
         self.reserve_settings(entries.len());
         let is_requested = key_filter(resource);
-        let requested = entries.into_iter().filter(|entry| is_requested(&entry.name));
+        let requested = entries
+            .into_iter()
+            .filter(|entry| is_requested(&entry.name));
         requested.map(|entry| self.entry(entry)).collect()
     }
 
@@ -237,7 +252,10 @@ impl DescribeContext<'_> {
             Some(ConfigKind::Broker) => StrBytes::default(),
             _ => resource.resource_name.clone(),
         };
-        !self.described.borrow_mut().insert((resource.resource_type, name))
+        !self
+            .described
+            .borrow_mut()
+            .insert((resource.resource_type, name))
     }
 
     fn reserve_repeated(&self, entries: &[Entry]) {
@@ -245,14 +263,19 @@ impl DescribeContext<'_> {
             let value_bytes = entry.value.as_ref().map_or(0, String::len);
             let documentation = entry.doc.filter(|_| self.request.include_documentation);
             let synonym_bytes = (entry.name.len() + value_bytes) * entry.synonyms.len();
-            SETTING_BYTES + entry.name.len() + value_bytes + synonym_bytes + documentation.map_or(0, str::len)
+            SETTING_BYTES
+                + entry.name.len()
+                + value_bytes
+                + synonym_bytes
+                + documentation.map_or(0, str::len)
         };
         let added: usize = entries.iter().map(size_bytes).sum();
         self.repeated_bytes.set(self.repeated_bytes.get() + added);
     }
 
     fn reserve_settings(&self, keys: usize) {
-        self.keys_left.set(self.keys_left.get().saturating_sub(keys));
+        self.keys_left
+            .set(self.keys_left.get().saturating_sub(keys));
     }
 
     fn node_id(&self) -> i32 {
@@ -282,7 +305,8 @@ fn synonym(synonym: describe::Synonym) -> DescribeConfigsSynonym {
 }
 
 fn broker_id(name: &str) -> Result<i32, ConfigError> {
-    let fail = |_| ConfigError::bad_request(format!("Broker id must be an integer, but it is: {name}"));
+    let fail =
+        |_| ConfigError::bad_request(format!("Broker id must be an integer, but it is: {name}"));
     name.parse().map_err(fail)
 }
 

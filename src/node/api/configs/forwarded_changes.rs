@@ -1,5 +1,5 @@
-//! Forwards configuration changes to the active controller if that is another node. Changes that this broker has
-//! handled itself, such as log levels, are not forwarded.
+//! Forwards configuration changes to the active controller if that is another node. Changes that
+//! this broker has handled itself, such as log levels, are not forwarded.
 
 use std::collections::HashMap;
 
@@ -20,8 +20,8 @@ use crate::{Ctx, forwarding};
 /// Resource type, resource name, error code and message of a result.
 type ControllerResult = (i8, StrBytes, i16, Option<StrBytes>);
 
-/// Builds the resources to forward for one of the two APIs. Their configuration entries differ in the fields besides
-/// name and value.
+/// Builds the resources to forward for one of the two APIs. Their configuration entries differ in
+/// the fields besides name and value.
 macro_rules! resources {
     ($api:ident, $resources:expr, |$config:ident, $change:ident| $more:expr) => {{
         let resources = $resources.iter().map(|(_, name, changes)| {
@@ -48,15 +48,22 @@ pub(super) async fn replace(
 ) -> ChangeResults {
     let image = ctx.image();
     let completed = sorted.for_controller.iter();
-    let completed =
-        completed.map(|(index, name, changes)| (index, name, with_current_keys(&image, name, changes)));
+    let completed = completed
+        .map(|(index, name, changes)| (index, name, with_current_keys(&image, name, changes)));
     let completed: Vec<_> = completed.collect();
     let request = AlterConfigsRequest::default()
         .with_resources(resources!(full, completed, |config, change| config))
         .with_validate_only(validate_only);
     let response = forwarding::call_controller(ctx, controllers, &request).await?;
     let results = response.responses.into_iter();
-    let results = results.map(|r| (r.resource_type, r.resource_name, r.error_code, r.error_message));
+    let results = results.map(|r| {
+        (
+            r.resource_type,
+            r.resource_name,
+            r.error_code,
+            r.error_message,
+        )
+    });
     Ok(in_order(sorted, &results.collect::<Vec<_>>()))
 }
 
@@ -74,7 +81,14 @@ pub(super) async fn change_some(
         .with_validate_only(validate_only);
     let response = forwarding::call_controller(ctx, controllers, &request).await?;
     let results = response.responses.into_iter();
-    let results = results.map(|r| (r.resource_type, r.resource_name, r.error_code, r.error_message));
+    let results = results.map(|r| {
+        (
+            r.resource_type,
+            r.resource_name,
+            r.error_code,
+            r.error_message,
+        )
+    });
     Ok(in_order(sorted, &results.collect::<Vec<_>>()))
 }
 

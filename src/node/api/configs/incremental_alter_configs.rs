@@ -1,13 +1,19 @@
-//! IncrementalAlterConfigs (44), versions 0-1: sets, deletes, appends to and subtracts from individual keys (KIP-339).
+//! IncrementalAlterConfigs (44), versions 0-1: sets, deletes, appends to and subtracts from
+//! individual keys (KIP-339).
 //!
-//! The broker validates broker configurations and applies log levels. The controller validates and writes everything
-//! else. Each resource succeeds or fails independently; `validate_only` changes nothing.
+//! The broker validates broker configurations and applies log levels. The controller validates and
+//! writes everything else. Each resource succeeds or fails independently; `validate_only` changes
+//! nothing.
 
-use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
-use super::validation::{Alteration, RequestedKey, RequestedResource, ResourceResult, alter, error_fields};
+use super::validation::{
+    Alteration, RequestedKey, RequestedResource, ResourceResult, alter, error_fields,
+};
 use crate::{Ctx, MaybeReady};
 
 pub fn handle(
@@ -20,7 +26,11 @@ pub fn handle(
         replaces_all: false,
     };
     alter(ctx, alteration, |outcomes| {
-        let responses = request.resources.into_iter().zip(outcomes).map(resource_response);
+        let responses = request
+            .resources
+            .into_iter()
+            .zip(outcomes)
+            .map(resource_response);
         IncrementalAlterConfigsResponse::default().with_responses(responses.collect())
     })
 }

@@ -1,8 +1,9 @@
 //! ListConfigResources (74), versions 0-1: lists resources that have configurations (KIP-1142).
 //!
-//! Version 0 was named ListClientMetricsResources and lists only client metrics subscriptions. An empty list of types
-//! selects all types. Types that the version does not support return UNSUPPORTED_VERSION. Groups and client metrics
-//! subscriptions are listed if they have a dynamic configuration, topics and brokers always.
+//! Version 0 was named ListClientMetricsResources and lists only client metrics subscriptions. An
+//! empty list of types selects all types. Types that the version does not support return
+//! UNSUPPORTED_VERSION. Groups and client metrics subscriptions are listed if they have a dynamic
+//! configuration, topics and brokers always.
 
 use kafka_protocol::messages::list_config_resources_response::ConfigResource;
 use kafka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
@@ -15,7 +16,10 @@ use super::BROKER_LOGGER;
 use crate::authorizer::Operation;
 use crate::{Ctx, MaybeReady, endpoints};
 
-pub fn handle(ctx: &Ctx, request: ListConfigResourcesRequest) -> MaybeReady<ListConfigResourcesResponse> {
+pub fn handle(
+    ctx: &Ctx,
+    request: ListConfigResourcesRequest,
+) -> MaybeReady<ListConfigResourcesResponse> {
     let supported: &[i8] = if ctx.api_version == 0 {
         &[CLIENT_METRICS]
     } else {
@@ -23,7 +27,9 @@ pub fn handle(ctx: &Ctx, request: ListConfigResourcesRequest) -> MaybeReady<List
     };
     let response = ListConfigResourcesResponse::default();
     if !ctx.authorize_cluster(Operation::DescribeConfigs) {
-        return MaybeReady::Now(response.with_error_code(ErrorCode::ClusterAuthorizationFailed.code()));
+        return MaybeReady::Now(
+            response.with_error_code(ErrorCode::ClusterAuthorizationFailed.code()),
+        );
     }
     if request
         .resource_types
@@ -52,7 +58,11 @@ const IN_ORDER: &[i8] = &[GROUP, CLIENT_METRICS, BROKER_LOGGER, BROKER, TOPIC];
 
 fn resources(ctx: &Ctx, image: &Image, kind: i8) -> Vec<ConfigResource> {
     let names: Vec<String> = match kind {
-        TOPIC => image.topics.iter().map(|topic| topic.name.to_string()).collect(),
+        TOPIC => image
+            .topics
+            .iter()
+            .map(|topic| topic.name.to_string())
+            .collect(),
         BROKER | BROKER_LOGGER => endpoints::alive(ctx, image)
             .iter()
             .map(|broker| broker.id.to_string())
@@ -62,7 +72,9 @@ fn resources(ctx: &Ctx, image: &Image, kind: i8) -> Vec<ConfigResource> {
                 .configs
                 .iter()
                 .filter(|(resource, _)| resource.kind.code() == kind);
-            configured.map(|(resource, _)| resource.name.clone()).collect()
+            configured
+                .map(|(resource, _)| resource.name.clone())
+                .collect()
         }
     };
     let resource = |name| {

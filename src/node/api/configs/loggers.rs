@@ -1,10 +1,12 @@
-//! The log levels of this process, as Kafka's broker loggers (KIP-412): `root`, the modules of Ottla, and Kafka's best-known loggers.
+//! The log levels of this process, as Kafka's broker loggers (KIP-412): `root`, the modules of
+//! Ottla, and Kafka's best-known loggers.
 //!
-//! Logger names are module paths with dots, because Kafka's tools do not allow colons in a key: `ottla.net` is the crate `ottla_net`.
-//! The names of Kafka's loggers are mapped to the modules that log the same events (`KAFKA_LOGGERS`).
+//! Logger names are module paths with dots, because Kafka's tools do not allow colons in a key:
+//! `ottla.net` is the crate `ottla_net`. The names of Kafka's loggers are mapped to the modules
+//! that log the same events (`KAFKA_LOGGERS`).
 //!
-//! Log levels apply to the whole process, until it ends. `startup` installs the function that changes them. Without it, levels are stored
-//! but have no effect.
+//! Log levels apply to the whole process, until it ends. `startup` installs the function that
+//! changes them. Without it, levels are stored but have no effect.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -24,8 +26,8 @@ pub const AUDIT_TARGET: &str = "ottla_console::audit";
 /// Log levels of Kafka.
 pub const LEVELS: &[&str] = &["DEBUG", "ERROR", "FATAL", "INFO", "TRACE", "WARN"];
 
-/// Crates that write log lines. `ottla.coordinator` includes `coordinator_runtime`, because filters match the beginning of a
-/// target.
+/// Crates that write log lines. `ottla.coordinator` includes `coordinator_runtime`, because filters
+/// match the beginning of a target.
 const MODULES: &[&str] = &[
     "kafka_protocol",
     "ottla",
@@ -47,11 +49,13 @@ const MODULES: &[&str] = &[
     "tokio",
 ];
 
-/// Logs every request at DEBUG. As in Kafka's `log4j2.yaml` it has a level of its own, so that `root=DEBUG` does not turn it on.
+/// Logs every request at DEBUG. As in Kafka's `log4j2.yaml` it has a level of its own, so that
+/// `root=DEBUG` does not turn it on.
 const REQUEST_LOGGER: &str = "kafka.request.logger";
 const REQUEST_LOGGER_LEVEL: &str = "WARN";
 
-/// Kafka's loggers and the modules that log their events: the loggers in Kafka's `log4j2.yaml`, and packages that operators debug.
+/// Kafka's loggers and the modules that log their events: the loggers in Kafka's `log4j2.yaml`, and
+/// packages that operators debug.
 const KAFKA_LOGGERS: &[(&str, &[&str])] = &[
     ("kafka", &["ottla"]),
     ("kafka.authorizer.logger", &["ottla.api.authorizer"]),
@@ -86,7 +90,8 @@ fn modules_of(name: &str) -> Vec<&str> {
     }
 }
 
-/// Prepends the default level of the request logger to the user's directives, which can override it.
+/// Prepends the default level of the request logger to the user's directives, which can override
+/// it.
 pub fn with_request_logger(directives: &str) -> String {
     format!(
         "error,{}={REQUEST_LOGGER_LEVEL},{directives}",
@@ -115,8 +120,8 @@ struct Loggers {
 
 static LOGGERS: OnceLock<Loggers> = OnceLock::new();
 
-/// Installs the callback that changes the log levels: `reload` takes filter directives. Only the first call has an
-/// effect.
+/// Installs the callback that changes the log levels: `reload` takes filter directives. Only the
+/// first call has an effect.
 pub fn install(directives: &str, reload: impl Fn(&str) -> bool + Send + Sync + 'static) {
     let levels = Mutex::new(Levels::from_directives(directives));
     let _ = LOGGERS.set(Loggers {
@@ -149,7 +154,8 @@ pub fn set(name: &str, level: Option<&'static str>) -> bool {
     (loggers.reload)(&levels.directives())
 }
 
-/// Replaces all levels with those of these loggers. Returns the loggers whose name or level is unknown.
+/// Replaces all levels with those of these loggers. Returns the loggers whose name or level is
+/// unknown.
 pub fn replace(named: &[(&str, &str)]) -> Vec<String> {
     let (new, ignored) = Levels::of_loggers(named);
     let loggers = loggers();
@@ -176,8 +182,8 @@ impl Default for Levels {
 }
 
 impl Levels {
-    /// Parses directives such as `info,ottla_net=debug`. Directives for spans or fields are ignored here; only the
-    /// filter handles them.
+    /// Parses directives such as `info,ottla_net=debug`. Directives for spans or fields are ignored
+    /// here; only the filter handles them.
     fn from_directives(text: &str) -> Self {
         let mut levels = Self {
             root: "ERROR",
@@ -196,12 +202,15 @@ impl Levels {
         levels
     }
 
-    /// Several of Kafka's loggers can stand for one module, which gets the most verbose of their levels.
+    /// Several of Kafka's loggers can stand for one module, which gets the most verbose of their
+    /// levels.
     fn of_loggers(named: &[(&str, &str)]) -> (Self, Vec<String>) {
         let (mut levels, mut valid, mut ignored) = (Self::default(), Vec::new(), Vec::new());
         let known = levels.all();
         for &(name, level) in named {
-            match level_named(level).filter(|_| known.contains_key(name) || name.starts_with("ottla.")) {
+            match level_named(level)
+                .filter(|_| known.contains_key(name) || name.starts_with("ottla."))
+            {
                 Some(level) => valid.push((name, level)),
                 None => ignored.push(name.to_owned()),
             }
@@ -230,7 +239,10 @@ impl Levels {
     }
 
     fn all(&self) -> BTreeMap<String, &'static str> {
-        let names = MODULES.iter().copied().chain(self.own.keys().map(String::as_str));
+        let names = MODULES
+            .iter()
+            .copied()
+            .chain(self.own.keys().map(String::as_str));
         let mut all: BTreeMap<_, _> = names
             .map(|name| (name.to_owned(), self.effective_level(name)))
             .collect();
@@ -276,7 +288,8 @@ fn logger_of(target: &str) -> String {
     }
 }
 
-/// Returns the tracing target of a logger name. Filters match the beginning of a target, so `ottla` covers all crates.
+/// Returns the tracing target of a logger name. Filters match the beginning of a target, so `ottla`
+/// covers all crates.
 fn target_of(logger: &str) -> String {
     match logger.strip_prefix("ottla.") {
         Some(rest) => format!("ottla_{}", rest.replace('.', "::")),
@@ -339,7 +352,10 @@ mod tests {
             (levels.all()["ottla.net"], levels.all()["tokio"]),
             ("INFO", "FATAL")
         );
-        assert_eq!(levels.directives(), "off,kafka::request::logger=WARN,ottla=INFO");
+        assert_eq!(
+            levels.directives(),
+            "off,kafka::request::logger=WARN,ottla=INFO"
+        );
     }
 
     #[test]
@@ -370,8 +386,12 @@ mod tests {
         let sources = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let modules = KAFKA_LOGGERS.iter().flat_map(|(_, modules)| *modules);
         for module in modules.filter(|module| **module != REQUEST_LOGGER) {
-            let path = module.strip_prefix("ottla").unwrap().trim_start_matches('.');
-            let paths = ["core", "node"].map(|group| sources.join(group).join(path.replace('.', "/")));
+            let path = module
+                .strip_prefix("ottla")
+                .unwrap()
+                .trim_start_matches('.');
+            let paths =
+                ["core", "node"].map(|group| sources.join(group).join(path.replace('.', "/")));
             assert!(
                 paths
                     .iter()

@@ -24,8 +24,8 @@ use super::authorizer::{Operation, Resource};
 /// Resource type of broker loggers, whose levels are not stored in the metadata log.
 const BROKER_LOGGER: i8 = 8;
 
-/// Returns whether the client has this permission on the configurations of a resource. Brokers, broker loggers and
-/// client metrics need the permission on the cluster.
+/// Returns whether the client has this permission on the configurations of a resource. Brokers,
+/// broker loggers and client metrics need the permission on the cluster.
 fn authorize(
     ctx: &Ctx,
     operation: Operation,
@@ -65,7 +65,10 @@ pub fn effective(ctx: &Ctx, image: &Image) -> EffectiveConfig {
 }
 
 /// Returns the dynamic configuration of a resource, without defaults.
-pub fn dynamic_configs<'a>(image: &'a Image, resource: &ConfigResource) -> BTreeMap<&'a str, &'a str> {
+pub fn dynamic_configs<'a>(
+    image: &'a Image,
+    resource: &ConfigResource,
+) -> BTreeMap<&'a str, &'a str> {
     let values = image.configs.get(resource).iter();
     values
         .map(|(key, value)| (key.as_str(), value.as_str()))

@@ -1,11 +1,14 @@
-//! Shared implementation of AlterConfigs and IncrementalAlterConfigs: validation on the receiving broker, the request
-//! to the controller for the remaining resources, and the merged result for each resource.
+//! Shared implementation of AlterConfigs and IncrementalAlterConfigs: validation on the receiving
+//! broker, the request to the controller for the remaining resources, and the merged result for
+//! each resource.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
-use ottla_config::alter::{Change, Op, apply, validate_broker, validate_broker_op, validate_broker_values};
+use ottla_config::alter::{
+    Change, Op, apply, validate_broker, validate_broker_op, validate_broker_values,
+};
 use ottla_config::balancer::is_key;
 use ottla_config::{ConfigError, EffectiveConfig, Scope};
 use ottla_metadata::Image;
@@ -13,7 +16,9 @@ use ottla_metadata::controller::{AlterOptions, Problem};
 use ottla_metadata::image::{ConfigKind, ConfigResource};
 use ottla_tasks::spawn_blocking;
 
-use super::{BROKER_LOGGER, authorize, balancer, dynamic_configs, effective, forwarded_changes, loggers};
+use super::{
+    BROKER_LOGGER, authorize, balancer, dynamic_configs, effective, forwarded_changes, loggers,
+};
 use crate::authorizer::Operation;
 use crate::conversions::{shortened, text};
 use crate::{Ctx, MaybeReady};
@@ -39,8 +44,8 @@ pub(super) type ResourceResult = Result<(), ConfigError>;
 pub(super) struct Alteration {
     pub resources: Vec<RequestedResource>,
     pub validate_only: bool,
-    /// True for AlterConfigs: the keys replace the whole configuration of the resource, and broker loggers are
-    /// rejected.
+    /// True for AlterConfigs: the keys replace the whole configuration of the resource, and broker
+    /// loggers are rejected.
     pub replaces_all: bool,
 }
 
@@ -77,11 +82,13 @@ pub(super) fn error_fields(outcome: ResourceResult) -> (i16, Option<StrBytes>) {
     }
 }
 
-/// Resources to send to the controller, by their index in the request, and the results of the others.
+/// Resources to send to the controller, by their index in the request, and the results of the
+/// others.
 pub(super) struct SplitRequest {
     outcomes: Vec<Option<ResourceResult>>,
     pub for_controller: Vec<(usize, ConfigResource, Vec<Change>)>,
-    /// Index of a resource in the request, and the effective configuration of this node after its change.
+    /// Index of a resource in the request, and the effective configuration of this node after its
+    /// change.
     to_come: Vec<(usize, EffectiveConfig)>,
 }
 
@@ -109,7 +116,9 @@ fn split_request(ctx: &Ctx, alteration: Alteration) -> SplitRequest {
         };
         sorted.outcomes.push(match outcome {
             Ok(Some(change)) => {
-                sorted.for_controller.push((index, change.name, change.changes));
+                sorted
+                    .for_controller
+                    .push((index, change.name, change.changes));
                 sorted
                     .to_come
                     .extend(change.to_come.map(|config| (index, config)));
@@ -122,15 +131,18 @@ fn split_request(ctx: &Ctx, alteration: Alteration) -> SplitRequest {
     sorted
 }
 
-/// Before a change is written, opens the key stores that it refers to, so that the response contains the error if they
-/// are unusable. May wait for the disk.
+/// Before a change is written, opens the key stores that it refers to, so that the response
+/// contains the error if they are unusable. May wait for the disk.
 async fn check_stores(ctx: &Ctx, sorted: &mut SplitRequest) {
     for (position, config) in std::mem::take(&mut sorted.to_come) {
         let tls = ctx.node.tls.clone();
-        let checked = spawn_blocking(move || tls.check(&config).map_err(|error| error.to_string())).await;
+        let checked =
+            spawn_blocking(move || tls.check(&config).map_err(|error| error.to_string())).await;
         if let Err(why) = checked.unwrap_or_else(|error| Err(error.to_string())) {
             let refusal = ConfigError::bad_request(format!("Invalid dynamic configuration: {why}"));
-            sorted.for_controller.retain(|(index, ..)| *index != position);
+            sorted
+                .for_controller
+                .retain(|(index, ..)| *index != position);
             if let Some(outcome) = sorted.outcomes.get_mut(position) {
                 *outcome = Some(Err(refusal));
             }
@@ -155,7 +167,11 @@ async fn replace(ctx: &Ctx, sorted: &SplitRequest, validate_only: bool) -> Chang
     let written = ctx.node.controller.write(move |controller, image, now_ms| {
         controller.alter_configs(image, &resources, &AlterOptions { now_ms, ..options })
     });
-    Ok(written.await?.into_iter().map(|(_, response)| response).collect())
+    Ok(written
+        .await?
+        .into_iter()
+        .map(|(_, response)| response)
+        .collect())
 }
 
 async fn change_some(ctx: &Ctx, sorted: &SplitRequest, validate_only: bool) -> ChangeResults {
@@ -171,7 +187,11 @@ async fn change_some(ctx: &Ctx, sorted: &SplitRequest, validate_only: bool) -> C
     let written = ctx.node.controller.write(move |controller, image, now_ms| {
         controller.incremental_alter_configs(image, &resources, &AlterOptions { now_ms, ..options })
     });
-    Ok(written.await?.into_iter().map(|(_, response)| response).collect())
+    Ok(written
+        .await?
+        .into_iter()
+        .map(|(_, response)| response)
+        .collect())
 }
 
 /// Merges in the controller's results, which are in the order of the resources sent to it.
@@ -232,7 +252,8 @@ type ForController = Option<Checked>;
 struct Checked {
     name: ConfigResource,
     changes: Vec<Change>,
-    /// Effective configuration of this node after the change, if the change may affect its TLS keys and certificates.
+    /// Effective configuration of this node after the change, if the change may affect its TLS keys
+    /// and certificates.
     to_come: Option<EffectiveConfig>,
 }
 
@@ -264,20 +285,29 @@ fn check(
             )));
         }
     };
-    // Authorize first, because the errors of the validation reveal parts of the broker's configuration.
+    // Authorize first, because the errors of the validation reveal parts of the broker's
+    // configuration.
     authorize(ctx, Operation::AlterConfigs, Some(kind), &resource.name)?;
-    let changes = resource.keys.iter().map(change).collect::<Result<Vec<_>, _>>()?;
+    let changes = resource
+        .keys
+        .iter()
+        .map(change)
+        .collect::<Result<Vec<_>, _>>()?;
     let name = ConfigResource::new(kind, resource.name.as_str());
     if kind == ConfigKind::Broker {
         balancer::check(ctx, image, &name, &changes, replaces_all)?;
     }
-    // The keys of the balancer do not affect the configuration of a node, so its invalid values must not block them.
+    // The keys of the balancer do not affect the configuration of a node, so its invalid values
+    // must not block them.
     let is_only_balancer =
         !replaces_all && !changes.is_empty() && changes.iter().all(|change| is_key(&change.key));
-    if kind == ConfigKind::Broker && ctx.connection.listener.is_controller && !ctx.connection.is_forwarded {
+    if kind == ConfigKind::Broker
+        && ctx.connection.listener.is_controller
+        && !ctx.connection.is_forwarded
+    {
         check_only_uncordons(image, &name, &changes)?;
-        // A broker would ignore an invalid value and fall back to its configuration file, losing the previous dynamic
-        // value.
+        // A broker would ignore an invalid value and fall back to its configuration file, losing
+        // the previous dynamic value.
         let set = changes.iter().filter(|change| change.op == Op::Set);
         set.clone().try_for_each(validate_broker_op)?;
         let values = set.filter_map(|change| Some((change.key.as_str(), change.value.as_deref()?)));
@@ -297,10 +327,17 @@ fn check(
 
 fn check_keys(resource: &RequestedResource) -> Result<(), ConfigError> {
     let mut seen = BTreeSet::new();
-    if !resource.keys.iter().all(|key| seen.insert(key.name.as_str())) {
-        return Err(ConfigError::bad_request("Error due to duplicate config keys"));
+    if !resource
+        .keys
+        .iter()
+        .all(|key| seen.insert(key.name.as_str()))
+    {
+        return Err(ConfigError::bad_request(
+            "Error due to duplicate config keys",
+        ));
     }
-    let is_null = |key: &&RequestedKey| key.value.is_none() && Op::from_code(key.op) != Some(Op::Delete);
+    let is_null =
+        |key: &&RequestedKey| key.value.is_none() && Op::from_code(key.op) != Some(Op::Delete);
     let nulls: Vec<&str> = resource
         .keys
         .iter()
@@ -327,8 +364,9 @@ fn change(key: &RequestedKey) -> Result<Change, ConfigError> {
     })
 }
 
-/// Returns whether this node is the controller and cannot validate the change, because it depends on the configuration file
-/// of another node. A broker that forwards a change has already validated it.
+/// Returns whether this node is the controller and cannot validate the change, because it depends
+/// on the configuration file of another node. A broker that forwards a change has already validated
+/// it.
 fn is_for_other_broker(ctx: &Ctx, resource: &ConfigResource) -> bool {
     let config = &ctx.node.config;
     let is_for_other = match resource.name.parse::<i32>() {
@@ -338,7 +376,8 @@ fn is_for_other_broker(ctx: &Ctx, resource: &ConfigResource) -> bool {
     ctx.connection.is_forwarded || ctx.connection.listener.is_controller && is_for_other
 }
 
-/// Rejects additions to `cordoned.log.dirs`, because a controller does not know the paths of a broker (KIP-1066).
+/// Rejects additions to `cordoned.log.dirs`, because a controller does not know the paths of a
+/// broker (KIP-1066).
 fn check_only_uncordons(
     image: &Image,
     resource: &ConfigResource,
@@ -350,7 +389,11 @@ fn check_only_uncordons(
     };
     let before = dynamic_configs(image, resource).get(KEY).copied();
     let after = apply(Scope::Broker, before, change)?.unwrap_or_default();
-    let cordoned: Vec<&str> = before.unwrap_or_default().split(',').map(str::trim).collect();
+    let cordoned: Vec<&str> = before
+        .unwrap_or_default()
+        .split(',')
+        .map(str::trim)
+        .collect();
     if after
         .split(',')
         .map(str::trim)
@@ -361,13 +404,14 @@ fn check_only_uncordons(
     Err(ConfigError {
         code: ErrorCode::InvalidConfig,
         message: format!(
-            "A controller can only remove directories from {KEY}. To add one, send the request to the broker."
+            "A controller can only remove directories from {KEY}. To add one, send the request to \
+             the broker."
         ),
     })
 }
 
-/// Validates a change of broker configurations. Only the broker itself knows its configuration file, so it computes the
-/// resulting configuration.
+/// Validates a change of broker configurations. Only the broker itself knows its configuration
+/// file, so it computes the resulting configuration.
 fn check_broker(
     ctx: &Ctx,
     image: &Image,
@@ -383,13 +427,20 @@ fn check_broker(
     let mut after: Vec<(String, String)> = Vec::new();
     for change in changes {
         validate_broker_op(change)?;
-        let current = before.get(change.key.as_str()).copied().filter(|_| !replaces_all);
-        after.extend(apply(Scope::Broker, current, change)?.map(|value| (change.key.clone(), value)));
+        let current = before
+            .get(change.key.as_str())
+            .copied()
+            .filter(|_| !replaces_all);
+        after.extend(
+            apply(Scope::Broker, current, change)?.map(|value| (change.key.clone(), value)),
+        );
     }
     let changed: BTreeSet<&str> = changes.iter().map(|change| change.key.as_str()).collect();
     let is_unchanged = |key: &str| !replaces_all && !changed.contains(key);
     let unchanged = before.into_iter().filter(|(key, _)| is_unchanged(key));
-    let pairs = after.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+    let pairs = after
+        .iter()
+        .map(|(key, value)| (key.as_str(), value.as_str()));
     validate_broker(
         &unchanged.chain(pairs).collect(),
         is_per_broker,
@@ -411,7 +462,11 @@ fn check_is_self(id_of: &str, what: &str, ctx: &Ctx, name: &str) -> Result<i32, 
 }
 
 /// Changes log levels. The change applies immediately, only to this process, and is not persisted.
-fn change_levels(ctx: &Ctx, resource: &RequestedResource, validate_only: bool) -> Result<(), ConfigError> {
+fn change_levels(
+    ctx: &Ctx,
+    resource: &RequestedResource,
+    validate_only: bool,
+) -> Result<(), ConfigError> {
     check_is_self("Node", "node", ctx, &resource.name)?;
     let changes = resource
         .keys
@@ -434,16 +489,21 @@ fn level_change(key: &RequestedKey) -> Result<(&str, Option<&'static str>), Conf
     let name = key.name.as_str();
     let op = Op::from_code(key.op);
     if matches!(op, Some(Op::Set | Op::Delete)) && !loggers::exists(name) {
-        return Err(ConfigError::invalid(format!("Logger {name} does not exist!")));
+        return Err(ConfigError::invalid(format!(
+            "Logger {name} does not exist!"
+        )));
     }
     match op {
         Some(Op::Set) => {
             let value = key.value.as_deref().unwrap_or_default();
-            let level = loggers::LEVELS.iter().copied().find(|level| *level == value);
+            let level = loggers::LEVELS
+                .iter()
+                .copied()
+                .find(|level| *level == value);
             let fail = || {
                 ConfigError::invalid(format!(
-                    "Cannot set the log level of {name} to {value} as it is not a supported log level. Valid log levels \
-                     are {}",
+                    "Cannot set the log level of {name} to {value} as it is not a supported log \
+                     level. Valid log levels are {}",
                     loggers::LEVELS.join(", ")
                 ))
             };

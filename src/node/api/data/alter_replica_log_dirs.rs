@@ -1,7 +1,9 @@
-//! AlterReplicaLogDirs, versions 1-2: moves replicas between the log directories of this node (KIP-113).
+//! AlterReplicaLogDirs, versions 1-2: moves replicas between the log directories of this node
+//! (KIP-113).
 //!
-//! The response confirms that the move has started. The copy continues in the background, and DescribeLogDirs shows its
-//! progress. When the copy replaces the replica, the new directory is reported to the controller (KIP-858).
+//! The response confirms that the move has started. The copy continues in the background, and
+//! DescribeLogDirs shows its progress. When the copy replaces the replica, the new directory is
+//! reported to the controller (KIP-858).
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -19,7 +21,10 @@ use ottla_tasks::{critical_blocking, spawn_blocking};
 use crate::authorizer::Operation;
 use crate::{Ctx, MaybeReady, Node};
 
-pub fn handle(ctx: &Ctx, request: AlterReplicaLogDirsRequest) -> MaybeReady<AlterReplicaLogDirsResponse> {
+pub fn handle(
+    ctx: &Ctx,
+    request: AlterReplicaLogDirsRequest,
+) -> MaybeReady<AlterReplicaLogDirsResponse> {
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         let response = spawn_blocking(move || start_moves(&ctx, request)).await;
@@ -50,7 +55,9 @@ fn start_moves(ctx: &Ctx, request: AlterReplicaLogDirsRequest) -> AlterReplicaLo
                     .with_error_code(error.err().unwrap_or(ErrorCode::None).code())
             });
             let responses: Vec<_> = responses.collect();
-            let topic_index = *index_by_topic.entry(topic.name.clone()).or_insert(results.len());
+            let topic_index = *index_by_topic
+                .entry(topic.name.clone())
+                .or_insert(results.len());
             match results.get_mut(topic_index) {
                 Some(result) => result.partitions.extend(responses),
                 None => results.push(
@@ -64,7 +71,8 @@ fn start_moves(ctx: &Ctx, request: AlterReplicaLogDirsRequest) -> AlterReplicaLo
     AlterReplicaLogDirsResponse::default().with_results(results)
 }
 
-/// Returns the log directory for the path in the request, if it exists on this node and accepts replicas.
+/// Returns the log directory for the path in the request, if it exists on this node and accepts
+/// replicas.
 fn directory(ctx: &Ctx, wanted: &AlterReplicaLogDir) -> Result<Uuid, ErrorCode> {
     let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
     let path = absolute(Path::new(wanted.path.as_str()));
@@ -108,7 +116,10 @@ fn exists(ctx: &Ctx, name: &TopicPartition) -> bool {
 /// Resumes moves that a restart interrupted.
 pub async fn resume_moves(node: Arc<Node>) {
     let replicas = node.replicas.clone();
-    let resumed = spawn_blocking(critical_blocking("replica move", move || replicas.resume_moves())).await;
+    let resumed = spawn_blocking(critical_blocking("replica move", move || {
+        replicas.resume_moves()
+    }))
+    .await;
     for replica_move in resumed.unwrap_or_default() {
         tokio::spawn(run_move(node.clone(), replica_move));
     }
@@ -116,7 +127,10 @@ pub async fn resume_moves(node: Arc<Node>) {
 
 async fn run_move(node: Arc<Node>, replica_move: Move) {
     let id = replica_move.partition().id();
-    let (name, dir) = (replica_move.partition().name().clone(), replica_move.dir_id());
+    let (name, dir) = (
+        replica_move.partition().name().clone(),
+        replica_move.dir_id(),
+    );
     if !copy_and_replace(replica_move).await {
         return;
     }
@@ -129,11 +143,15 @@ async fn run_move(node: Arc<Node>, replica_move: Move) {
     }
 }
 
-/// Returns whether the copy has replaced the replica. A panic stops the node, because it may leave the partition with a closed
-/// log. The next start finishes or repeats the move.
+/// Returns whether the copy has replaced the replica. A panic stops the node, because it may leave
+/// the partition with a closed log. The next start finishes or repeats the move.
 async fn copy_and_replace(replica_move: Move) -> bool {
     let name = replica_move.partition().name().clone();
-    match spawn_blocking(critical_blocking("replica move", move || replica_move.run())).await {
+    match spawn_blocking(critical_blocking("replica move", move || {
+        replica_move.run()
+    }))
+    .await
+    {
         Ok(Ok(is_moved)) => return is_moved,
         Ok(Err(error)) => tracing::error!(partition = %name, %error, "replica move failed"),
         Err(error) => tracing::error!(partition = %name, %error, "replica move failed"),
@@ -161,12 +179,18 @@ mod tests {
 
     #[test]
     fn a_panic_in_a_move_stops_the_node() {
-        let mut node = TestNode::on(2, |path| Disk::with_faults(path, Arc::new(PanicInPromotion)));
+        let mut node = TestNode::on(2, |path| {
+            Disk::with_faults(path, Arc::new(PanicInPromotion))
+        });
         let mut led = partition(&[NODE_ID], &[NODE_ID]);
         led.directories = vec![node.dirs[0]];
         node.create_topic("t", TOPIC_ID, vec![led]);
-        let replica_move = node.manager.start_move(node.partition(0).name(), node.dirs[1]);
-        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let replica_move = node
+            .manager
+            .start_move(node.partition(0).name(), node.dirs[1]);
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .build()
+            .unwrap();
         runtime.block_on(async {
             assert!(!copy_and_replace(replica_move.unwrap().unwrap()).await);
             assert!(ottla_tasks::failed().now_or_never().is_some());

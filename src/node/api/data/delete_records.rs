@@ -1,5 +1,5 @@
-//! DeleteRecords, versions 0-2: advances the log start offset. Earlier records become invisible immediately; their
-//! segments are deleted later.
+//! DeleteRecords, versions 0-2: advances the log start offset. Earlier records become invisible
+//! immediately; their segments are deleted later.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -23,8 +23,9 @@ use crate::{Ctx, MaybeReady};
 /// Low watermark in error responses.
 const NO_LOW_WATERMARK: i64 = -1;
 
-/// Followers receive the new log start offset with their next fetch and confirm it with the one after. The response
-/// waits for all live followers. Does not run on a reactor thread, because the log may be locked by a roll or an fsync.
+/// Followers receive the new log start offset with their next fetch and confirm it with the one
+/// after. The response waits for all live followers. Does not run on a reactor thread, because the
+/// log may be locked by a roll or an fsync.
 pub fn handle(ctx: &Ctx, request: DeleteRecordsRequest) -> MaybeReady<DeleteRecordsResponse> {
     let ctx = ctx.clone();
     let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
@@ -50,7 +51,10 @@ pub fn handle(ctx: &Ctx, request: DeleteRecordsRequest) -> MaybeReady<DeleteReco
 /// A partition and its new log start offset.
 type Deleted = Result<(Arc<Partition>, i64), ErrorCode>;
 
-fn delete_all(ctx: &Ctx, mut request: DeleteRecordsRequest) -> Vec<(TopicName, Vec<(i32, Deleted)>)> {
+fn delete_all(
+    ctx: &Ctx,
+    mut request: DeleteRecordsRequest,
+) -> Vec<(TopicName, Vec<(i32, Deleted)>)> {
     keep_last_entries(&mut request);
 
     let image = ctx.image();
@@ -68,10 +72,13 @@ fn delete_all(ctx: &Ctx, mut request: DeleteRecordsRequest) -> Vec<(TopicName, V
         let partitions: Vec<_> = partitions.collect();
         (topic.name, partitions)
     });
-    topics.filter(|(_, partitions)| !partitions.is_empty()).collect()
+    topics
+        .filter(|(_, partitions)| !partitions.is_empty())
+        .collect()
 }
 
-/// As in Kafka, only the last entry of a partition counts, even if an earlier one has a higher offset.
+/// As in Kafka, only the last entry of a partition counts, even if an earlier one has a higher
+/// offset.
 fn keep_last_entries(request: &mut DeleteRecordsRequest) {
     let mut seen: HashMap<TopicName, HashSet<i32>> = HashMap::new();
     for topic in request.topics.iter_mut().rev() {

@@ -1,7 +1,8 @@
-//! DescribeLogDirs, versions 1-5: the replicas in each log directory with their sizes, and the disk usage.
+//! DescribeLogDirs, versions 1-5: the replicas in each log directory with their sizes, and the disk
+//! usage.
 //!
-//! Version 3 adds a top-level error, version 4 the total and usable bytes of the volume (KIP-827), version 5 whether
-//! the directory is cordoned.
+//! Version 3 adds a top-level error, version 4 the total and usable bytes of the volume (KIP-827),
+//! version 5 whether the directory is cordoned.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -67,7 +68,10 @@ fn describe(ctx: &Ctx, request: DescribeLogDirsRequest) -> DescribeLogDirsRespon
             .iter()
             .filter(|log| log.dir_id() == dir.id() && is_wanted(log))
         {
-            let lag = log.high_watermark().saturating_sub(log.log_end_offset()).max(0);
+            let lag = log
+                .high_watermark()
+                .saturating_sub(log.log_end_offset())
+                .max(0);
             topics.add(log, lag, false);
         }
         for log in futures
@@ -125,7 +129,8 @@ fn result_of(ctx: &Ctx, dir: &LogDir, topics: Topics) -> DescribeLogDirsResult {
     let bytes = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
     DescribeLogDirsResult {
         error_code: ErrorCode::None.code(),
-        is_cordoned: dir.is_cordoned() && ctx.image().features.metadata_version().has_cordoned_dirs(),
+        is_cordoned: dir.is_cordoned()
+            && ctx.image().features.metadata_version().has_cordoned_dirs(),
         log_dir,
         topics: topics
             .0

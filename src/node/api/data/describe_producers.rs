@@ -1,8 +1,8 @@
-//! DescribeProducers, version 0: the active idempotent and transactional producers of a partition, with their last
-//! sequence numbers (KIP-664).
+//! DescribeProducers, version 0: the active idempotent and transactional producers of a partition,
+//! with their last sequence numbers (KIP-664).
 //!
-//! Each partition is described once. Otherwise every repetition would add four bytes to the request and up to megabytes
-//! to the response.
+//! Each partition is described once. Otherwise every repetition would add four bytes to the request
+//! and up to megabytes to the response.
 
 use std::collections::{HashMap, HashSet};
 
@@ -20,7 +20,10 @@ use crate::authorizer::{Operation, Resource};
 use crate::conversions::error_message;
 use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: DescribeProducersRequest) -> MaybeReady<DescribeProducersResponse> {
+pub fn handle(
+    ctx: &Ctx,
+    request: DescribeProducersRequest,
+) -> MaybeReady<DescribeProducersResponse> {
     let ctx = ctx.clone();
     MaybeReady::later(async move { describe(&ctx, request).await })
 }
@@ -84,8 +87,12 @@ fn partition_response(
 ) -> PartitionResponse {
     let response = PartitionResponse::default().with_partition_index(index);
     match producers {
-        Ok(producers) => response.with_active_producers(producers.iter().map(producer_state).collect()),
-        Err(error) => response.with_error_code(error.code()).with_error_message(message),
+        Ok(producers) => {
+            response.with_active_producers(producers.iter().map(producer_state).collect())
+        }
+        Err(error) => response
+            .with_error_code(error.code())
+            .with_error_message(message),
     }
 }
 

@@ -1,16 +1,18 @@
-//! Fetch, versions 4-18: sends ranges of segment files to the socket without reading them into memory.
+//! Fetch, versions 4-18: sends ranges of segment files to the socket without reading them into
+//! memory.
 //!
-//! A fetch with enough data gets an immediate response. Otherwise it waits for more data, an error, or its timeout. A
-//! waiting fetch is registered with each of its partitions and does not poll. It also ends when the client sends a request
-//! other than Produce or Fetch, because that request waits for the response. After a failover, consumers need Metadata
-//! without delay.
+//! A fetch with enough data gets an immediate response. Otherwise it waits for more data, an error,
+//! or its timeout. A waiting fetch is registered with each of its partitions and does not poll. It
+//! also ends when the client sends a request other than Produce or Fetch, because that request
+//! waits for the response. After a failover, consumers need Metadata without delay.
 //!
 //! `docs/architecture.md` has a diagram of the states of a waiting fetch.
 //!
-//! Version 5 adds log start offsets, 7 fetch sessions (KIP-227), 9 leader epochs, 12 diverging epochs (KIP-595), 13
-//! topic ids (KIP-516), 15 the replica id as a tagged field, 16 the current leader (KIP-951). With Kafka's
-//! RackAwareReplicaSelector, consumers are redirected to a replica in their rack (KIP-392). Records in
-//! remote storage (KIP-405) are sent from memory, and a fetch waits for their download as it does for new records.
+//! Version 5 adds log start offsets, 7 fetch sessions (KIP-227), 9 leader epochs, 12 diverging
+//! epochs (KIP-595), 13 topic ids (KIP-516), 15 the replica id as a tagged field, 16 the current
+//! leader (KIP-951). With Kafka's RackAwareReplicaSelector, consumers are redirected to a replica
+//! in their rack (KIP-392). Records in remote storage (KIP-405) are sent from memory, and a fetch
+//! waits for their download as it does for new records.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -43,9 +45,10 @@ const LEADER_HINT_FROM: i16 = 16;
 /// First version in which consumers may fetch from followers.
 const FOLLOWER_FETCH_FROM: i16 = 11;
 const READ_COMMITTED: i8 = 1;
-/// Fetches with more partitions than this do not overlap with later requests of the connection, which start after the
-/// response, as in Kafka. This limits the memory of waiting fetches: each holds some hundred bytes per partition,
-/// although a request that uses a session takes only 45 bytes.
+/// Fetches with more partitions than this do not overlap with later requests of the connection,
+/// which start after the response, as in Kafka. This limits the memory of waiting fetches: each
+/// holds some hundred bytes per partition, although a request that uses a session takes only 45
+/// bytes.
 const OVERLAPPING_PARTITIONS_MAX: usize = 64;
 /// The only `replica.selector.class` that is part of Kafka.
 const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
@@ -57,7 +60,8 @@ pub struct FetchState {
     bytes_max: i32,
     /// Whether consumers are redirected to replicas in their rack.
     is_rack_aware: bool,
-    /// How long the fetches of a follower may skip a partition: a tenth of `replica.lag.time.max.ms`.
+    /// How long the fetches of a follower may skip a partition: a tenth of
+    /// `replica.lag.time.max.ms`.
     idle_max_ms: i64,
 }
 
@@ -125,7 +129,11 @@ pub fn handle(ctx: &Ctx, request: FetchRequest) -> MaybeReady<Response> {
         .plan
         .record_follower_progress(&mut read, 0..fetch.initial_partitions);
     if read.awaits_remote {
-        let remote_wait_ms = ctx.node.replicas.config().get(keys::REMOTE_FETCH_MAX_WAIT_MS);
+        let remote_wait_ms = ctx
+            .node
+            .replicas
+            .config()
+            .get(keys::REMOTE_FETCH_MAX_WAIT_MS);
         wait_ms = wait_ms.max(remote_wait_ms.unsigned_abs().into());
     }
     let unrecorded = if read.would_block {
@@ -170,9 +178,14 @@ impl Fetch {
         self.has_min_bytes(read) || (self.is_large() && self.context.is_superseded())
     }
 
-    /// Waits until there is enough data or the deadline passes. `unrecorded` contains the positions of the partitions
-    /// for which the progress of a follower is not recorded yet.
-    async fn wait(mut self: Arc<Self>, ctx: Ctx, deadline: Instant, unrecorded: Vec<usize>) -> Response {
+    /// Waits until there is enough data or the deadline passes. `unrecorded` contains the positions
+    /// of the partitions for which the progress of a follower is not recorded yet.
+    async fn wait(
+        mut self: Arc<Self>,
+        ctx: Ctx,
+        deadline: Instant,
+        unrecorded: Vec<usize>,
+    ) -> Response {
         let reader = WaitingReader::new(self.plan.bound);
         let mut registrations = self.register(&reader, 0);
         if self.is_large() || self.context.has_idle() {
@@ -182,7 +195,9 @@ impl Fetch {
         let mut read = self.read(None).await;
         self.plan.record_follower_progress(&mut read, unrecorded);
         while !self.is_complete(&read) {
-            let wake_at = read.paused_until.map_or(deadline, |until| until.min(deadline));
+            let wake_at = read
+                .paused_until
+                .map_or(deadline, |until| until.min(deadline));
             // The result can hold a batch in memory; do not keep it while waiting.
             drop(read);
             let woken = tokio::select! {
@@ -204,7 +219,9 @@ impl Fetch {
     /// Registers the reader with the partitions from position `first` on.
     fn register(&self, reader: &Arc<WaitingReader>, first: usize) -> Vec<Registration> {
         let replicas = self.plan.replicas.iter().skip(first).flatten();
-        replicas.map(|replica| replica.register_reader(reader)).collect()
+        replicas
+            .map(|replica| replica.register_reader(reader))
+            .collect()
     }
 
     /// Adds the idle partitions of the session that have changed to this fetch.
@@ -247,9 +264,12 @@ impl Fetch {
             .unwrap_or_else(|| self.plan.failed(ErrorCode::UnknownServerError))
     }
 
-    /// Counts the results in the counters of the connection. The connections of followers have none.
+    /// Counts the results in the counters of the connection. The connections of followers have
+    /// none.
     fn record_reads(&self, ctx: &Ctx, read: &FetchRead) {
-        let Some(counters) = ctx.counters() else { return };
+        let Some(counters) = ctx.counters() else {
+            return;
+        };
         let partitions = self.plan.partitions.iter().zip(&self.plan.replicas);
         for ((partition, replica), result) in partitions.zip(&read.partitions) {
             let (Ok(replica), ErrorCode::None) = (replica, result.error) else {
@@ -257,7 +277,9 @@ impl Fetch {
                 continue;
             };
             let (end, isolation) = match self.plan.bound {
-                ReadBound::LastStable => (result.read.last_stable_offset, ClientFlags::READ_COMMITTED),
+                ReadBound::LastStable => {
+                    (result.read.last_stable_offset, ClientFlags::READ_COMMITTED)
+                }
                 _ => (result.read.high_watermark, ClientFlags::READ_UNCOMMITTED),
             };
             let lag = u64::try_from(end.saturating_sub(partition.fetch_offset)).unwrap_or(0);
@@ -316,17 +338,25 @@ impl Fetch {
     }
 }
 
-/// Counts the errors, and adds the current leader to the results of partitions that the client must fetch from another
-/// broker. Returns the endpoints of these leaders.
-fn handle_errors(ctx: &Ctx, partitions: &[FetchPartition], results: &mut [PartitionResult]) -> Vec<Endpoint> {
+/// Counts the errors, and adds the current leader to the results of partitions that the client must
+/// fetch from another broker. Returns the endpoints of these leaders.
+fn handle_errors(
+    ctx: &Ctx,
+    partitions: &[FetchPartition],
+    results: &mut [PartitionResult],
+) -> Vec<Endpoint> {
     let mut endpoints = Vec::new();
     for (FetchPartition { key, .. }, result) in partitions.iter().zip(results) {
         if result.error == ErrorCode::None {
             continue;
         }
-        ctx.node.meters.failures.record_error(ctx.api_key, result.error);
+        ctx.node
+            .meters
+            .failures
+            .record_error(ctx.api_key, result.error);
         if ctx.api_version >= LEADER_HINT_FROM
-            && let Some(hint) = partition_lookup::hint_after(ctx, result.error, &key.topic, key.index)
+            && let Some(hint) =
+                partition_lookup::hint_after(ctx, result.error, &key.topic, key.index)
         {
             result.current_leader = Some((hint.leader_id, hint.leader_epoch));
             partition_lookup::add_endpoint(&mut endpoints, hint.endpoint);
@@ -356,7 +386,8 @@ impl PlanOptions {
         } else {
             ctx.fetched_bytes_max()
         };
-        let max_bytes = usize::try_from(request.max_bytes.min(ctx.node.fetch.bytes_max)).unwrap_or(0);
+        let max_bytes =
+            usize::try_from(request.max_bytes.min(ctx.node.fetch.bytes_max)).unwrap_or(0);
         Self {
             reader,
             bound,
@@ -423,7 +454,8 @@ fn reader(ctx: &Ctx, request: &FetchRequest) -> Reader {
 struct Permissions<'a> {
     ctx: &'a Ctx,
     as_node: bool,
-    /// Result for the previous topic. Partitions of a topic are adjacent, so each topic is checked once.
+    /// Result for the previous topic. Partitions of a topic are adjacent, so each topic is checked
+    /// once.
     last: Option<(&'a TopicKey, bool)>,
 }
 
@@ -444,7 +476,10 @@ impl<'a> Permissions<'a> {
             _ if self.as_node => self.ctx.authorize_cluster(Operation::ClusterAction),
             TopicKey::Name(name) => read(name),
             // Unknown topic ids pass this check; they get their own error later.
-            TopicKey::Id(id) => image.topics.by_id(*id).is_none_or(|topic| read(&topic.name)),
+            TopicKey::Id(id) => image
+                .topics
+                .by_id(*id)
+                .is_none_or(|topic| read(&topic.name)),
         };
         self.last = Some((topic, is_allowed));
         is_allowed

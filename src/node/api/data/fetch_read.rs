@@ -1,16 +1,19 @@
 //! One read pass over the partitions of a fetch, which divides the response size between them.
 //!
-//! Partitions are read in order, each up to its own limit and the remaining size of the response. The first batch of
-//! the first partition with data is always returned completely, even if it exceeds the limits, so that the reader makes
-//! progress.
+//! Partitions are read in order, each up to its own limit and the remaining size of the response.
+//! The first batch of the first partition with data is always returned completely, even if it
+//! exceeds the limits, so that the reader makes progress.
 //!
-//! A read changes no replication state. [`ReadPlan::record_follower_progress`] does that, with the results of a read.
+//! A read changes no replication state. [`ReadPlan::record_follower_progress`] does that, with the
+//! results of a read.
 
 use std::sync::Arc;
 
 use ottla_base::ErrorCode;
 use ottla_replica::remote::RemoteReader;
-use ottla_replica::{FollowerFetch, NO_EPOCH, NewBatch, Partition, ReadBy, ReadRequest, ReplicaError};
+use ottla_replica::{
+    FollowerFetch, NO_EPOCH, NewBatch, Partition, ReadBy, ReadRequest, ReplicaError,
+};
 use ottla_storage::{Blocking, ReadBound, ReadError, ReadOptions, ReadResult};
 use ottla_wire::messages::FetchPartition;
 use tokio::time::Instant;
@@ -85,7 +88,8 @@ impl PartitionResult {
         }
     }
 
-    /// Returns whether the read has accepted the fetch offset: the epochs match, and the offset is within the log.
+    /// Returns whether the read has accepted the fetch offset: the epochs match, and the offset is
+    /// within the log.
     pub fn is_accepted(&self) -> bool {
         self.error == ErrorCode::None && self.read.diverging_epoch.is_none()
     }
@@ -97,13 +101,14 @@ pub(super) struct FetchRead {
     pub bytes: usize,
     /// The part of `bytes` that is from remote storage.
     remote_bytes: usize,
-    /// True if the response must not wait: because of an error, a diverging log, or data in an older segment, which no
-    /// longer grows.
+    /// True if the response must not wait: because of an error, a diverging log, or data in an
+    /// older segment, which no longer grows.
     pub must_respond: bool,
-    /// Blocking was forbidden and the data of a partition is not in memory. The pass must be repeated for the response.
+    /// Blocking was forbidden and the data of a partition is not in memory. The pass must be
+    /// repeated for the response.
     pub would_block: bool,
-    /// A partition waits for remote storage. If its last download has failed, the error is returned only when the wait ends, because
-    /// consumers repeat the request without a backoff.
+    /// A partition waits for remote storage. If its last download has failed, the error is returned
+    /// only when the wait ends, because consumers repeat the request without a backoff.
     pub awaits_remote: bool,
     /// When the throttle permits a move of the balancer that this pass has skipped.
     pub paused_until: Option<Instant>,
@@ -119,8 +124,9 @@ impl FetchRead {
 }
 
 impl ReadPlan {
-    /// Reads all partitions. `new_batch` is the batch that was passed to the reader when it was woken. If a partition
-    /// would block, the others are still read, so that the progress of a follower in them does not wait for a disk.
+    /// Reads all partitions. `new_batch` is the batch that was passed to the reader when it was
+    /// woken. If a partition would block, the others are still read, so that the progress of a
+    /// follower in them does not wait for a disk.
     pub fn read(&self, new_batch: Option<&NewBatch>, blocking: Blocking) -> FetchRead {
         let mut read = FetchRead {
             partitions: Vec::with_capacity(self.partitions.len()),
@@ -133,13 +139,15 @@ impl ReadPlan {
         };
         for (partition, replica) in self.partitions.iter().zip(&self.replicas) {
             let result = match replica {
-                Ok(replica) => match self.read_one(partition, replica, &mut read, new_batch, blocking) {
-                    Ok(result) => result,
-                    Err(error) => {
-                        read.would_block |= error.would_block();
-                        PartitionResult::failed(error.code())
+                Ok(replica) => {
+                    match self.read_one(partition, replica, &mut read, new_batch, blocking) {
+                        Ok(result) => result,
+                        Err(error) => {
+                            read.would_block |= error.would_block();
+                            PartitionResult::failed(error.code())
+                        }
                     }
-                },
+                }
                 Err(error) => PartitionResult::failed(*error),
             };
             let is_deferred = read.awaits_remote && result.error == ErrorCode::UnknownServerError;
@@ -147,18 +155,28 @@ impl ReadPlan {
                 || result.read.has_more
                 || result.preferred_replica.is_some();
             read.bytes += result.read.records_bytes();
-            read.remote_bytes += result.read.downloaded.as_ref().map_or(0, |records| records.len());
+            read.remote_bytes += result
+                .read
+                .downloaded
+                .as_ref()
+                .map_or(0, |records| records.len());
             read.partitions.push(result);
         }
         read
     }
 
-    /// Records the fetch offsets of a follower for the partitions at `positions` that `read` has accepted. This may raise
-    /// the high watermark; as in Kafka, `read` keeps the previous one. If the leader rejects the update, for example
-    /// because of a stale broker epoch, the error replaces the result of the partition.
+    /// Records the fetch offsets of a follower for the partitions at `positions` that `read` has
+    /// accepted. This may raise the high watermark; as in Kafka, `read` keeps the previous one. If
+    /// the leader rejects the update, for example because of a stale broker epoch, the error
+    /// replaces the result of the partition.
     ///
-    /// A request must record each partition only once, because the update also sets the time of the follower's last fetch.
-    pub fn record_follower_progress(&self, read: &mut FetchRead, positions: impl IntoIterator<Item = usize>) {
+    /// A request must record each partition only once, because the update also sets the time of the
+    /// follower's last fetch.
+    pub fn record_follower_progress(
+        &self,
+        read: &mut FetchRead,
+        positions: impl IntoIterator<Item = usize>,
+    ) {
         let Reader::Follower {
             replica_id,
             broker_epoch,
@@ -180,9 +198,11 @@ impl ReadPlan {
                 log_start_offset: partition.log_start_offset,
             };
             let leader_end = result.read.log_end_offset;
-            if let Err(error) =
-                replica.follower_fetched(&fetch, leader_end, partition.current_leader_epoch.max(NO_EPOCH))
-            {
+            if let Err(error) = replica.follower_fetched(
+                &fetch,
+                leader_end,
+                partition.current_leader_epoch.max(NO_EPOCH),
+            ) {
                 read.bytes -= result.read.records_bytes();
                 read.must_respond = true;
                 *result = PartitionResult::failed(error.code());
@@ -267,8 +287,12 @@ impl ReadPlan {
         }
         let mut result = match found {
             Ok(found) => PartitionResult::new(found),
-            Err(ReplicaError::Read(ReadError::Tiered)) => self.read_remote(replica, &options, read)?,
-            Err(error) if matches!(self.reader, Reader::Repair) => return missing_for_repair(error),
+            Err(ReplicaError::Read(ReadError::Tiered)) => {
+                self.read_remote(replica, &options, read)?
+            }
+            Err(error) if matches!(self.reader, Reader::Repair) => {
+                return missing_for_repair(error);
+            }
             Err(error) => return Err(error),
         };
         if result.read.first_batch_too_large && max_bytes > 0 {
@@ -278,9 +302,14 @@ impl ReadPlan {
             location: Some(Location { rack, listener }),
         } = &self.reader
         {
-            result.preferred_replica = replica.preferred_replica(rack, listener, partition.fetch_offset);
+            result.preferred_replica =
+                replica.preferred_replica(rack, listener, partition.fetch_offset);
             if result.preferred_replica.is_some() {
-                (result.read.slice, result.read.new_batch, result.read.downloaded) = (None, None, None);
+                (
+                    result.read.slice,
+                    result.read.new_batch,
+                    result.read.downloaded,
+                ) = (None, None, None);
             }
         }
 
@@ -307,21 +336,27 @@ impl ReadPlan {
             records_max: None,
         };
         let found = replica.read_remote(options, reader);
-        read.awaits_remote |= matches!(found, Err(ReplicaError::RemotePending | ReplicaError::Remote(_)));
+        read.awaits_remote |= matches!(
+            found,
+            Err(ReplicaError::RemotePending | ReplicaError::Remote(_))
+        );
         match found {
-            // For a repair, a response without records or with another error would mean that this replica does not have them.
+            // For a repair, a response without records or with another error would mean that this
+            // replica does not have them.
             Err(ReplicaError::RemotePending) if !self.reader.is_broker() => {
                 Ok(without_records(ErrorCode::None))
             }
-            Err(ReplicaError::Remote(_)) if self.reader.is_broker() => Err(ReplicaError::RemotePending),
+            Err(ReplicaError::Remote(_)) if self.reader.is_broker() => {
+                Err(ReplicaError::RemotePending)
+            }
             Err(error) if matches!(self.reader, Reader::Repair) => missing_for_repair(error),
             found => found.map(PartitionResult::new),
         }
     }
 }
 
-/// Adds the next offset that this replica may have to an error, in the place of the log start offset. The repair would otherwise
-/// have to request each offset of a damaged range.
+/// Adds the next offset that this replica may have to an error, in the place of the log start
+/// offset. The repair would otherwise have to request each offset of a damaged range.
 #[cold]
 fn missing_for_repair(error: ReplicaError) -> Result<PartitionResult, ReplicaError> {
     let next_offset = match &error {
@@ -349,7 +384,8 @@ mod tests {
 
     use super::*;
 
-    /// A node with three partitions. The first is empty, the others contain one batch of ten records.
+    /// A node with three partitions. The first is empty, the others contain one batch of ten
+    /// records.
     fn node() -> TestNode {
         let mut node = TestNode::new(1);
         let lone = || partition(&[NODE_ID], &[NODE_ID]);
@@ -392,7 +428,8 @@ mod tests {
         let node = node();
         let whole = batch(10).size_bytes();
         let half = whole as i32 / 2;
-        /// Maximum response size; index, offset and limit of each partition; expected bytes of each partition.
+        /// Maximum response size; index, offset and limit of each partition; expected bytes of each
+        /// partition.
         type Case<'a> = (usize, &'a [(i32, i64, i32)], &'a [usize]);
         let cases: &[Case<'_>] = &[
             (
@@ -404,7 +441,11 @@ mod tests {
             (1, &[(0, 0, 1), (1, 0, 1), (2, 0, 1)], &[0, whole, 0]),
             (1 << 20, &[(1, 0, half), (2, 0, half)], &[whole, 0]),
             (whole + 10, &[(1, 0, 1 << 20), (2, 0, 1 << 20)], &[whole, 0]),
-            (2 * whole, &[(2, 5, 1 << 20), (1, 9, 1 << 20)], &[whole, whole]),
+            (
+                2 * whole,
+                &[(2, 5, 1 << 20), (1, 9, 1 << 20)],
+                &[whole, whole],
+            ),
             (1 << 20, &[(2, 10, 1 << 20), (1, 10, 1 << 20)], &[0, 0]),
         ];
         for (max_bytes, wants, expected) in cases {
@@ -441,9 +482,17 @@ mod tests {
             leader: 2,
             ..PartitionChangeRecord::default()
         });
-        let plan = plan(&node, 1 << 20, &[(0, 0, 100), (1, 11, 100), (2, 0, 1 << 20)]);
+        let plan = plan(
+            &node,
+            1 << 20,
+            &[(0, 0, 100), (1, 11, 100), (2, 0, 1 << 20)],
+        );
         let read = read_blocking(&plan, None);
-        let errors: Vec<_> = read.partitions.iter().map(|partition| partition.error).collect();
+        let errors: Vec<_> = read
+            .partitions
+            .iter()
+            .map(|partition| partition.error)
+            .collect();
         assert_eq!(
             errors,
             [
@@ -491,9 +540,9 @@ mod tests {
         node.create_topic("t", TOPIC_ID, vec![led]);
         node.set_config("t", "leader.replication.throttled.replicas", "0:1");
         node.set_broker_config("leader.replication.throttled.rate", "100");
-        let appended = node
-            .partition(0)
-            .append_blocking(batch(10), AppendOrigin::Client, Acks::Leader, 0);
+        let appended =
+            node.partition(0)
+                .append_blocking(batch(10), AppendOrigin::Client, Acks::Leader, 0);
         appended.unwrap();
         let read = |replica_id| {
             let plan = ReadPlan {
@@ -514,7 +563,8 @@ mod tests {
         assert!(read(2));
     }
 
-    /// A leader of two partitions with ten uncommitted records each. Its follower is broker 2 with broker epoch 200.
+    /// A leader of two partitions with ten uncommitted records each. Its follower is broker 2 with
+    /// broker epoch 200.
     fn leader() -> TestNode {
         let mut node = TestNode::new(1);
         node.apply(&[Record::RegisterBroker(RegisterBrokerRecord {
@@ -559,13 +609,17 @@ mod tests {
         plan.record_follower_progress(&mut read, [0]);
         assert_eq!(node.partition(0).log().high_watermark(), 10);
         assert_eq!(read.partitions[0].read.high_watermark, 0);
-        assert_eq!(read_blocking(&plan, None).partitions[0].read.high_watermark, 10);
+        assert_eq!(
+            read_blocking(&plan, None).partitions[0].read.high_watermark,
+            10
+        );
     }
 
     #[test]
     fn an_invalid_fetch_records_no_progress() {
         let node = leader();
-        // Replica id, broker epoch, current leader epoch, last fetched epoch, fetch offset, and the expected error.
+        // Replica id, broker epoch, current leader epoch, last fetched epoch, fetch offset, and the
+        // expected error.
         for case in [
             (2, 200, 4, 5, 10, ErrorCode::FencedLeaderEpoch),
             (2, 200, 6, 5, 10, ErrorCode::UnknownLeaderEpoch),
@@ -595,9 +649,9 @@ mod tests {
     fn a_cold_partition_delays_only_its_own_progress() {
         let node = leader();
         let high_watermarks = || [0, 1].map(|index| node.partition(index).log().high_watermark());
-        let second = node
-            .partition(0)
-            .append_blocking(batch(10), AppendOrigin::Client, Acks::Leader, 0);
+        let second =
+            node.partition(0)
+                .append_blocking(batch(10), AppendOrigin::Client, Acks::Leader, 0);
         second.unwrap();
         node.partition(0).log().release();
         let plan = follower_plan(&node, 2, 200, &[(0, 10, 1 << 20), (1, 10, 1 << 20)]);
@@ -613,7 +667,10 @@ mod tests {
     #[test]
     fn new_batches_are_sent_from_memory_if_nothing_else_is_requested() {
         let mut node = node();
-        let (led, reader) = (node.partition(0), WaitingReader::new(ReadBound::HighWatermark));
+        let (led, reader) = (
+            node.partition(0),
+            WaitingReader::new(ReadBound::HighWatermark),
+        );
         let _registration = led.register_reader(&reader);
         let append = |records| {
             let appended = led.append_blocking(batch(records), AppendOrigin::Client, Acks::All, 0);
@@ -621,7 +678,10 @@ mod tests {
             reader.woken().now_or_never().flatten().unwrap()
         };
         let read = |node: &TestNode, index, offset, max_bytes, new: &NewBatch| {
-            let read = read_blocking(&plan(node, 1 << 20, &[(index, offset, max_bytes)]), Some(new));
+            let read = read_blocking(
+                &plan(node, 1 << 20, &[(index, offset, max_bytes)]),
+                Some(new),
+            );
             let [partition] = <[_; 1]>::try_from(read.partitions).unwrap();
             partition.read
         };
@@ -630,14 +690,21 @@ mod tests {
         let sent = read(&node, 0, 4, 1 << 20, &second);
         let (slice, in_memory) = (sent.slice.unwrap(), sent.new_batch.unwrap());
         let mut in_file = vec![0; slice.len];
-        slice.file.read_exact_at(&mut in_file, slice.position).unwrap();
-        assert_eq!(in_file, [&in_memory.header_bytes()[..], &in_memory.body].concat());
+        slice
+            .file
+            .read_exact_at(&mut in_file, slice.position)
+            .unwrap();
+        assert_eq!(
+            in_file,
+            [&in_memory.header_bytes()[..], &in_memory.body].concat()
+        );
         assert_eq!(read(&node, 0, 0, 1, &first).new_batch, Some(first.batch));
-        // The new batch is not used: the log contains more than this batch, or the batch belongs to another partition.
+        // The new batch is not used: the log contains more than this batch, or the batch belongs to
+        // another partition.
         assert!(read(&node, 0, 0, 1 << 20, &second).new_batch.is_none());
         assert!(read(&node, 1, 4, 1 << 20, &second).new_batch.is_none());
-        // In a new leader epoch, the batch in memory is not used either, because another leader may have truncated it
-        // in the meantime.
+        // In a new leader epoch, the batch in memory is not used either, because another leader may
+        // have truncated it in the meantime.
         node.change(PartitionChangeRecord {
             leader: NODE_ID,
             ..PartitionChangeRecord::default()
@@ -650,7 +717,10 @@ mod tests {
     fn readers_of_committed_data_get_the_list_of_aborted_transactions() {
         let node = node();
         let mut committed = plan(&node, 1 << 20, &[(1, 0, 1 << 20)]);
-        assert_eq!(read_blocking(&committed, None).partitions[0].read.aborted, None);
+        assert_eq!(
+            read_blocking(&committed, None).partitions[0].read.aborted,
+            None
+        );
         committed.bound = ReadBound::LastStable;
         assert_eq!(
             read_blocking(&committed, None).partitions[0].read.aborted,

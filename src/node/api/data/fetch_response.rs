@@ -1,5 +1,5 @@
-//! Encoder for Fetch responses, versions 4 to 18. Hand-written, because the records stay in the segment files until
-//! they are sent.
+//! Encoder for Fetch responses, versions 4 to 18. Hand-written, because the records stay in the
+//! segment files until they are sent.
 //!
 //! Optional tagged fields (version 12 and newer) are omitted if they have their default value.
 
@@ -16,8 +16,8 @@ use super::fetch_session::SessionResponse;
 use super::partition_lookup;
 use crate::endpoints::Endpoint;
 
-/// First versions that contain the named field. From `FLEXIBLE_FROM` on, the encoding has compact lengths and tagged
-/// fields.
+/// First versions that contain the named field. From `FLEXIBLE_FROM` on, the encoding has compact
+/// lengths and tagged fields.
 const LOG_START_FROM: i16 = 5;
 /// Older clients do not know KAFKA_STORAGE_ERROR.
 const STORAGE_ERROR_FROM: i16 = 6;
@@ -27,8 +27,9 @@ const FLEXIBLE_FROM: i16 = 12;
 const TOPIC_IDS_FROM: i16 = 13;
 const NODE_ENDPOINTS_FROM: i16 = 16;
 
-/// Encodes the response body in the version of the request. `results` has one element for each of `partitions`, in
-/// order, or none. Adjacent partitions of the same topic are written as one topic entry.
+/// Encodes the response body in the version of the request. `results` has one element for each of
+/// `partitions`, in order, or none. Adjacent partitions of the same topic are written as one topic
+/// entry.
 pub fn encode(
     version: i16,
     session: &SessionResponse,
@@ -46,8 +47,9 @@ pub fn encode(
     let all = partitions.iter().zip(results);
     let mut included: SmallVec<[(&FetchPartition, &mut PartitionResult); 4]> =
         all.filter(|(_, result)| !result.is_unchanged).collect();
-    let is_same_topic =
-        |(one, _): &(&FetchPartition, _), (other, _): &(&FetchPartition, _)| one.key.topic == other.key.topic;
+    let is_same_topic = |(one, _): &(&FetchPartition, _), (other, _): &(&FetchPartition, _)| {
+        one.key.topic == other.key.topic
+    };
     out.length(included.chunk_by(is_same_topic).count());
     for topic in included.chunk_by_mut(is_same_topic) {
         if let Some((first, _)) = topic.first() {
@@ -67,10 +69,17 @@ pub fn encode(
     out.finish()
 }
 
-fn write_partition(out: &mut ResponseWriter, version: i16, index: i32, result: &mut PartitionResult) {
+fn write_partition(
+    out: &mut ResponseWriter,
+    version: i16,
+    index: i32,
+    result: &mut PartitionResult,
+) {
     out.i32(index);
     out.i16(match result.error {
-        ErrorCode::KafkaStorageError if version < STORAGE_ERROR_FROM => ErrorCode::NotLeaderOrFollower.code(),
+        ErrorCode::KafkaStorageError if version < STORAGE_ERROR_FROM => {
+            ErrorCode::NotLeaderOrFollower.code()
+        }
         error => error.code(),
     });
     out.i64(result.read.high_watermark);
@@ -119,13 +128,18 @@ pub fn write_downloaded(out: &mut ResponseWriter, batches: Bytes) {
     out.records(Chunk::Bytes(batches));
 }
 
-pub fn write_records(out: &mut ResponseWriter, records: Option<FileSlice>, new_batch: Option<ValidBatch>) {
+pub fn write_records(
+    out: &mut ResponseWriter,
+    records: Option<FileSlice>,
+    new_batch: Option<ValidBatch>,
+) {
     out.length(records.as_ref().map_or(0, |slice| slice.len));
     let Some(slice) = records else { return };
     let Some(batch) = new_batch else {
         return out.records(Chunk::File(slice));
     };
-    // The leader has changed fields of the header, such as the base offset, since it received the batch.
+    // The leader has changed fields of the header, such as the base offset, since it received the
+    // batch.
     out.bytes(&batch.header_bytes());
     let behind_header = FileSlice {
         position: slice.position + HEADER_BYTES as u64,
@@ -173,7 +187,10 @@ mod tests {
                 Chunk::Bytes(bytes) | Chunk::New(bytes, _) => out.extend_from_slice(&bytes),
                 Chunk::File(slice) => {
                     let mut records = vec![0; slice.len];
-                    slice.file.read_exact_at(&mut records, slice.position).unwrap();
+                    slice
+                        .file
+                        .read_exact_at(&mut records, slice.position)
+                        .unwrap();
                     out.extend_from_slice(&records);
                 }
             }
@@ -233,7 +250,12 @@ mod tests {
             error: ErrorCode::None,
             session_id: 77,
         };
-        let partitions = [partition(1, 4), partition(3, 1), partition(1, 5), partition(2, 5)];
+        let partitions = [
+            partition(1, 4),
+            partition(3, 1),
+            partition(1, 5),
+            partition(2, 5),
+        ];
         let mut results = [full, unchanged, empty.clone(), empty];
         encode(version, &session, &partitions, &mut results, &[endpoint])
     }
@@ -250,21 +272,34 @@ mod tests {
                 panic!()
             };
             assert_eq!(
-                (full.partition_index, full.high_watermark, full.last_stable_offset),
+                (
+                    full.partition_index,
+                    full.high_watermark,
+                    full.last_stable_offset
+                ),
                 (4, 9, 8)
             );
             assert_eq!(full.log_start_offset, if version >= 5 { 2 } else { -1 });
             assert_eq!(full.records.as_deref(), Some(b"the records".as_slice()));
             let aborted = full.aborted_transactions.as_ref().unwrap();
-            assert_eq!((aborted[0].producer_id.0, aborted[0].first_offset), (11, 12));
-            assert_eq!(full.preferred_read_replica.0, if version >= 11 { 13 } else { -1 });
+            assert_eq!(
+                (aborted[0].producer_id.0, aborted[0].first_offset),
+                (11, 12)
+            );
+            assert_eq!(
+                full.preferred_read_replica.0,
+                if version >= 11 { 13 } else { -1 }
+            );
             if version >= 12 {
                 assert_eq!(
                     (full.diverging_epoch.epoch, full.diverging_epoch.end_offset),
                     (3, 7)
                 );
                 assert_eq!(
-                    (full.current_leader.leader_id.0, full.current_leader.leader_epoch),
+                    (
+                        full.current_leader.leader_id.0,
+                        full.current_leader.leader_epoch
+                    ),
                     (1, 5)
                 );
             }

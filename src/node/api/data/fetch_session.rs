@@ -1,8 +1,10 @@
-//! Fetch sessions (KIP-227): a client sends its full list of partitions once and then only the changes.
+//! Fetch sessions (KIP-227): a client sends its full list of partitions once and then only the
+//! changes.
 //!
-//! A session stores the last request and response data of each partition. An incremental fetch covers all partitions of
-//! the session, and its response contains only those with changes. Session ids and epochs detect when client and broker
-//! disagree about the contents of the session. Any mismatch is an error, and the client starts again with a full fetch.
+//! A session stores the last request and response data of each partition. An incremental fetch
+//! covers all partitions of the session, and its response contains only those with changes. Session
+//! ids and epochs detect when client and broker disagree about the contents of the session. Any
+//! mismatch is an error, and the client starts again with a full fetch.
 //!
 //! [`super::fetch_session_cache`] stores the sessions and evicts them when it is full.
 //! [`super::fetch_session_idle`] has the partitions that the fetches of a follower skip.
@@ -27,14 +29,17 @@ pub const NO_SESSION: i32 = 0;
 const INITIAL_EPOCH: i32 = 0;
 const FINAL_EPOCH: i32 = -1;
 
-/// Up to this number of changed partitions, searching the list for each is faster than hashing all partitions.
+/// Up to this number of changed partitions, searching the list for each is faster than hashing all
+/// partitions.
 const SEARCHED_MAX: usize = 16;
 
-/// Maximum number of denied or unknown partitions in a session. Every response repeats their errors, so with more, a small
-/// request of a client without ACLs would cause a large response and many log lines.
+/// Maximum number of denied or unknown partitions in a session. Every response repeats their
+/// errors, so with more, a small request of a client without ACLs would cause a large response and
+/// many log lines.
 const INACCESSIBLE_MAX: usize = 16;
 
-/// The part of a partition's last response that determines whether the next one includes the partition.
+/// The part of a partition's last response that determines whether the next one includes the
+/// partition.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LastResponse {
     high_watermark: i64,
@@ -49,17 +54,22 @@ impl LastResponse {
         has_records: false,
     };
 
-    /// Stores the data of the next response. Returns true if the partition must be included in it. A change of only the
-    /// last stable offset does not count. After an error, the partition is always included again once the error is
-    /// gone.
+    /// Stores the data of the next response. Returns true if the partition must be included in it.
+    /// A change of only the last stable offset does not count. After an error, the partition is
+    /// always included again once the error is gone.
     fn update(&mut self, result: &PartitionResult) -> bool {
         let has_moved = self.high_watermark != result.read.high_watermark
             || self.log_start_offset != result.read.log_start_offset;
         let is_error = result.error != ErrorCode::None;
-        self.high_watermark = if is_error { -1 } else { result.read.high_watermark };
+        self.high_watermark = if is_error {
+            -1
+        } else {
+            result.read.high_watermark
+        };
         self.log_start_offset = result.read.log_start_offset;
         self.has_records = result.read.records_bytes() > 0;
-        let is_referral = result.read.diverging_epoch.is_some() || result.preferred_replica.is_some();
+        let is_referral =
+            result.read.diverging_epoch.is_some() || result.preferred_replica.is_some();
         has_moved || is_error || self.has_records || is_referral
     }
 }
@@ -72,14 +82,15 @@ pub struct FetchSession {
     is_from_follower: bool,
     /// Expected epoch of the next request.
     epoch: i32,
-    /// Active partitions in fetch order, without duplicates. Shared with the fetches in progress, so an incremental
-    /// fetch without changes does not copy them.
+    /// Active partitions in fetch order, without duplicates. Shared with the fetches in progress,
+    /// so an incremental fetch without changes does not copy them.
     partitions: Arc<Vec<FetchPartition>>,
     /// Last response for each of the active partitions.
     responses: Vec<LastResponse>,
     idle: IdlePartitions,
-    /// The fetch of this session that is waiting for records, if it has many partitions or idle ones. The next fetch
-    /// of the session ends a large one, so there is at most one, even if several connections use the session.
+    /// The fetch of this session that is waiting for records, if it has many partitions or idle
+    /// ones. The next fetch of the session ends a large one, so there is at most one, even if
+    /// several connections use the session.
     waiting: Weak<WaitingReader>,
 }
 
@@ -95,7 +106,8 @@ impl FetchSession {
         }
     }
 
-    /// Activates the idle partitions that the request contains or forgets, and those that must be read again.
+    /// Activates the idle partitions that the request contains or forgets, and those that must be
+    /// read again.
     fn activate_for(&mut self, request: &FetchRequest, now_ms: i64) {
         let keys = request.partitions.iter().map(|partition| &partition.key);
         let mut partitions = self.idle.take_changed();
@@ -107,22 +119,30 @@ impl FetchSession {
         self.activate(partitions);
     }
 
-    /// Keeps the active partitions for which `is_kept` returns true. It receives the idle partitions, to which it
-    /// may add, and each active one with its position.
-    fn retain(&mut self, mut is_kept: impl FnMut(&mut IdlePartitions, usize, SessionPartition) -> bool) {
+    /// Keeps the active partitions for which `is_kept` returns true. It receives the idle
+    /// partitions, to which it may add, and each active one with its position.
+    fn retain(
+        &mut self,
+        mut is_kept: impl FnMut(&mut IdlePartitions, usize, SessionPartition) -> bool,
+    ) {
         let mut responses = std::mem::take(&mut self.responses).into_iter().enumerate();
         Arc::make_mut(&mut self.partitions).retain(|partition| {
-            let kept = responses
-                .next()
-                .filter(|(index, last)| is_kept(&mut self.idle, *index, (partition.clone(), *last)));
+            let kept = responses.next().filter(|(index, last)| {
+                is_kept(&mut self.idle, *index, (partition.clone(), *last))
+            });
             self.responses.extend(kept.map(|(_, last)| last));
             kept.is_some()
         });
     }
 
-    /// Moves partitions that returned records to the end, so that busy partitions do not starve the others.
+    /// Moves partitions that returned records to the end, so that busy partitions do not starve the
+    /// others.
     fn rotate(&mut self) {
-        let busy = self.responses.iter().filter(|last| last.has_records).count();
+        let busy = self
+            .responses
+            .iter()
+            .filter(|last| last.has_records)
+            .count();
         if busy == 0 || busy == self.partitions.len() {
             return;
         }
@@ -136,13 +156,16 @@ impl FetchSession {
 
 /// Adds partitions at the end of the list, or replaces their parameters in place.
 fn merge(partitions: &mut Vec<FetchPartition>, changes: Vec<FetchPartition>) {
-    let mut positions: Option<HashMap<PartitionKey, usize>> = (changes.len() > SEARCHED_MAX).then(|| {
-        let known = partitions.iter().enumerate();
-        known.map(|(at, known)| (known.key.clone(), at)).collect()
-    });
+    let mut positions: Option<HashMap<PartitionKey, usize>> =
+        (changes.len() > SEARCHED_MAX).then(|| {
+            let known = partitions.iter().enumerate();
+            known.map(|(at, known)| (known.key.clone(), at)).collect()
+        });
     for change in changes {
         let at = match &mut positions {
-            Some(positions) => *positions.entry(change.key.clone()).or_insert(partitions.len()),
+            Some(positions) => *positions
+                .entry(change.key.clone())
+                .or_insert(partitions.len()),
             None => {
                 let known = partitions.iter().position(|known| known.key == change.key);
                 known.unwrap_or(partitions.len())
@@ -158,8 +181,9 @@ fn merge(partitions: &mut Vec<FetchPartition>, changes: Vec<FetchPartition>) {
     }
 }
 
-/// Adds a partition with a copy of its topic name. A session outlives the request, and a reference to the name would
-/// keep the whole request or its read buffer in memory. Partitions of the same topic share a copy.
+/// Adds a partition with a copy of its topic name. A session outlives the request, and a reference
+/// to the name would keep the whole request or its read buffer in memory. Partitions of the same
+/// topic share a copy.
 fn push_detached(partitions: &mut Vec<FetchPartition>, mut partition: FetchPartition) {
     if let TopicKey::Name(name) = &partition.key.topic {
         partition.key.topic = match partitions.last() {
@@ -240,7 +264,10 @@ pub fn open(
     if partitions.is_empty() && !has_idle {
         cache.remove(id);
         let session = SessionUse::None;
-        return Ok(FetchContext { partitions, session });
+        return Ok(FetchContext {
+            partitions,
+            session,
+        });
     }
     cache.touch(&session, now_ms);
     let session = SessionUse::Continue {
@@ -248,11 +275,14 @@ pub fn open(
         epoch,
         has_idle,
     };
-    Ok(FetchContext { partitions, session })
+    Ok(FetchContext {
+        partitions,
+        session,
+    })
 }
 
-/// Returns whether the name is too long for a topic. Sessions do not keep such names: each response would repeat them,
-/// and each change would hash them once for each partition.
+/// Returns whether the name is too long for a topic. Sessions do not keep such names: each response
+/// would repeat them, and each change would hash them once for each partition.
 fn has_long_name(key: &PartitionKey) -> bool {
     matches!(&key.topic, TopicKey::Name(name) if name.len() > TOPIC_NAME_LENGTH_MAX)
 }
@@ -314,7 +344,11 @@ fn open_full(request: FetchRequest) -> FetchContext {
     }
 }
 
-fn continue_session(session: &mut FetchSession, request: FetchRequest, now_ms: i64) -> Result<(), ErrorCode> {
+fn continue_session(
+    session: &mut FetchSession,
+    request: FetchRequest,
+    now_ms: i64,
+) -> Result<(), ErrorCode> {
     if session.epoch != request.session_epoch {
         return Err(ErrorCode::InvalidFetchSessionEpoch);
     }
@@ -332,7 +366,10 @@ fn continue_session(session: &mut FetchSession, request: FetchRequest, now_ms: i
             .resize(session.partitions.len(), LastResponse::NONE);
     }
     if !request.forgotten.is_empty() {
-        let forgotten = request.forgotten.into_iter().filter(|key| !has_long_name(key));
+        let forgotten = request
+            .forgotten
+            .into_iter()
+            .filter(|key| !has_long_name(key));
         let forgotten: HashSet<PartitionKey> = forgotten.collect();
         session.retain(|_, _, (partition, _)| !forgotten.contains(&partition.key));
     }
@@ -362,7 +399,8 @@ impl FetchContext {
         Some(session.lock()).filter(|session| session.epoch == *epoch)
     }
 
-    /// Registers the waiting fetch, so that the next fetch of the session and changes of idle partitions wake it.
+    /// Registers the waiting fetch, so that the next fetch of the session and changes of idle
+    /// partitions wake it.
     pub fn set_waiting_reader(&self, reader: &Arc<WaitingReader>) {
         if let Some(mut session) = self.current_session() {
             session.waiting = Arc::downgrade(reader);
@@ -370,8 +408,8 @@ impl FetchContext {
         }
     }
 
-    /// Returns this context with the idle partitions that have changed added at the end, or `None` if there are none. Only
-    /// the new context may be used for the response.
+    /// Returns this context with the idle partitions that have changed added at the end, or `None`
+    /// if there are none. Only the new context may be used for the response.
     pub fn with_changed(&self) -> Option<Self> {
         if !self.has_idle() {
             return None;
@@ -385,7 +423,8 @@ impl FetchContext {
         })
     }
 
-    /// Excludes the partitions that are idle after this response from later fetches. Must follow [`Self::respond`].
+    /// Excludes the partitions that are idle after this response from later fetches. Must follow
+    /// [`Self::respond`].
     pub fn exclude_idle(&self, response: FollowerResponse<'_>) {
         let is_busy = |result: &PartitionResult| result.read.records_bytes() > 0;
         if response.results.iter().all(is_busy) {
@@ -404,8 +443,9 @@ impl FetchContext {
         }
     }
 
-    /// Creates or updates the session and marks the results that the response omits. `results` has one element for each
-    /// of the partitions, in order, or none for a throttled client. The state of the session is then unchanged.
+    /// Creates or updates the session and marks the results that the response omits. `results` has
+    /// one element for each of the partitions, in order, or none for a throttled client. The state
+    /// of the session is then unchanged.
     pub fn respond(
         &self,
         cache: &FetchSessionCache,
@@ -417,8 +457,10 @@ impl FetchContext {
                 uses_topic_ids,
                 is_from_follower,
             } if results.len() == self.partitions.len() && may_keep(*is_from_follower, results) => {
-                // Sessions of followers evict those of consumers, and any client can send a replica id.
-                let is_privileged = *is_from_follower && results.iter().any(|result| !is_denied(result));
+                // Sessions of followers evict those of consumers, and any client can send a replica
+                // id.
+                let is_privileged =
+                    *is_from_follower && results.iter().any(|result| !is_denied(result));
                 let create = |id| self.new_session(id, *uses_topic_ids, *is_from_follower, results);
                 SessionResponse {
                     error: ErrorCode::None,
@@ -468,7 +510,8 @@ impl FetchContext {
     }
 }
 
-/// Returns whether a session may have partitions with these results. Followers often know new partitions before their leader.
+/// Returns whether a session may have partitions with these results. Followers often know new
+/// partitions before their leader.
 fn may_keep(is_from_follower: bool, results: &[PartitionResult]) -> bool {
     let is_unknown = |result: &PartitionResult| {
         matches!(
@@ -479,7 +522,8 @@ fn may_keep(is_from_follower: bool, results: &[PartitionResult]) -> bool {
     let is_inaccessible =
         |result: &&PartitionResult| is_denied(result) || (is_unknown(result) && !is_from_follower);
 
-    results.len() <= INACCESSIBLE_MAX || results.iter().filter(is_inaccessible).count() <= INACCESSIBLE_MAX
+    results.len() <= INACCESSIBLE_MAX
+        || results.iter().filter(is_inaccessible).count() <= INACCESSIBLE_MAX
 }
 
 fn is_denied(result: &PartitionResult) -> bool {
@@ -582,7 +626,8 @@ mod tests {
     /// Creates a session with partitions 0 and 1, both with high watermark 5 and without records.
     fn opened(cache: &FetchSessionCache) -> i32 {
         let context = open(cache, request(0, 0, &[(0, 5), (1, 5)]), 0).unwrap();
-        let (response, included) = respond(&context, cache, &[result(5, false), result(5, false)], 0);
+        let (response, included) =
+            respond(&context, cache, &[result(5, false), result(5, false)], 0);
         assert_eq!(included, [true, true]);
         assert_ne!(response.session_id, NO_SESSION);
         response.session_id
@@ -712,7 +757,9 @@ mod tests {
         // The only slot is in one of eight shards, so only every eighth new session can use it.
         let cache = FetchSessionCache::new(1);
         let create = |is_follower, partitions: i64, now_ms| {
-            let wants: Vec<_> = (0..partitions as i32).map(|partition| (partition, 0)).collect();
+            let wants: Vec<_> = (0..partitions as i32)
+                .map(|partition| (partition, 0))
+                .collect();
             let results = vec![result(0, false); wants.len()];
             let mut id = NO_SESSION;
             for _ in 0..8 {
@@ -756,13 +803,19 @@ mod tests {
             let topic = TopicKey::Name(name);
             FetchRequest {
                 uses_topic_ids: false,
-                partitions: vec![FetchPartition::new(PartitionKey { topic, index }, 0, 1 << 20)],
+                partitions: vec![FetchPartition::new(
+                    PartitionKey { topic, index },
+                    0,
+                    1 << 20,
+                )],
                 ..request(id, epoch, &[])
             }
         };
         let cache = FetchSessionCache::new(8);
         let opened = open(&cache, named(0, 0, 0), 0).unwrap();
-        let id = respond(&opened, &cache, &[result(0, false)], 0).0.session_id;
+        let id = respond(&opened, &cache, &[result(0, false)], 0)
+            .0
+            .session_id;
         let added = open(&cache, named(id, 1, 1), 0).unwrap();
         assert_eq!(fetched(&added).len(), 2);
         drop((opened, added));
@@ -781,7 +834,8 @@ mod tests {
         });
         let ids: Vec<i32> = ids.filter(|id| *id != NO_SESSION).collect();
         assert!((1..=10).contains(&ids.len()), "{}", ids.len());
-        // If a session grows beyond the partition limit, it is removed, and its client must create a new one.
+        // If a session grows beyond the partition limit, it is removed, and its client must create
+        // a new one.
         let more: Vec<_> = (MANY..2 * MANY).map(|partition| (partition, 0)).collect();
         open(&cache, request(ids[0], 1, &more), 0).unwrap();
         assert_eq!(cache.stats().sessions, ids.len() - 1);
@@ -789,7 +843,8 @@ mod tests {
         assert_ne!(opened(&cache), NO_SESSION);
     }
 
-    /// A leader with three empty partitions, and the session of follower 2, which is in the ISR of the first two.
+    /// A leader with three empty partitions, and the session of follower 2, which is in the ISR of
+    /// the first two.
     struct Follower {
         node: TestNode,
         cache: FetchSessionCache,
@@ -832,14 +887,18 @@ mod tests {
             let mut request = request(self.session_id, self.epoch, offsets);
             for partition in &mut request.partitions {
                 partition.key.topic = TopicKey::Id(TOPIC_ID);
-                partition.current_leader_epoch = self.node.partition(partition.key.index).leader_epoch();
+                partition.current_leader_epoch =
+                    self.node.partition(partition.key.index).leader_epoch();
             }
             self.epoch += 1;
             open(&self.cache, request, self.now_ms).unwrap()
         }
 
         fn respond(&mut self, context: &FetchContext) -> Vec<i32> {
-            let mut indexes: Vec<_> = fetched(context).into_iter().map(|(index, _)| index).collect();
+            let mut indexes: Vec<_> = fetched(context)
+                .into_iter()
+                .map(|(index, _)| index)
+                .collect();
             let plan = ReadPlan {
                 partitions: context.partitions.clone(),
                 replicas: indexes
@@ -857,7 +916,9 @@ mod tests {
             let mut read = plan.read(None, Blocking::Allowed);
             plan.record_follower_progress(&mut read, 0..indexes.len());
             let mut results = read.partitions;
-            self.session_id = context.respond(&self.cache, &mut results, self.now_ms).session_id;
+            self.session_id = context
+                .respond(&self.cache, &mut results, self.now_ms)
+                .session_id;
             context.exclude_idle(FollowerResponse {
                 replica_id: 2,
                 replicas: &plan.replicas,
@@ -881,7 +942,11 @@ mod tests {
         assert_eq!(follower.fetch(&[]), [2], "the follower is not in this ISR");
         follower.append(1);
         assert_eq!(follower.fetch(&[]), [1, 2]);
-        assert_eq!(follower.fetch(&[]), [1, 2], "the follower lacks the records");
+        assert_eq!(
+            follower.fetch(&[]),
+            [1, 2],
+            "the follower lacks the records"
+        );
         assert_eq!(follower.fetch(&[(1, 10)]), [1, 2]);
         assert_eq!(
             follower.fetch(&[]),
@@ -923,8 +988,9 @@ mod tests {
         let follower = Follower::new();
         let partition = follower.node.partition(0);
         let read = || partition.read(&ReadRequest::new(ReadOptions::new(0, 0, ReadBound::LogEnd)));
-        let watch =
-            |result| partition.watch_for_follower(&Arc::default(), 2, partition.leader_epoch(), &result);
+        let watch = |result| {
+            partition.watch_for_follower(&Arc::default(), 2, partition.leader_epoch(), &result)
+        };
         let outdated = read().unwrap();
         follower.append(0);
         assert!(watch(outdated).is_none());

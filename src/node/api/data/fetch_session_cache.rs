@@ -1,11 +1,13 @@
 //! Cache of the fetch sessions of a node, limited by `max.incremental.fetch.session.cache.slots`.
 //!
-//! When a shard is full, a session that has been unused for two minutes is evicted first. Otherwise a new session can
-//! replace a less valuable one: consumers before followers, and small before large. Only sessions older than two
-//! minutes can be replaced that way, so that many new clients do not evict each other in turn.
+//! When a shard is full, a session that has been unused for two minutes is evicted first. Otherwise
+//! a new session can replace a less valuable one: consumers before followers, and small before
+//! large. Only sessions older than two minutes can be replaced that way, so that many new clients
+//! do not evict each other in turn.
 //!
-//! The total number of partitions is also limited, because sessions outlive their connections and can contain any
-//! number of partitions. If no session can be created, the client continues with full fetches.
+//! The total number of partitions is also limited, because sessions outlive their connections and
+//! can contain any number of partitions. If no session can be created, the client continues with
+//! full fetches.
 
 use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
@@ -20,11 +22,12 @@ use super::fetch_session::{FetchSession, NO_SESSION};
 
 /// Number of shards, each with its own lock. The session id determines the shard.
 const SHARDS: usize = 8;
-/// Maximum number of partitions in all sessions. They take up to 60 MB. Even the largest clients use less than an
-/// eighth of that.
+/// Maximum number of partitions in all sessions. They take up to 60 MB. Even the largest clients
+/// use less than an eighth of that.
 const PARTITIONS_MAX: usize = 400_000;
 const SHARD_ID_RANGE: i32 = i32::MAX / SHARDS as i32;
-/// Idle time after which a session can be evicted, and minimum age for being replaced by a more valuable one.
+/// Idle time after which a session can be evicted, and minimum age for being replaced by a more
+/// valuable one.
 const EVICTION_MS: i64 = 120_000;
 
 pub struct FetchSessionCache {
@@ -118,7 +121,8 @@ impl FetchSessionCache {
         }
     }
 
-    /// Creates a session, evicting another one if necessary. Returns its id, or [`NO_SESSION`] if the cache is full.
+    /// Creates a session, evicting another one if necessary. Returns its id, or [`NO_SESSION`] if
+    /// the cache is full.
     pub fn create(
         &self,
         is_privileged: bool,
@@ -146,7 +150,8 @@ impl FetchSessionCache {
         id
     }
 
-    /// Ids are random, so that an id from before a restart does not match the new session of another client.
+    /// Ids are random, so that an id from before a restart does not match the new session of
+    /// another client.
     fn unused_session_id(&self, shard_index: usize, shard: &Shard) -> i32 {
         let base = shard_index as i32 * SHARD_ID_RANGE;
         let mut seed = 0u64;

@@ -1,8 +1,9 @@
 //! Idle partitions of a follower's fetch session, which fetches skip.
 //!
-//! A follower fetches all its partitions of this leader with one request, and usually few of them have new records. A
-//! partition is idle if the follower is in sync and has all its records and offsets. It becomes active again when it changes,
-//! or when a request contains it. The cost of a fetch therefore does not depend on the number of idle partitions.
+//! A follower fetches all its partitions of this leader with one request, and usually few of them
+//! have new records. A partition is idle if the follower is in sync and has all its records and
+//! offsets. It becomes active again when it changes, or when a request contains it. The cost of a
+//! fetch therefore does not depend on the number of idle partitions.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,8 +24,9 @@ pub(super) type SessionPartition = (FetchPartition, LastResponse);
 pub(super) struct IdlePartitions {
     partitions: HashMap<TopicIdPartition, (SessionPartition, Registration)>,
     pub watcher: Arc<PartitionWatcher>,
-    /// When all partitions become active again. Only a read updates the time at which the follower was last caught up.
-    /// If that time were too old, the next append could remove the follower from the ISR.
+    /// When all partitions become active again. Only a read updates the time at which the follower
+    /// was last caught up. If that time were too old, the next append could remove the follower
+    /// from the ISR.
     expiry_ms: i64,
 }
 
@@ -32,7 +34,8 @@ pub(super) struct IdlePartitions {
 #[derive(Clone, Copy)]
 pub struct FollowerResponse<'a> {
     pub replica_id: i32,
-    /// Replicas of the partitions whose fetch offsets the leader has recorded for this fetch. Only these can become idle.
+    /// Replicas of the partitions whose fetch offsets the leader has recorded for this fetch. Only
+    /// these can become idle.
     pub replicas: &'a [Result<Arc<Partition>, ErrorCode>],
     /// Result of each partition of the fetch.
     pub results: &'a [PartitionResult],
@@ -46,7 +49,12 @@ impl IdlePartitions {
     }
 
     /// Adds the partition at `index` of the response if it is idle. Returns whether it is.
-    pub fn add(&mut self, partition: SessionPartition, response: FollowerResponse<'_>, index: usize) -> bool {
+    pub fn add(
+        &mut self,
+        partition: SessionPartition,
+        response: FollowerResponse<'_>,
+        index: usize,
+    ) -> bool {
         let (request, _) = &partition;
         let (Some(id), Some(Ok(replica)), Some(result)) = (
             id_of(&request.key),
@@ -55,7 +63,8 @@ impl IdlePartitions {
         ) else {
             return false;
         };
-        let has_everything = result.is_accepted() && result.read.log_end_offset == request.fetch_offset;
+        let has_everything =
+            result.is_accepted() && result.read.log_end_offset == request.fetch_offset;
         if !has_everything {
             return false;
         }

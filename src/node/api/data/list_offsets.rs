@@ -10,7 +10,8 @@
 //! | -6 earliest pending upload | 11 | first committed offset that is not in remote storage |
 //! | a timestamp | 1 | first record with at least this timestamp |
 //!
-//! Version 2 adds READ_COMMITTED, 4 leader epochs, 5 OFFSET_NOT_AVAILABLE, 10 a timeout for lookups in tiered storage.
+//! Version 2 adds READ_COMMITTED, 4 leader epochs, 5 OFFSET_NOT_AVAILABLE, 10 a timeout for lookups
+//! in tiered storage.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -47,9 +48,11 @@ const READ_COMMITTED: i8 = 1;
 const LEADER_EPOCH_FROM: i16 = 4;
 const OFFSET_NOT_AVAILABLE_FROM: i16 = 5;
 
-/// Requests with more partitions than this yield to other tasks between lookups, each of which may read a large batch.
+/// Requests with more partitions than this yield to other tasks between lookups, each of which may
+/// read a large batch.
 const IMMEDIATE_PARTITIONS_MAX: usize = 64;
-/// Maximum number of concurrent lookups of a request in tiered partitions. Tiered storage limits their memory.
+/// Maximum number of concurrent lookups of a request in tiered partitions. Tiered storage limits
+/// their memory.
 const TIERED_LOOKUPS_MAX: usize = 256;
 
 pub fn handle(ctx: &Ctx, mut request: ListOffsetsRequest) -> MaybeReady<ListOffsetsResponse> {
@@ -85,11 +88,13 @@ struct Lookup {
     isolation_level: i8,
     /// Time limit of the lookups in remote storage, or 0 for the limit of the broker.
     timeout_ms: i32,
-    /// Partitions that the request names more than once. The response has each of them once, with an error.
+    /// Partitions that the request names more than once. The response has each of them once, with
+    /// an error.
     duplicates: HashMap<TopicName, HashSet<i32>>,
 }
 
-/// The checks that depend on the topic name. They run once for all partitions, because the name may be long.
+/// The checks that depend on the topic name. They run once for all partitions, because the name may
+/// be long.
 #[derive(Clone, Copy)]
 struct CheckedTopic<'a> {
     is_allowed: bool,
@@ -97,17 +102,22 @@ struct CheckedTopic<'a> {
 }
 
 impl Lookup {
-    /// Removes the repeated partitions from the request, so that the response has each of them once.
+    /// Removes the repeated partitions from the request, so that the response has each of them
+    /// once.
     fn new(ctx: &Ctx, request: &mut ListOffsetsRequest) -> Self {
         let mut seen: HashMap<TopicName, HashSet<i32>> = HashMap::new();
         let mut duplicates = HashMap::<_, HashSet<_>>::new();
         for topic in &mut request.topics {
             let seen = seen.entry(topic.name.clone()).or_default();
-            let is_repeated = |wanted: &mut ListOffsetsPartition| !seen.insert(wanted.partition_index);
+            let is_repeated =
+                |wanted: &mut ListOffsetsPartition| !seen.insert(wanted.partition_index);
             let repeated = topic.partitions.extract_if(.., is_repeated);
             let repeated = Vec::from_iter(repeated.map(|wanted| wanted.partition_index));
             if !repeated.is_empty() {
-                duplicates.entry(topic.name.clone()).or_default().extend(repeated);
+                duplicates
+                    .entry(topic.name.clone())
+                    .or_default()
+                    .extend(repeated);
             }
         }
 
@@ -121,7 +131,8 @@ impl Lookup {
         }
     }
 
-    /// Responds without blocking. Returns `None` if data of a partition is not in memory or must be decompressed.
+    /// Responds without blocking. Returns `None` if data of a partition is not in memory or must be
+    /// decompressed.
     fn try_respond(&self, topics: &[ListOffsetsTopic]) -> Option<ListOffsetsResponse> {
         let topics = topics.iter().map(|topic| {
             let checked = self.check_topic(&topic.name);
@@ -138,9 +149,13 @@ impl Lookup {
         Some(ListOffsetsResponse::default().with_topics(topics.collect::<Option<_>>()?))
     }
 
-    /// Like [`Self::try_respond`], but waits for the disk, for decompression and for remote storage. Partitions that are not tiered are
-    /// looked up sequentially, so they hold at most one batch in memory. The lookups in tiered partitions overlap (KIP-1075).
-    async fn respond_waiting(self: Arc<Self>, topics: Vec<ListOffsetsTopic>) -> ListOffsetsResponse {
+    /// Like [`Self::try_respond`], but waits for the disk, for decompression and for remote
+    /// storage. Partitions that are not tiered are looked up sequentially, so they hold at most one
+    /// batch in memory. The lookups in tiered partitions overlap (KIP-1075).
+    async fn respond_waiting(
+        self: Arc<Self>,
+        topics: Vec<ListOffsetsTopic>,
+    ) -> ListOffsetsResponse {
         let (mut responses, mut tiered) = (Vec::with_capacity(topics.len()), Vec::new());
         for topic in topics {
             let checked = self.check_topic(&topic.name);
@@ -149,7 +164,9 @@ impl Lookup {
                 tokio::task::yield_now().await;
                 let index = wanted.partition_index;
                 let found = match self.partition(&topic.name, &wanted, checked) {
-                    Ok(partition) if wanted.timestamp >= 0 && partition.log().config().remote.is_some() => {
+                    Ok(partition)
+                        if wanted.timestamp >= 0 && partition.log().config().remote.is_some() =>
+                    {
                         tiered.push(((responses.len(), partitions.len()), partition, wanted));
                         Err(ErrorCode::RequestTimedOut)
                     }
@@ -173,7 +190,9 @@ impl Lookup {
         }
         let mut lookups = stream::iter(lookups).buffer_unordered(TIERED_LOOKUPS_MAX);
         let deadline = Instant::now() + self.tiered_timeout();
-        while let Ok(Some(((topic, partition), response))) = timeout_at(deadline, lookups.next()).await {
+        while let Ok(Some(((topic, partition), response))) =
+            timeout_at(deadline, lookups.next()).await
+        {
             if let Some(entry) = responses
                 .get_mut(topic)
                 .and_then(|topic| topic.partitions.get_mut(partition))
@@ -187,7 +206,9 @@ impl Lookup {
     fn tiered_timeout(&self) -> Duration {
         let timeout_ms = match self.timeout_ms {
             timeout_ms @ 1.. => timeout_ms.into(),
-            _ => (self.ctx.node.replicas.config()).get(keys::REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS),
+            _ => {
+                (self.ctx.node.replicas.config()).get(keys::REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS)
+            }
         };
         Duration::from_millis(timeout_ms.min(i32::MAX.into()).unsigned_abs())
     }
@@ -222,12 +243,16 @@ impl Lookup {
                 .run_timed(|| self.find(&looked_up, &wanted, Blocking::Allowed))
         };
         let found = partition.cold_read(find).await;
-        found.flatten().unwrap_or(Err(ErrorCode::UnknownServerError))
+        found
+            .flatten()
+            .unwrap_or(Err(ErrorCode::UnknownServerError))
     }
 
     fn check_topic(&self, topic: &TopicName) -> CheckedTopic<'_> {
         CheckedTopic {
-            is_allowed: self.ctx.authorize(Operation::Describe, Resource::Topic, topic),
+            is_allowed: self
+                .ctx
+                .authorize(Operation::Describe, Resource::Topic, topic),
             duplicates: self.duplicates.get(topic),
         }
     }
@@ -244,7 +269,9 @@ impl Lookup {
         let index = wanted.partition_index;
         let is_isolation_unknown =
             self.replica_id == CONSUMER && !matches!(self.isolation_level, 0 | READ_COMMITTED);
-        let is_duplicate = checked.duplicates.is_some_and(|indexes| indexes.contains(&index));
+        let is_duplicate = checked
+            .duplicates
+            .is_some_and(|indexes| indexes.contains(&index));
         if is_isolation_unknown || is_duplicate {
             return Err(ErrorCode::InvalidRequest);
         }
@@ -261,7 +288,9 @@ impl Lookup {
         wanted: &ListOffsetsPartition,
         blocking: Blocking,
     ) -> Option<Result<Found, ErrorCode>> {
-        match self.find_with(partition, wanted, |log| by_time(log, wanted.timestamp, blocking)) {
+        match self.find_with(partition, wanted, |log| {
+            by_time(log, wanted.timestamp, blocking)
+        }) {
             Err(error) if error.would_block() => None,
             found => Some(found.map_err(|error| error.code())),
         }
@@ -302,7 +331,9 @@ impl Lookup {
             }
             EARLIEST => Ok(at(&log, log.log_start_offset())),
             EARLIEST_LOCAL => Ok(at(&log, log.local_start_offset())),
-            LATEST_TIERED if log.tiered_end() > log.log_start_offset() => Ok(at(&log, log.tiered_end() - 1)),
+            LATEST_TIERED if log.tiered_end() > log.log_start_offset() => {
+                Ok(at(&log, log.tiered_end() - 1))
+            }
             EARLIEST_PENDING_UPLOAD if log.config().remote.is_some() => {
                 let offset = log.tiered_end().max(log.local_start_offset());
                 Ok(if offset < log.high_watermark() {
@@ -328,8 +359,8 @@ impl Lookup {
                         leader_epoch: found.leader_epoch,
                     });
                 }
-                // Records at or after `bound` are invisible to this client. If the high watermark of a new leader still
-                // lags, the result is an error instead.
+                // Records at or after `bound` are invisible to this client. If the high watermark
+                // of a new leader still lags, the result is an error instead.
                 available.map(|()| NOTHING)
             }
         }
@@ -362,8 +393,8 @@ impl Lookup {
     }
 }
 
-/// Returns whether this version supports the timestamp. Negative timestamps are special values that were added over
-/// time; an unknown one comes from a newer client.
+/// Returns whether this version supports the timestamp. Negative timestamps are special values that
+/// were added over time; an unknown one comes from a newer client.
 fn is_supported(timestamp: i64, version: i16) -> bool {
     match timestamp {
         0.. | LATEST | EARLIEST => true,
@@ -383,7 +414,11 @@ fn at(log: &Log, offset: i64) -> Found {
     }
 }
 
-fn by_time(log: &Log, timestamp: i64, blocking: Blocking) -> Result<Option<FoundTimestamp>, ReplicaError> {
+fn by_time(
+    log: &Log,
+    timestamp: i64,
+    blocking: Blocking,
+) -> Result<Option<FoundTimestamp>, ReplicaError> {
     Ok(match timestamp {
         MAX_TIMESTAMP => log.max_timestamp_offset(blocking)?,
         // The record may be in remote storage.

@@ -1,5 +1,5 @@
-//! OffsetForLeaderEpoch, versions 2-4: returns the end offset of a leader epoch, which clients use to detect log
-//! truncation (KIP-320).
+//! OffsetForLeaderEpoch, versions 2-4: returns the end offset of a leader epoch, which clients use
+//! to detect log truncation (KIP-320).
 
 use kafka_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;
 use kafka_protocol::messages::offset_for_leader_epoch_response::{
@@ -13,12 +13,16 @@ use super::partition_lookup;
 use crate::authorizer::{Operation, Resource};
 use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: OffsetForLeaderEpochRequest) -> MaybeReady<OffsetForLeaderEpochResponse> {
+pub fn handle(
+    ctx: &Ctx,
+    request: OffsetForLeaderEpochRequest,
+) -> MaybeReady<OffsetForLeaderEpochResponse> {
     let image = ctx.image();
     // Brokers can query any topic.
     let is_broker = ctx.allows_on_cluster(Operation::ClusterAction);
     let topics = request.topics.into_iter().map(|topic| {
-        let is_allowed = is_broker || ctx.authorize(Operation::Describe, Resource::Topic, &topic.topic);
+        let is_allowed =
+            is_broker || ctx.authorize(Operation::Describe, Resource::Topic, &topic.topic);
         let partitions = topic.partitions.iter().map(|partition| {
             let found = if is_allowed {
                 end_offset(ctx, &image, &topic.topic, partition)
@@ -46,7 +50,10 @@ fn end_offset(
         .map_err(|error| error.code())
 }
 
-fn partition_response(partition: i32, found: Result<Option<(i32, i64)>, ErrorCode>) -> EpochEndOffset {
+fn partition_response(
+    partition: i32,
+    found: Result<Option<(i32, i64)>, ErrorCode>,
+) -> EpochEndOffset {
     let (error, (epoch, end_offset)) = match found {
         Ok(found) => (ErrorCode::None, found.unwrap_or((-1, -1))),
         Err(error) => (error, (-1, -1)),

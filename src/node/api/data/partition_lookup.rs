@@ -1,4 +1,5 @@
-//! Looks up the local partition for a request, or returns the error and the leader hint that redirect the client.
+//! Looks up the local partition for a request, or returns the error and the leader hint that
+//! redirect the client.
 
 use std::sync::Arc;
 
@@ -11,9 +12,14 @@ use ottla_wire::{ResponseWriter, TopicKey};
 use crate::Ctx;
 use crate::endpoints::{self, Endpoint};
 
-/// Returns the partition by topic name. If it exists on another broker, the error makes the client refresh its
-/// metadata.
-pub fn by_name(ctx: &Ctx, image: &Image, topic: &str, partition: i32) -> Result<Arc<Partition>, ErrorCode> {
+/// Returns the partition by topic name. If it exists on another broker, the error makes the client
+/// refresh its metadata.
+pub fn by_name(
+    ctx: &Ctx,
+    image: &Image,
+    topic: &str,
+    partition: i32,
+) -> Result<Arc<Partition>, ErrorCode> {
     let topic = image
         .topics
         .by_name(topic)
@@ -22,8 +28,16 @@ pub fn by_name(ctx: &Ctx, image: &Image, topic: &str, partition: i32) -> Result<
 }
 
 /// Returns the partition by topic id.
-pub fn by_id(ctx: &Ctx, image: &Image, topic_id: Uuid, partition: i32) -> Result<Arc<Partition>, ErrorCode> {
-    let topic = image.topics.by_id(topic_id).ok_or(ErrorCode::UnknownTopicId)?;
+pub fn by_id(
+    ctx: &Ctx,
+    image: &Image,
+    topic_id: Uuid,
+    partition: i32,
+) -> Result<Arc<Partition>, ErrorCode> {
+    let topic = image
+        .topics
+        .by_id(topic_id)
+        .ok_or(ErrorCode::UnknownTopicId)?;
     of_topic(ctx, topic, partition)
 }
 
@@ -35,7 +49,10 @@ pub fn of_topic(ctx: &Ctx, topic: &Topic, partition: i32) -> Result<Arc<Partitio
     }
     ctx.node
         .replicas
-        .find(&TopicIdPartition { topic_id, partition })
+        .find(&TopicIdPartition {
+            topic_id,
+            partition,
+        })
         .map_err(|error| error.code())
 }
 
@@ -46,8 +63,9 @@ pub struct LeaderHint {
     pub endpoint: Option<Endpoint>,
 }
 
-/// Returns the current leader according to the replica manager's metadata image. The request's image can be older and
-/// still name this broker after it has resigned, which would make the client retry here.
+/// Returns the current leader according to the replica manager's metadata image. The request's
+/// image can be older and still name this broker after it has resigned, which would make the client
+/// retry here.
 pub fn leader_hint(ctx: &Ctx, topic: &TopicKey, partition: i32) -> Option<LeaderHint> {
     let image = ctx.node.replicas.image();
     let topic = match topic {
@@ -64,7 +82,12 @@ pub fn leader_hint(ctx: &Ctx, topic: &TopicKey, partition: i32) -> Option<Leader
 }
 
 /// Returns the leader hint if this error means that the client must use another broker.
-pub fn hint_after(ctx: &Ctx, error: ErrorCode, topic: &TopicKey, partition: i32) -> Option<LeaderHint> {
+pub fn hint_after(
+    ctx: &Ctx,
+    error: ErrorCode,
+    topic: &TopicKey,
+    partition: i32,
+) -> Option<LeaderHint> {
     let is_elsewhere = matches!(
         error,
         ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch
@@ -89,7 +112,8 @@ pub fn write_leader(out: &mut ResponseWriter, tag: u32, (leader_id, leader_epoch
     out.tags(0);
 }
 
-/// Writes the tagged fields at the end of a response: the endpoints of the leaders, if there are any.
+/// Writes the tagged fields at the end of a response: the endpoints of the leaders, if there are
+/// any.
 pub fn write_endpoints(out: &mut ResponseWriter, endpoints: &[Endpoint]) {
     if endpoints.is_empty() {
         return out.tags(0);

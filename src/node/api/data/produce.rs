@@ -1,16 +1,20 @@
 //! Produce, versions 3-13: appends batches to logs.
 //!
-//! Requests of a connection are appended to each partition in order. After a request with a producer id, the next one
-//! starts only when the response has been written, because a producer snapshot has only the last batch (decision 3).
-//! Other requests do not delay the next one while they wait for replicas, or for the fsync that `flush.messages` requires.
+//! Requests of a connection are appended to each partition in order. After a request with a
+//! producer id, the next one starts only when the response has been written, because a producer
+//! snapshot has only the last batch (decision 3). Other requests do not delay the next one while
+//! they wait for replicas, or for the fsync that `flush.messages` requires.
 //!
-//! With acks=0 there is no response. A failure then closes the connection, because that is the only way to report it.
+//! With acks=0 there is no response. A failure then closes the connection, because that is the only
+//! way to report it.
 //!
-//! The first batch of a transaction in a partition is appended after the transaction coordinator has confirmed that the
-//! transaction is open (KIP-890). Such a request is handled alone, so that no later request is appended before it.
+//! The first batch of a transaction in a partition is appended after the transaction coordinator
+//! has confirmed that the transaction is open (KIP-890). Such a request is handled alone, so that
+//! no later request is appended before it.
 //!
-//! Version 7 adds zstd, 8 errors for individual records, 10 the current leader (KIP-951), 11 TRANSACTION_ABORTABLE.
-//! From version 12 on, the request adds its partitions to the transaction. Version 13 adds topic ids (KIP-516).
+//! Version 7 adds zstd, 8 errors for individual records, 10 the current leader (KIP-951), 11
+//! TRANSACTION_ABORTABLE. From version 12 on, the request adds its partitions to the transaction.
+//! Version 13 adds topic ids (KIP-516).
 
 use std::collections::BTreeMap;
 
@@ -22,7 +26,9 @@ use ottla_metadata::Image;
 use ottla_metadata::image::Topic;
 use ottla_replica::{Acks, NO_EPOCH};
 use ottla_storage::AppendOrigin;
-use ottla_storage::batch::{BatchHeader, Codec, LongWork, ValidationError, WorkBudget, only_batch, validate};
+use ottla_storage::batch::{
+    BatchHeader, Codec, LongWork, ValidationError, WorkBudget, only_batch, validate,
+};
 use ottla_wire::TopicKey;
 use ottla_wire::messages::ProduceRequest;
 use smallvec::SmallVec;
@@ -39,7 +45,8 @@ pub(super) const ACKS_NONE: i16 = 0;
 const ACKS_LEADER: i16 = 1;
 pub(super) const ACKS_ALL: i16 = -1;
 const ZSTD_FROM: i16 = 7;
-/// A compressed batch of a few hundred bytes can have this many invalid records. Further batches report only their first.
+/// A compressed batch of a few hundred bytes can have this many invalid records. Further batches
+/// report only their first.
 const RECORD_ERRORS_MAX: usize = 10_000;
 /// Client id of Kafka's admin client, which may write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
@@ -48,7 +55,9 @@ pub fn handle(ctx: &Ctx, mut request: ProduceRequest) -> MaybeReady<Response> {
     let transactional_id = request.transactional_id.take();
     let transactional_id = transactional_id.as_deref();
     let mut produce = Produce::prepare(ctx, request, transactional_id);
-    let Some((verification, check)) = transactional_id.and_then(|id| produce.verify_locally(ctx, id)) else {
+    let Some((verification, check)) =
+        transactional_id.and_then(|id| produce.verify_locally(ctx, id))
+    else {
         return produce.append(ctx);
     };
     let ctx = ctx.clone();
@@ -66,7 +75,8 @@ pub(super) struct Produce {
     /// Whether a batch has a producer id.
     pub is_idempotent: bool,
     pub partitions: SmallVec<[ProducePartition; 1]>,
-    /// Errors of discarded entries, by the position of their partition. They replace its result in the response.
+    /// Errors of discarded entries, by the position of their partition. They replace its result in
+    /// the response.
     pub malformed_repetitions: BTreeMap<usize, Failure>,
     /// Position of the next partition to append to.
     pub next: usize,
@@ -103,13 +113,15 @@ impl Produce {
             }
             let framed = only_batch(&mut data.records);
             // As in Kafka, the request fails as a whole only before its first transactional batch.
-            has_unknown_magic |= !has_transactional && matches!(framed, Err(ValidationError::Corrupt));
+            has_unknown_magic |=
+                !has_transactional && matches!(framed, Err(ValidationError::Corrupt));
             let header = framed.as_ref().ok().copied();
             has_transactional |= header.is_some_and(|header| header.is_transactional());
             produce.is_idempotent |= header.is_some_and(|header| header.has_producer_id());
             let summary = header.as_ref().map(|header| BatchSummary::of(header, acks));
-            let pending =
-                topic.and_then(|topic| produce.pending_batch(ctx, topic, data.index, data.records, header));
+            let pending = topic.and_then(|topic| {
+                produce.pending_batch(ctx, topic, data.index, data.records, header)
+            });
             produce.partitions.push(ProducePartition {
                 topic: data.topic,
                 index: data.index,
@@ -127,7 +139,10 @@ impl Produce {
 
         let may_write = |id: &str| ctx.authorize(Operation::Write, Resource::TransactionalId, id);
         if has_unknown_magic {
-            produce.fail_all(ErrorCode::CorruptMessage, Some("Invalid magic found in record"));
+            produce.fail_all(
+                ErrorCode::CorruptMessage,
+                Some("Invalid magic found in record"),
+            );
         } else if has_transactional && !transactional_id.is_some_and(may_write) {
             produce.fail_all(ErrorCode::TransactionalIdAuthorizationFailed, None);
         }
@@ -159,7 +174,9 @@ impl Produce {
             return Err(ErrorCode::InvalidTopicException);
         }
         let partition = partition?;
-        partition.check_leader(NO_EPOCH).map_err(|error| error.code())?;
+        partition
+            .check_leader(NO_EPOCH)
+            .map_err(|error| error.code())?;
         if header.codec() == Ok(Codec::Zstd) && ctx.api_version < ZSTD_FROM {
             return Err(ErrorCode::UnsupportedCompressionType);
         }
@@ -171,9 +188,13 @@ impl Produce {
         })
     }
 
-    /// Verifies the transactional batches with the producer state of their partitions. Returns the unfinished
-    /// verification if it has to wait for the coordinator or for a log directory.
-    fn verify_locally(&mut self, ctx: &Ctx, transactional_id: &str) -> Option<(Verification, LocalCheck)> {
+    /// Verifies the transactional batches with the producer state of their partitions. Returns the
+    /// unfinished verification if it has to wait for the coordinator or for a log directory.
+    fn verify_locally(
+        &mut self,
+        ctx: &Ctx,
+        transactional_id: &str,
+    ) -> Option<(Verification, LocalCheck)> {
         let mut producer = None;
         let mut targets = Vec::new();
         for partition in &self.partitions {
@@ -214,11 +235,16 @@ impl Produce {
     /// Stores the results of the verification, which are in the order of its targets.
     fn set_verified(&mut self, verified: Vec<Verified>, support: Support) {
         let has_valid_acks = self.has_valid_acks();
-        let states = self.partitions.iter_mut().map(|partition| &mut partition.state);
+        let states = self
+            .partitions
+            .iter_mut()
+            .map(|partition| &mut partition.state);
         let targets = states.filter(|state| state.transactional().is_some());
         for (state, verified) in targets.zip(verified) {
             match verified {
-                Ok(_) if !has_valid_acks => *state = State::Failed(ErrorCode::InvalidRequiredAcks.into()),
+                Ok(_) if !has_valid_acks => {
+                    *state = State::Failed(ErrorCode::InvalidRequiredAcks.into())
+                }
                 Ok(None) => {}
                 Ok(Some(guard)) => {
                     if let State::Pending(pending) = state {
@@ -267,7 +293,12 @@ impl Produce {
         };
         if let State::Pending(pending) = &*state {
             let partition = &pending.partition;
-            *state = match validate(pending.batch.clone(), &partition.client_rules(), now_ms, budget) {
+            *state = match validate(
+                pending.batch.clone(),
+                &partition.client_rules(),
+                now_ms,
+                budget,
+            ) {
                 Ok(batch) => {
                     let acks = if self.acks == ACKS_ALL {
                         Acks::All
@@ -312,8 +343,8 @@ fn writable<'a>(ctx: &Ctx, image: &'a Image, key: &TopicKey) -> Result<&'a Topic
         .ok_or(ErrorCode::UnknownTopicOrPartition)
 }
 
-/// Producers do not handle coordinator errors in Produce responses. They get an error that makes them retry without
-/// refreshing metadata.
+/// Producers do not handle coordinator errors in Produce responses. They get an error that makes
+/// them retry without refreshing metadata.
 fn unverified(code: ErrorCode, support: Support) -> Failure {
     let client_code = match code {
         ErrorCode::NetworkException
@@ -342,7 +373,9 @@ fn refused(error: ValidationError, log_start_offset: i64) -> Failure {
         ValidationError::TooLarge { .. } | ValidationError::DecompressedTooLarge(_) => {
             ErrorCode::MessageTooLarge
         }
-        ValidationError::InvalidRecord { .. } | ValidationError::InvalidHeader(_) => ErrorCode::InvalidRecord,
+        ValidationError::InvalidRecord { .. } | ValidationError::InvalidHeader(_) => {
+            ErrorCode::InvalidRecord
+        }
         ValidationError::InvalidTimestamp { .. } => ErrorCode::InvalidTimestamp,
         ValidationError::UnsupportedCompression => ErrorCode::UnsupportedCompressionType,
         // Validation was postponed and has not run.

@@ -1,4 +1,5 @@
-//! Second half of Produce: waits for fsync and replication of the appended batches, and sends the response.
+//! Second half of Produce: waits for fsync and replication of the appended batches, and sends the
+//! response.
 
 use std::time::Duration;
 
@@ -16,12 +17,13 @@ use crate::{Ctx, MaybeReady, Response};
 const LEADER_HINT_FROM: i16 = 10;
 
 impl Produce {
-    /// Returns the response when the requirements of `acks` are met. All batches must be appended or queued.
+    /// Returns the response when the requirements of `acks` are met. All batches must be appended
+    /// or queued.
     pub fn complete(mut self, ctx: &Ctx) -> MaybeReady<Response> {
         let must_wait = self.needs_disk() || (self.acks == ACKS_ALL && self.is_waiting());
         if !must_wait {
-            // Respond without yielding to the tasks that wait for the new records, because a yield makes the runtime
-            // wake another thread.
+            // Respond without yielding to the tasks that wait for the new records, because a yield
+            // makes the runtime wake another thread.
             return MaybeReady::Now(self.response(ctx));
         }
 
@@ -38,7 +40,10 @@ impl Produce {
             }
             self.response(&ctx)
         });
-        MaybeReady::Later { future, is_exclusive }
+        MaybeReady::Later {
+            future,
+            is_exclusive,
+        }
     }
 
     fn no_response(&self, ctx: &Ctx) -> Response {
@@ -52,13 +57,16 @@ impl Produce {
         response
     }
 
-    /// Returns whether the request must wait for a disk, because of queued appends or a required fsync.
+    /// Returns whether the request must wait for a disk, because of queued appends or a required
+    /// fsync.
     fn needs_disk(&self) -> bool {
-        self.partitions.iter().any(|partition| match &partition.state {
-            State::Queued(..) => true,
-            State::Appended(_, info) => info.flush_due,
-            State::Pending(_) | State::Failed(_) => false,
-        })
+        self.partitions
+            .iter()
+            .any(|partition| match &partition.state {
+                State::Queued(..) => true,
+                State::Appended(_, info) => info.flush_due,
+                State::Pending(_) | State::Failed(_) => false,
+            })
     }
 
     /// Waits for queued appends. They run in request order, regardless of the order of waiting.
@@ -71,7 +79,8 @@ impl Produce {
         }
     }
 
-    /// Runs the required fsyncs of all partitions in parallel. If a disk fails, its partitions get an error.
+    /// Runs the required fsyncs of all partitions in parallel. If a disk fails, its partitions get
+    /// an error.
     async fn sync(&mut self) {
         let settle = |entry: &mut ProducePartition| {
             let (partition, info) = entry.state.appended()?;
@@ -87,7 +96,8 @@ impl Produce {
         }
     }
 
-    /// Stores the results that are already available. Returns true if any partition still waits for its replicas.
+    /// Stores the results that are already available. Returns true if any partition still waits for
+    /// its replicas.
     fn is_waiting(&mut self) -> bool {
         let mut waiting = false;
         for entry in &mut self.partitions {
@@ -102,10 +112,13 @@ impl Produce {
         waiting
     }
 
-    /// Copies the topic names. They reference the request, which would stay in memory with its records until the
-    /// batches are replicated.
+    /// Copies the topic names. They reference the request, which would stay in memory with its
+    /// records until the batches are replicated.
     fn copy_topic_names(&mut self) {
-        for of_topic in self.partitions.chunk_by_mut(|one, next| one.topic == next.topic) {
+        for of_topic in self
+            .partitions
+            .chunk_by_mut(|one, next| one.topic == next.topic)
+        {
             let TopicKey::Name(name) = &of_topic[0].topic else {
                 continue;
             };
@@ -116,7 +129,8 @@ impl Produce {
         }
     }
 
-    /// All partitions share one deadline, so waiting for them in sequence takes no longer than waiting for the slowest.
+    /// All partitions share one deadline, so waiting for them in sequence takes no longer than
+    /// waiting for the slowest.
     async fn wait_committed(&mut self, deadline: Instant) {
         for entry in &mut self.partitions {
             let Some((partition, info)) = entry.state.appended() else {
@@ -130,7 +144,9 @@ impl Produce {
 
     /// Counts the results in the counters of the connection.
     fn record_writes(&self, ctx: &Ctx) {
-        let Some(counters) = ctx.counters() else { return };
+        let Some(counters) = ctx.counters() else {
+            return;
+        };
         for entry in &self.partitions {
             match &entry.state {
                 State::Appended(partition, info) if info.duplicate => {
@@ -139,7 +155,12 @@ impl Produce {
                 State::Appended(partition, info) => {
                     let records = (info.last_offset - info.first_offset + 1) as u64;
                     let BatchSummary { bytes, settings } = entry.summary;
-                    counters.record_write(partition.id().topic_id, u64::from(bytes), records, settings);
+                    counters.record_write(
+                        partition.id().topic_id,
+                        u64::from(bytes),
+                        records,
+                        settings,
+                    );
                 }
                 State::Failed(failure) => ctx.record_write_error(&entry.topic, failure.code),
                 State::Pending(_) | State::Queued(..) => {}
@@ -161,7 +182,8 @@ impl Produce {
             failure.record(ctx);
             if failure.code == ErrorCode::NotLeaderOrFollower
                 && ctx.api_version >= LEADER_HINT_FROM
-                && let Some(hint) = partition_lookup::leader_hint(ctx, &partition.topic, partition.index)
+                && let Some(hint) =
+                    partition_lookup::leader_hint(ctx, &partition.topic, partition.index)
             {
                 failure.current_leader = Some((hint.leader_id, hint.leader_epoch));
                 partition_lookup::add_endpoint(&mut endpoints, hint.endpoint);
@@ -214,6 +236,8 @@ mod tests {
         assert!(!request.is_unique());
         produce.copy_topic_names();
         assert!(request.is_unique());
-        assert!(matches!(&produce.partitions[0].topic, TopicKey::Name(name) if name.as_str() == "aaaaaaa"));
+        assert!(
+            matches!(&produce.partitions[0].topic, TopicKey::Name(name) if name.as_str() == "aaaaaaa")
+        );
     }
 }

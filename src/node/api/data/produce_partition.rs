@@ -20,7 +20,8 @@ pub(super) struct ProducePartition {
     pub summary: BatchSummary,
 }
 
-/// Properties of a batch for the counters of the connection. The batch itself is released after the append.
+/// Properties of a batch for the counters of the connection. The batch itself is released after the
+/// append.
 #[derive(Clone, Copy, Default)]
 pub(super) struct BatchSummary {
     pub bytes: u32,
@@ -58,7 +59,10 @@ pub(super) struct PendingBatch {
 }
 
 impl State {
-    pub fn submitted(partition: Arc<Partition>, job: SubmittedJob<Result<AppendInfo, ReplicaError>>) -> Self {
+    pub fn submitted(
+        partition: Arc<Partition>,
+        job: SubmittedJob<Result<AppendInfo, ReplicaError>>,
+    ) -> Self {
         match job {
             SubmittedJob::Done(Ok(info)) => Self::Appended(partition, info),
             SubmittedJob::Done(Err(error)) => {
@@ -70,7 +74,9 @@ impl State {
 
     /// Returns the pending batch and its header if the batch is transactional.
     pub fn transactional(&self) -> Option<(&PendingBatch, &BatchHeader)> {
-        let Self::Pending(pending) = self else { return None };
+        let Self::Pending(pending) = self else {
+            return None;
+        };
         Some((pending, pending.transactional.as_ref()?))
     }
 
@@ -136,8 +142,8 @@ impl From<ErrorCode> for Failure {
     }
 }
 
-/// After a sequence error, the response contains the log start offset, because the producer's missing batches may have
-/// been deleted.
+/// After a sequence error, the response contains the log start offset, because the producer's
+/// missing batches may have been deleted.
 fn not_appended(error: &ReplicaError, log_start_offset: i64) -> Failure {
     tracing::debug!(%error, "produce failed");
     let is_producers = matches!(

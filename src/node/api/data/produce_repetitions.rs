@@ -1,7 +1,8 @@
 //! Produce requests with several entries for one partition. Client libraries do not send them.
 //!
-//! As in Kafka, only the last well-formed entry is validated and appended, and the response has one result for the
-//! partition. That result is the error of the last malformed entry if there is one, even if a batch was appended.
+//! As in Kafka, only the last well-formed entry is validated and appended, and the response has one
+//! result for the partition. That result is the error of the last malformed entry if there is one,
+//! even if a batch was appended.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -15,7 +16,8 @@ use super::produce::Produce;
 use super::produce_partition::{Failure, ProducePartition, State};
 
 impl Produce {
-    /// Leaves one entry for each partition. Must be called before the first batch is verified or appended.
+    /// Leaves one entry for each partition. Must be called before the first batch is verified or
+    /// appended.
     pub fn merge_repetitions(&mut self) {
         if self.partitions.len() > 1 && may_have_repetitions(&self.partitions) {
             self.keep_last_entries();
@@ -41,7 +43,9 @@ impl Produce {
                     if let State::Failed(failure) = mem::replace(&mut kept.state, state)
                         && is_malformed(&failure)
                     {
-                        self.malformed_repetitions.entry(position).or_insert(failure);
+                        self.malformed_repetitions
+                            .entry(position)
+                            .or_insert(failure);
                     }
                 }
             }
@@ -58,7 +62,8 @@ impl Produce {
     }
 }
 
-/// Compares 64-bit fingerprints, which is cheaper than a map. A collision only causes an unnecessary merge.
+/// Compares 64-bit fingerprints, which is cheaper than a map. A collision only causes an
+/// unnecessary merge.
 fn may_have_repetitions(entries: &[ProducePartition]) -> bool {
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
     let mut fingerprints = SmallVec::<[u64; 64]>::with_capacity(entries.len());
@@ -74,7 +79,8 @@ fn may_have_repetitions(entries: &[ProducePartition]) -> bool {
     fingerprints.windows(2).any(|pair| pair[0] == pair[1])
 }
 
-/// Returns for each entry the position of its partition among the distinct partitions, in request order.
+/// Returns for each entry the position of its partition among the distinct partitions, in request
+/// order.
 fn merged_positions(entries: &[ProducePartition]) -> Vec<usize> {
     let mut known: HashMap<TopicKey, HashMap<i32, usize>> = HashMap::new();
     let mut distinct = 0;
@@ -92,10 +98,13 @@ fn merged_positions(entries: &[ProducePartition]) -> Vec<usize> {
     positions
 }
 
-/// Returns whether the entry was rejected because it is not exactly one batch that the request version supports.
+/// Returns whether the entry was rejected because it is not exactly one batch that the request
+/// version supports.
 fn is_malformed(failure: &Failure) -> bool {
     matches!(
         failure.code,
-        ErrorCode::InvalidRecord | ErrorCode::CorruptMessage | ErrorCode::UnsupportedCompressionType
+        ErrorCode::InvalidRecord
+            | ErrorCode::CorruptMessage
+            | ErrorCode::UnsupportedCompressionType
     )
 }

@@ -9,15 +9,20 @@ use super::partition_lookup;
 use super::produce_partition::{Failure, ProducePartition, State};
 use crate::endpoints::Endpoint;
 
-/// First versions that contain the named field. Flexible versions have compact lengths and tagged fields.
+/// First versions that contain the named field. Flexible versions have compact lengths and tagged
+/// fields.
 const LOG_START_FROM: i16 = 5;
 const RECORD_ERRORS_FROM: i16 = 8;
 const FLEXIBLE_FROM: i16 = 9;
 const TOPIC_IDS_FROM: i16 = 13;
 
-/// Encodes the response body in the version of the request. Adjacent partitions of the same topic are written as one
-/// topic entry.
-pub(super) fn encode(partitions: &[ProducePartition], endpoints: &[Endpoint], version: i16) -> Body {
+/// Encodes the response body in the version of the request. Adjacent partitions of the same topic
+/// are written as one topic entry.
+pub(super) fn encode(
+    partitions: &[ProducePartition],
+    endpoints: &[Endpoint],
+    version: i16,
+) -> Body {
     let mut out = ResponseWriter::new(version >= FLEXIBLE_FROM);
     let topics = || partitions.chunk_by(|one, next| one.topic == next.topic);
     out.length(topics().count());
@@ -101,8 +106,8 @@ mod tests {
         }
     }
 
-    /// Two partitions of one topic, one appended and one failed with all optional fields set, and one partition of
-    /// another topic.
+    /// Two partitions of one topic, one appended and one failed with all optional fields set, and
+    /// one partition of another topic.
     fn partitions(version: i16) -> Vec<ProducePartition> {
         let info = AppendInfo {
             first_offset: 11,

@@ -1,7 +1,8 @@
-//! Checks of the topics in OffsetCommit and TxnOffsetCommit requests, before the coordinator receives them.
+//! Checks of the topics in OffsetCommit and TxnOffsetCommit requests, before the coordinator
+//! receives them.
 //!
-//! Offsets are stored with the topic id, so that a new topic with the same name does not inherit them. Unknown
-//! partitions get their own error, even if the group rejects the whole commit.
+//! Offsets are stored with the topic id, so that a new topic with the same name does not inherit
+//! them. Unknown partitions get their own error, even if the group rejects the whole commit.
 
 use ottla_base::{ErrorCode, Uuid};
 use ottla_coordinator::command::{CommitTopic, TopicErrors};
@@ -13,8 +14,9 @@ use crate::authorizer::{Operation, Resource};
 pub struct CommitResults(Vec<TopicErrors>);
 
 impl CommitResults {
-    /// Resolves the topics by id or by name, and checks the permissions and the partitions. `refusal` is an error of
-    /// the whole request. Returns the errors, and the valid partitions for the coordinator.
+    /// Resolves the topics by id or by name, and checks the permissions and the partitions.
+    /// `refusal` is an error of the whole request. Returns the errors, and the valid partitions for
+    /// the coordinator.
     pub fn check(
         ctx: &Ctx,
         topics: impl Iterator<Item = CommitTopic>,
@@ -41,7 +43,8 @@ impl CommitResults {
             });
             let mut errors = Vec::with_capacity(topic.partitions.len());
             topic.partitions.retain(|commit| {
-                let exists = known.is_some_and(|known| known.partitions.contains_key(&commit.partition));
+                let exists =
+                    known.is_some_and(|known| known.partitions.contains_key(&commit.partition));
                 let error = topic_error.or((!exists).then_some(ErrorCode::UnknownTopicOrPartition));
                 errors.push((commit.partition, error.unwrap_or(ErrorCode::None)));
                 error.is_none()

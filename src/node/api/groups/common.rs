@@ -19,10 +19,14 @@ use crate::authorizer::{Operation, Resource};
 
 /// Returns the client address in Java's notation, which Kafka uses in group metadata records.
 pub fn client_host(ctx: &Ctx) -> String {
-    format!("/{}", java_text(ctx.connection.peer_addr.ip().to_canonical()))
+    format!(
+        "/{}",
+        java_text(ctx.connection.peer_addr.ip().to_canonical())
+    )
 }
 
-/// Returns the topics that the client may describe, against which the group's regular expressions are matched.
+/// Returns the topics that the client may describe, against which the group's regular expressions
+/// are matched.
 pub fn visible_topics(ctx: &Ctx) -> VisibleTopics {
     if ctx.node.authorizer.is_none() {
         return VisibleTopics::default();
@@ -39,21 +43,21 @@ pub fn owned_option(text: &Option<StrBytes>) -> Option<String> {
     text.as_ref().map(owned)
 }
 
-/// Copies member metadata. The metadata outlives the request, and a reference to it would keep the whole request in
-/// memory.
+/// Copies member metadata. The metadata outlives the request, and a reference to it would keep the
+/// whole request in memory.
 pub fn copied(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 
-/// Returns whether the consumer protocol is enabled, both by the feature level of the cluster and by the configuration
-/// of this broker.
+/// Returns whether the consumer protocol is enabled, both by the feature level of the cluster and
+/// by the configuration of this broker.
 pub fn is_consumer_protocol_enabled(ctx: &Ctx) -> bool {
     ctx.node.groups.options().allows_consumer_protocol
         && ctx.node.image.load().features.level(GROUP_VERSION) >= 1
 }
 
-/// Returns whether the Kafka Streams protocol is enabled, both by the feature level of the cluster and by the
-/// configuration of this broker.
+/// Returns whether the Kafka Streams protocol is enabled, both by the feature level of the cluster
+/// and by the configuration of this broker.
 pub fn is_streams_protocol_enabled(ctx: &Ctx) -> bool {
     ctx.node.groups.options().allows_streams_protocol
         && ctx.node.image.load().features.level(STREAMS_VERSION) >= 1
@@ -70,8 +74,8 @@ pub fn task_ids(tasks: &Tasks) -> Vec<TaskIds> {
 /// The ids of the groups of one coordinator partition, and its response.
 type ForGroups<T> = (Vec<String>, Result<T, ErrorCode>);
 
-/// Sends one command per coordinator partition for all of its groups. Returns the groups and the response of each
-/// partition.
+/// Sends one command per coordinator partition for all of its groups. Returns the groups and the
+/// response of each partition.
 pub fn submit_by_partition<R: Request<Command, Response>>(
     ctx: &Ctx,
     group_ids: Vec<String>,

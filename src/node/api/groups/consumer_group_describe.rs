@@ -1,5 +1,5 @@
-//! ConsumerGroupDescribe, versions 0-1: state, epochs and members of consumer groups. After GROUP_ID_NOT_FOUND clients
-//! try DescribeGroups, because the group may be a classic one.
+//! ConsumerGroupDescribe, versions 0-1: state, epochs and members of consumer groups. After
+//! GROUP_ID_NOT_FOUND clients try DescribeGroups, because the group may be a classic one.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,10 @@ use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
 use crate::{Ctx, MaybeReady, operations};
 
-pub fn handle(ctx: &Ctx, request: ConsumerGroupDescribeRequest) -> MaybeReady<ConsumerGroupDescribeResponse> {
+pub fn handle(
+    ctx: &Ctx,
+    request: ConsumerGroupDescribeRequest,
+) -> MaybeReady<ConsumerGroupDescribeResponse> {
     let ids: Vec<String> = request.group_ids.iter().map(|id| owned(id)).collect();
     if !is_consumer_protocol_enabled(ctx) {
         let groups = ids
@@ -46,15 +49,17 @@ pub fn handle(ctx: &Ctx, request: ConsumerGroupDescribeRequest) -> MaybeReady<Co
         for (group_ids, result) in by_partition.await {
             match result {
                 Ok(described) => {
-                    let responses = described.into_iter().map(|(id, described)| match described {
-                        Ok(one) => {
-                            let operations = operations::group_operations(&ctx, with_operations, &id);
-                            without_secrets(&ctx, group(one, version, operations))
-                        }
-                        Err(message) => {
-                            failed(id, ErrorCode::GroupIdNotFound).with_error_message(Some(text(message)))
-                        }
-                    });
+                    let responses = described
+                        .into_iter()
+                        .map(|(id, described)| match described {
+                            Ok(one) => {
+                                let operations =
+                                    operations::group_operations(&ctx, with_operations, &id);
+                                without_secrets(&ctx, group(one, version, operations))
+                            }
+                            Err(message) => failed(id, ErrorCode::GroupIdNotFound)
+                                .with_error_message(Some(text(message))),
+                        });
                     groups.extend(responses);
                 }
                 Err(error) => groups.extend(group_ids.into_iter().map(|id| failed(id, error))),
@@ -110,7 +115,10 @@ fn member(member: DescribedConsumerMember, version: i16) -> Member {
     const CLASSIC: i8 = 0;
     const CONSUMER: i8 = 1;
     const UNKNOWN: i8 = -1;
-    let names = member.topic_names.into_iter().map(|name| TopicName(text(name)));
+    let names = member
+        .topic_names
+        .into_iter()
+        .map(|name| TopicName(text(name)));
     Member::default()
         .with_member_id(text(member.member_id))
         .with_instance_id(member.instance_id.map(text))

@@ -1,8 +1,8 @@
-//! ConsumerGroupHeartbeat, versions 0-1: the protocol of consumer group members (KIP-848). Members use it to join,
-//! subscribe, revoke and receive partitions, and leave.
+//! ConsumerGroupHeartbeat, versions 0-1: the protocol of consumer group members (KIP-848). Members
+//! use it to join, subscribe, revoke and receive partitions, and leave.
 //!
-//! In version 0 the coordinator generates the member id. From version 1 on, members generate it themselves and can
-//! subscribe with a regular expression.
+//! In version 0 the coordinator generates the member id. From version 1 on, members generate it
+//! themselves and can subscribe with a regular expression.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,9 @@ use ottla_base::ids::uuid_to_string;
 use ottla_base::{ErrorCode, Uuid};
 use ottla_coordinator::command::{ConsumerHeartbeat, ConsumerHeartbeatResponse};
 
-use super::common::{client_host, is_consumer_protocol_enabled, owned, owned_option, visible_topics};
+use super::common::{
+    client_host, is_consumer_protocol_enabled, owned, owned_option, visible_topics,
+};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
 use crate::{Ctx, MaybeReady};
@@ -30,7 +32,8 @@ pub fn handle(
     }
     let topics = request.subscribed_topic_names.iter().flatten();
     // Check every topic, so that the log contains all denied ones.
-    let refused = topics.filter(|topic| !ctx.authorize(Operation::Describe, Resource::Topic, topic));
+    let refused =
+        topics.filter(|topic| !ctx.authorize(Operation::Describe, Resource::Topic, topic));
     if refused.count() > 0 {
         return MaybeReady::Now(failed(ErrorCode::TopicAuthorizationFailed, None));
     }
@@ -52,7 +55,8 @@ pub fn handle(
 fn command(ctx: &Ctx, request: &ConsumerGroupHeartbeatRequest) -> ConsumerHeartbeat {
     const JOINS: i32 = 0;
     const LEAVES_FOR_A_WHILE: i32 = -2;
-    let may_lack_id = ctx.api_version == 0 && matches!(request.member_epoch, JOINS | LEAVES_FOR_A_WHILE);
+    let may_lack_id =
+        ctx.api_version == 0 && matches!(request.member_epoch, JOINS | LEAVES_FOR_A_WHILE);
     let member_id = if request.member_id.is_empty() && may_lack_id {
         uuid_to_string(ottla_base::ids::random_id())
     } else {
@@ -79,7 +83,10 @@ fn command(ctx: &Ctx, request: &ConsumerGroupHeartbeatRequest) -> ConsumerHeartb
 fn owned_partitions(topics: &[RequestedPartitions]) -> BTreeMap<Uuid, BTreeSet<i32>> {
     let mut owned: BTreeMap<Uuid, BTreeSet<i32>> = BTreeMap::new();
     for topic in topics {
-        owned.entry(topic.topic_id).or_default().extend(&topic.partitions);
+        owned
+            .entry(topic.topic_id)
+            .or_default()
+            .extend(&topic.partitions);
     }
     owned
 }

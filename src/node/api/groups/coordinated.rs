@@ -7,7 +7,8 @@ use futures::future::join_all;
 use ottla_base::ErrorCode;
 use ottla_coordinator::command::{FetchOffsets, ListGroups, ListedGroup, Partitions};
 use ottla_coordinator::request::{
-    CountOffsets, DescribeConsumerGroups, DescribeGroups, DescribeShareGroups, DescribeStreamsGroups,
+    CountOffsets, DescribeConsumerGroups, DescribeGroups, DescribeShareGroups,
+    DescribeStreamsGroups,
 };
 
 use super::group_lag::{self, GroupOffset, is_share};
@@ -28,7 +29,8 @@ pub struct Committed {
 #[derive(Debug, Default)]
 pub struct Coordinated {
     pub groups: Vec<Committed>,
-    /// Number of groups that are not in `groups` because of the limit. The counts below include them.
+    /// Number of groups that are not in `groups` because of the limit. The counts below include
+    /// them.
     pub left_out: usize,
     pub offset_count: usize,
     /// Number of groups by type and state.
@@ -58,7 +60,9 @@ pub async fn coordinated(node: &Node) -> Coordinated {
             all.offset_count += count;
         }
         for group in groups {
-            *all.states.entry((group.group_type, group.state)).or_default() += 1;
+            *all.states
+                .entry((group.group_type, group.state))
+                .or_default() += 1;
             if offsets >= OFFSETS_MAX {
                 all.left_out += 1;
                 continue;
@@ -114,16 +118,27 @@ pub(crate) fn all_offsets(group_id: &str) -> FetchOffsets {
     }
 }
 
-async fn member_counts(node: &Node, partition: i32, groups: &[ListedGroup]) -> HashMap<String, usize> {
+async fn member_counts(
+    node: &Node,
+    partition: i32,
+    groups: &[ListedGroup],
+) -> HashMap<String, usize> {
     let ids = || groups.iter().map(|group| group.group_id.clone()).collect();
     let classic = node.groups.submit_to(partition, DescribeGroups(ids()));
-    let consumer = node.groups.submit_to(partition, DescribeConsumerGroups(ids()));
-    let streams = node.groups.submit_to(partition, DescribeStreamsGroups(ids()));
+    let consumer = node
+        .groups
+        .submit_to(partition, DescribeConsumerGroups(ids()));
+    let streams = node
+        .groups
+        .submit_to(partition, DescribeStreamsGroups(ids()));
     let share = node.groups.submit_to(partition, DescribeShareGroups(ids()));
     let mut counts = HashMap::new();
-    // The type of the group is unknown, so four commands were sent. Each finds only groups of its own type.
+    // The type of the group is unknown, so four commands were sent. Each finds only groups of its
+    // own type.
     if let Ok(groups) = classic.await {
-        let described = groups.into_iter().filter(|group| group.error == ErrorCode::None);
+        let described = groups
+            .into_iter()
+            .filter(|group| group.error == ErrorCode::None);
         counts.extend(described.map(|group| (group.group_id, group.members.len())));
     }
     if let Ok(groups) = consumer.await {

@@ -1,5 +1,5 @@
-//! DeleteGroups, versions 0-3: deletes empty groups and their offsets. For share groups, the state on the share
-//! coordinators is deleted first.
+//! DeleteGroups, versions 0-3: deletes empty groups and their offsets. For share groups, the state
+//! on the share coordinators is deleted first.
 
 use std::collections::HashSet;
 
@@ -36,7 +36,9 @@ pub fn handle(ctx: &Ctx, request: DeleteGroupsRequest) -> MaybeReady<DeleteGroup
         }
         for (group_ids, deleted) in submit_by_partition(&ctx, ready, DeleteGroups).await {
             match deleted {
-                Ok(groups) => results.extend(groups.into_iter().map(|(id, error)| result(id, error))),
+                Ok(groups) => {
+                    results.extend(groups.into_iter().map(|(id, error)| result(id, error)))
+                }
                 Err(error) => results.extend(group_ids.into_iter().map(|id| result(id, error))),
             }
         }

@@ -1,5 +1,5 @@
-//! DescribeGroups, versions 0-6: state and members of classic groups. An unknown group has the state "Dead" up to
-//! version 5 and is an error from version 6 on.
+//! DescribeGroups, versions 0-6: state and members of classic groups. An unknown group has the
+//! state "Dead" up to version 5 and is an error from version 6 on.
 
 use std::collections::HashMap;
 
@@ -33,12 +33,17 @@ pub fn handle(ctx: &Ctx, request: DescribeGroupsRequest) -> MaybeReady<DescribeG
             match result {
                 Ok(groups) => {
                     described.extend(groups.into_iter().map(|one| {
-                        let operations = operations::group_operations(&ctx, with_operations, &one.group_id);
+                        let operations =
+                            operations::group_operations(&ctx, with_operations, &one.group_id);
                         (one.group_id.clone(), group(one, version, operations))
                     }));
                 }
                 Err(error) => {
-                    described.extend(group_ids.into_iter().map(|id| (id.clone(), failed(id, error))));
+                    described.extend(
+                        group_ids
+                            .into_iter()
+                            .map(|id| (id.clone(), failed(id, error))),
+                    );
                 }
             }
         }

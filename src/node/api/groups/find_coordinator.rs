@@ -1,9 +1,10 @@
-//! FindCoordinator, versions 0-6: finds the coordinator of a group (type 0), a transactional id (type 1, from version 1
-//! on) or a share group's partition (type 2, from version 6 on). From version 4 on, a request can contain several keys.
+//! FindCoordinator, versions 0-6: finds the coordinator of a group (type 0), a transactional id
+//! (type 1, from version 1 on) or a share group's partition (type 2, from version 6 on). From
+//! version 4 on, a request can contain several keys.
 //!
-//! The coordinator's internal topic is created by the first request. Kafka responds to that request with
-//! COORDINATOR_NOT_AVAILABLE, and the client retries. Ottla waits until the topic exists, unless the controller does
-//! not respond.
+//! The coordinator's internal topic is created by the first request. Kafka responds to that request
+//! with COORDINATOR_NOT_AVAILABLE, and the client retries. Ottla waits until the topic exists,
+//! unless the controller does not respond.
 
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
@@ -77,7 +78,9 @@ async fn find(ctx: &Ctx, key_type: i8, key: &str) -> Result<Endpoint, ErrorCode>
 /// Format: `group:topic id:partition`.
 fn is_share_key(key: &str) -> bool {
     let mut parts = key.rsplitn(3, ':');
-    let partition = parts.next().and_then(|partition| partition.parse::<u32>().ok());
+    let partition = parts
+        .next()
+        .and_then(|partition| partition.parse::<u32>().ok());
     let topic_id = parts.next().and_then(uuid_from_string);
     let group = parts.next().filter(|group| !group.is_empty());
     partition.is_some() && topic_id.is_some() && group.is_some()

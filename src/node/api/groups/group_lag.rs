@@ -15,8 +15,8 @@ pub struct GroupOffset {
     pub topic: Arc<str>,
     pub partition: i32,
     pub offset: i64,
-    /// Number of records after the offset that are already processed. Share groups can have such records, because they
-    /// acknowledge records in any order. `None` if unknown.
+    /// Number of records after the offset that are already processed. Share groups can have such
+    /// records, because they acknowledge records in any order. `None` if unknown.
     pub done_ahead: Option<i64>,
     pub metadata: String,
     /// High watermark of the partition; `None` if it is unknown. See [`add_log_ends`].
@@ -37,14 +37,21 @@ impl GroupOffset {
 
 /// Sets [`GroupOffset::log_end`] for each partition whose leader responds in time.
 pub async fn add_log_ends(node: &Node, offsets: Vec<&mut GroupOffset>) {
-    let partitions = offsets.iter().map(|offset| offset.topic_partition()).collect();
-    let ends = node.end_offsets.of(&node.image.load_full(), partitions).await;
+    let partitions = offsets
+        .iter()
+        .map(|offset| offset.topic_partition())
+        .collect();
+    let ends = node
+        .end_offsets
+        .of(&node.image.load_full(), partitions)
+        .await;
     for offset in offsets {
         offset.log_end = ends.get(&offset.topic_partition()).copied();
     }
 }
 
-/// Returns whether the group is a share group. Accepts the spelling of both list and describe responses.
+/// Returns whether the group is a share group. Accepts the spelling of both list and describe
+/// responses.
 pub fn is_share(kind: &str) -> bool {
     kind.eq_ignore_ascii_case("share")
 }
@@ -79,7 +86,10 @@ pub async fn shared(node: &Node, group_id: &str, partitions: Partitions) -> Vec<
     let image = node.image.load_full();
     let partitions = partitions.into_iter().flat_map(|(topic_id, partitions)| {
         let of_topic = partitions.into_iter();
-        of_topic.map(move |partition| TopicIdPartition { topic_id, partition })
+        of_topic.map(move |partition| TopicIdPartition {
+            topic_id,
+            partition,
+        })
     });
     let summaries = node.share_persister.summaries(group_id, partitions).await;
     let to_group_offset = |(id, summary): (TopicIdPartition, StateSummary)| {

@@ -1,5 +1,5 @@
-//! Heartbeat, versions 0-4: keeps a member of a classic group alive. The response contains REBALANCE_IN_PROGRESS if the
-//! member must rejoin.
+//! Heartbeat, versions 0-4: keeps a member of a classic group alive. The response contains
+//! REBALANCE_IN_PROGRESS if the member must rejoin.
 
 use kafka_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 use ottla_base::ErrorCode;

@@ -1,8 +1,9 @@
-//! JoinGroup, versions 0-9: a member joins the next generation of a classic group. The response is sent when the
-//! generation starts.
+//! JoinGroup, versions 0-9: a member joins the next generation of a classic group. The response is
+//! sent when the generation starts.
 //!
-//! Version 0 has no rebalance timeout. From version 4 on, new members first request a member id. Version 5 adds static
-//! members, 7 the protocol type and a nullable protocol name, 8 a reason, 9 a leader that may skip the assignment.
+//! Version 0 has no rebalance timeout. From version 4 on, new members first request a member id.
+//! Version 5 adds static members, 7 the protocol type and a nullable protocol name, 8 a reason, 9 a
+//! leader that may skip the assignment.
 
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
@@ -27,8 +28,8 @@ pub fn handle(ctx: &Ctx, request: JoinGroupRequest) -> MaybeReady<JoinGroupRespo
     }
     // As in Kafka, a broker that is not the coordinator also rejects this.
     let config = &ctx.node.config;
-    let timeouts =
-        config.get(keys::GROUP_MIN_SESSION_TIMEOUT_MS)..=config.get(keys::GROUP_MAX_SESSION_TIMEOUT_MS);
+    let timeouts = config.get(keys::GROUP_MIN_SESSION_TIMEOUT_MS)
+        ..=config.get(keys::GROUP_MAX_SESSION_TIMEOUT_MS);
     if !timeouts.contains(&request.session_timeout_ms) {
         let joined = Joined::error(&request.member_id, ErrorCode::InvalidSessionTimeout);
         return MaybeReady::Now(response(joined, version));
@@ -64,7 +65,8 @@ fn command(ctx: &Ctx, request: &JoinGroupRequest) -> JoinGroup {
         reason: owned_option(&request.reason),
         requires_known_member_id: ctx.api_version >= 4,
         supports_skipping_assignment: ctx.api_version >= 9,
-        // Generate an id only for new members, because random numbers from the operating system are expensive.
+        // Generate an id only for new members, because random numbers from the operating system are
+        // expensive.
         fresh_id: if request.member_id.is_empty() {
             Uuid::new_v4()
         } else {

@@ -1,5 +1,6 @@
-//! LeaveGroup, versions 0-5: members leave a group, or an administrator removes them. From version 3 on, a request can
-//! contain several members, each with its own error. Before, the error is at the top level.
+//! LeaveGroup, versions 0-5: members leave a group, or an administrator removes them. From version
+//! 3 on, a request can contain several members, each with its own error. Before, the error is at
+//! the top level.
 
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::leave_group_response::MemberResponse;

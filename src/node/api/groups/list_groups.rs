@@ -1,5 +1,6 @@
-//! ListGroups, versions 0-5: lists the groups of this coordinator, from version 4 on filtered by state, from version 5
-//! on by type. Without DESCRIBE on the cluster, clients only see groups that they may describe.
+//! ListGroups, versions 0-5: lists the groups of this coordinator, from version 4 on filtered by
+//! state, from version 5 on by type. Without DESCRIBE on the cluster, clients only see groups that
+//! they may describe.
 
 use std::sync::Arc;
 
@@ -20,7 +21,9 @@ pub fn handle(ctx: &Ctx, request: ListGroupsRequest) -> MaybeReady<ListGroupsRes
     let listed = listed(ctx, ListGroups::new(states, types));
     MaybeReady::later(async move {
         match listed.await {
-            Ok(groups) => ListGroupsResponse::default().with_groups(groups.into_iter().map(group).collect()),
+            Ok(groups) => {
+                ListGroupsResponse::default().with_groups(groups.into_iter().map(group).collect())
+            }
             Err(error) => ListGroupsResponse::default().with_error_code(error.code()),
         }
     })
@@ -45,7 +48,8 @@ fn listed(
                 Ok(mut groups) => {
                     groups.sort_by_cached_key(|group| listing_order(&group.group_id));
                     let is_seen = |group: &command::ListedGroup| {
-                        sees_all || ctx.allows(Operation::Describe, Resource::Group, &group.group_id)
+                        sees_all
+                            || ctx.allows(Operation::Describe, Resource::Group, &group.group_id)
                     };
                     listed.extend(groups.into_iter().filter(is_seen));
                 }

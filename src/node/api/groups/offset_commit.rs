@@ -1,5 +1,5 @@
-//! OffsetCommit, versions 2-10: commits offsets of a group. Versions 2 to 4 have a retention time. Version 10 has topic
-//! ids instead of names.
+//! OffsetCommit, versions 2-10: commits offsets of a group. Versions 2 to 4 have a retention time.
+//! Version 10 has topic ids instead of names.
 
 use kafka_protocol::messages::OffsetCommitResponse;
 use kafka_protocol::messages::offset_commit_response::{
@@ -40,12 +40,15 @@ pub fn handle(ctx: &Ctx, request: OffsetCommitRequest) -> MaybeReady<OffsetCommi
 }
 
 fn commit_topic(topic: OffsetCommitRequestTopic) -> CommitTopic {
-    let partitions = topic.partitions.into_iter().map(|partition| CommitPartition {
-        partition: partition.partition_index,
-        offset: partition.committed_offset,
-        leader_epoch: partition.committed_leader_epoch,
-        metadata: partition.committed_metadata,
-    });
+    let partitions = topic
+        .partitions
+        .into_iter()
+        .map(|partition| CommitPartition {
+            partition: partition.partition_index,
+            offset: partition.committed_offset,
+            leader_epoch: partition.committed_leader_epoch,
+            metadata: partition.committed_metadata,
+        });
     CommitTopic {
         topic_id: topic.topic_id,
         name: topic.name,

@@ -1,4 +1,5 @@
-//! OffsetDelete, version 0: deletes committed offsets of topics to which the group is no longer subscribed.
+//! OffsetDelete, version 0: deletes committed offsets of topics to which the group is no longer
+//! subscribed.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -34,16 +35,23 @@ pub fn handle(ctx: &Ctx, request: OffsetDeleteRequest) -> MaybeReady<OffsetDelet
         .iter()
         .filter(|topic| !refused.contains(&topic.name))
     {
-        let partitions = topic.partitions.iter().map(|partition| partition.partition_index);
+        let partitions = topic
+            .partitions
+            .iter()
+            .map(|partition| partition.partition_index);
         let mut partitions = partitions
             .filter(|index| exists(&image, &topic.name, *index))
             .peekable();
         if partitions.peek().is_some() {
-            existing.entry(owned(&topic.name)).or_default().extend(partitions);
+            existing
+                .entry(owned(&topic.name))
+                .or_default()
+                .extend(partitions);
         }
     }
     let existing = existing.into_iter();
-    // Send the command even if there is nothing to delete, because the group may not exist or may reject it.
+    // Send the command even if there is nothing to delete, because the group may not exist or may
+    // reject it.
     let delete = DeleteOffsets {
         group_id: owned(&request.group_id),
         topics: existing
@@ -71,8 +79,8 @@ fn exists(image: &Image, topic: &str, partition: i32) -> bool {
         .is_some_and(|topic| topic.partitions.contains_key(&partition))
 }
 
-/// Builds the response in request order. Partitions that were not sent to the group are unknown or, if their topic is
-/// in `refused`, not authorized.
+/// Builds the response in request order. Partitions that were not sent to the group are unknown or,
+/// if their topic is in `refused`, not authorized.
 fn response(
     request: &OffsetDeleteRequest,
     refused: &HashSet<TopicName>,
@@ -91,7 +99,10 @@ fn response(
                 .with_partition_index(index)
                 .with_error_code(error.unwrap_or(missing).code())
         };
-        let partitions = topic.partitions.iter().map(|one| partition(one.partition_index));
+        let partitions = topic
+            .partitions
+            .iter()
+            .map(|one| partition(one.partition_index));
         OffsetDeleteResponseTopic::default()
             .with_name(topic.name.clone())
             .with_partitions(partitions.collect())

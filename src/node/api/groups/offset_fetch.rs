@@ -1,6 +1,7 @@
-//! OffsetFetch, versions 1-10: returns committed offsets, up to version 7 of one group, from version 8 on of several.
-//! Without a list of topics, it returns all topics that the client may describe. Version 10 has topic ids instead of
-//! names. Duplicate groups and partitions are returned once.
+//! OffsetFetch, versions 1-10: returns committed offsets, up to version 7 of one group, from
+//! version 8 on of several. Without a list of topics, it returns all topics that the client may
+//! describe. Version 10 has topic ids instead of names. Duplicate groups and partitions are
+//! returned once.
 
 use std::collections::{HashMap, HashSet};
 
@@ -43,19 +44,22 @@ fn respond(
     require_stable: bool,
 ) -> impl Future<Output = EncodedResponse> + Send + use<> {
     let (node, key, version) = (ctx.node.clone(), ctx.api_key, ctx.api_version);
-    let groups = groups.into_iter().map(|group| fetch(ctx, group, require_stable));
+    let groups = groups
+        .into_iter()
+        .map(|group| fetch(ctx, group, require_stable));
     let fetched = join_all(groups.collect::<Vec<_>>());
     async move {
         let mut groups = fetched.await;
         let codes = groups.iter().flat_map(|group| group.error_codes(version));
         node.meters.failures.record_codes(key, codes);
         let response = match version {
-            8.. => {
-                OffsetFetchResponse::default().with_groups(groups.into_iter().map(group_response).collect())
-            }
+            8.. => OffsetFetchResponse::default()
+                .with_groups(groups.into_iter().map(group_response).collect()),
             _ => groups
                 .pop()
-                .map_or_else(OffsetFetchResponse::default, |group| old_response(group, version)),
+                .map_or_else(OffsetFetchResponse::default, |group| {
+                    old_response(group, version)
+                }),
         };
         EncodedResponse(ottla_wire::encode(key, version, response))
     }
@@ -142,8 +146,8 @@ fn requested_group(group: &OffsetFetchRequestGroup) -> RequestedGroup {
     }
 }
 
-/// Removes duplicate partitions, because the metadata of an offset can make the response a thousand times larger than
-/// the request.
+/// Removes duplicate partitions, because the metadata of an offset can make the response a thousand
+/// times larger than the request.
 fn distinct(mut topics: Vec<FetchTopic>) -> Vec<FetchTopic> {
     if let [topic] = &*topics
         && topic.partitions.len() == 1
@@ -152,7 +156,9 @@ fn distinct(mut topics: Vec<FetchTopic>) -> Vec<FetchTopic> {
     }
     let mut seen: HashMap<(String, Uuid), HashSet<i32>> = HashMap::new();
     for topic in &mut topics {
-        let seen = seen.entry((topic.name.clone(), topic.topic_id)).or_default();
+        let seen = seen
+            .entry((topic.name.clone(), topic.topic_id))
+            .or_default();
         topic.partitions.retain(|partition| seen.insert(*partition));
     }
     topics
@@ -203,7 +209,9 @@ fn fetch(
         match result {
             Ok(mut topics) => {
                 if of_all {
-                    topics.retain(|topic| ctx.audit(Operation::Describe, Resource::Topic, &topic.name));
+                    topics.retain(|topic| {
+                        ctx.audit(Operation::Describe, Resource::Topic, &topic.name)
+                    });
                 }
                 if of_all && version >= 10 {
                     set_topic_ids(&image, &mut topics);
@@ -227,8 +235,8 @@ fn fetch(
     }
 }
 
-/// Replaces COORDINATOR_NOT_AVAILABLE with NOT_COORDINATOR, as in Kafka, because consumers before 3.9 do not handle the
-/// former in OffsetFetch responses.
+/// Replaces COORDINATOR_NOT_AVAILABLE with NOT_COORDINATOR, as in Kafka, because consumers before
+/// 3.9 do not handle the former in OffsetFetch responses.
 fn consumer_error(error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::CoordinatorNotAvailable => ErrorCode::NotCoordinator,
@@ -238,7 +246,8 @@ fn consumer_error(error: ErrorCode) -> ErrorCode {
 
 /// Returns the topics that the client may describe, and the error responses for the others.
 fn described(ctx: &Ctx, topics: Vec<FetchTopic>) -> (Option<Vec<FetchTopic>>, Vec<FetchedTopic>) {
-    let may_describe = |topic: &FetchTopic| ctx.authorize(Operation::Describe, Resource::Topic, &topic.name);
+    let may_describe =
+        |topic: &FetchTopic| ctx.authorize(Operation::Describe, Resource::Topic, &topic.name);
     let (topics, refused) = topics.into_iter().partition(may_describe);
     (
         Some(topics),
@@ -259,10 +268,14 @@ fn named(image: &Image, topics: Vec<FetchTopic>) -> (Option<Vec<FetchTopic>>, Ve
             None => unknown.push(topic),
         }
     }
-    (Some(known), every_partition(unknown, ErrorCode::UnknownTopicId))
+    (
+        Some(known),
+        every_partition(unknown, ErrorCode::UnknownTopicId),
+    )
 }
 
-/// Sets the topic ids, because the coordinator returns names. Topics without an id no longer exist and are left out.
+/// Sets the topic ids, because the coordinator returns names. Topics without an id no longer exist
+/// and are left out.
 fn set_topic_ids(image: &Image, topics: &mut Vec<FetchedTopic>) {
     topics.retain_mut(|topic| {
         let topic_image = image.topics.by_name(&topic.name);

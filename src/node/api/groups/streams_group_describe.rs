@@ -2,7 +2,9 @@
 
 use ottla_base::ErrorCode;
 use ottla_base::key_hash::listing_order;
-use ottla_coordinator::command::{DescribedStreamsGroup, DescribedStreamsMember, DescribedTopology};
+use ottla_coordinator::command::{
+    DescribedStreamsGroup, DescribedStreamsMember, DescribedTopology,
+};
 use ottla_coordinator::records::{self, InternalTopic};
 use ottla_coordinator::request::DescribeStreamsGroups;
 use ottla_coordinator::streams::ASSIGNOR_NAME;
@@ -18,11 +20,15 @@ use crate::authorizer::{Operation, Resource};
 use crate::conversions::shortened;
 use crate::{Ctx, MaybeReady, operations};
 
-// Values of TopologyDescriptionStatus. Kafka stores topology descriptions only with a Java plugin (KIP-1331).
+// Values of TopologyDescriptionStatus. Kafka stores topology descriptions only with a Java plugin
+// (KIP-1331).
 const DESCRIPTION_NOT_REQUESTED: i8 = 0;
 const DESCRIPTION_NOT_STORED: i8 = 1;
 
-pub fn handle(ctx: &Ctx, request: StreamsGroupDescribeRequest) -> MaybeReady<StreamsGroupDescribeResponse> {
+pub fn handle(
+    ctx: &Ctx,
+    request: StreamsGroupDescribeRequest,
+) -> MaybeReady<StreamsGroupDescribeResponse> {
     let ids = request.group_ids;
     if !is_streams_protocol_enabled(ctx) {
         let groups = ids
@@ -53,13 +59,16 @@ pub fn handle(ctx: &Ctx, request: StreamsGroupDescribeRequest) -> MaybeReady<Str
         for (group_ids, result) in by_partition.await {
             match result {
                 Ok(described) => {
-                    let responses = described.into_iter().map(|(id, described)| match described {
-                        Err(message) => not_found(id, message),
-                        Ok(one) => {
-                            let operations = operations::group_operations(&ctx, with_operations, &id);
-                            without_secrets(&ctx, group(one, operations, description_status))
-                        }
-                    });
+                    let responses = described
+                        .into_iter()
+                        .map(|(id, described)| match described {
+                            Err(message) => not_found(id, message),
+                            Ok(one) => {
+                                let operations =
+                                    operations::group_operations(&ctx, with_operations, &id);
+                                without_secrets(&ctx, group(one, operations, description_status))
+                            }
+                        });
                     groups.extend(responses);
                 }
                 Err(error) => groups.extend(group_ids.into_iter().map(|id| failed(id, error))),
@@ -91,9 +100,13 @@ fn not_found(group_id: String, message: String) -> DescribedGroup {
     }
 }
 
-/// Replaces the description by an error if the topology contains topics that the client may not describe.
+/// Replaces the description by an error if the topology contains topics that the client may not
+/// describe.
 fn without_secrets(ctx: &Ctx, group: DescribedGroup) -> DescribedGroup {
-    let subtopologies = group.topology.iter().flat_map(|topology| &topology.subtopologies);
+    let subtopologies = group
+        .topology
+        .iter()
+        .flat_map(|topology| &topology.subtopologies);
     let mut topics = subtopologies.flatten().flat_map(|one| {
         let internal = one
             .state_changelog_topics
@@ -107,7 +120,8 @@ fn without_secrets(ctx: &Ctx, group: DescribedGroup) -> DescribedGroup {
     } else {
         DescribedGroup {
             error_message: Some(
-                "The group subscribes to topics that the client is not authorized to describe.".to_owned(),
+                "The group subscribes to topics that the client is not authorized to describe."
+                    .to_owned(),
             ),
             ..failed(group.group_id, ErrorCode::TopicAuthorizationFailed)
         }
@@ -149,7 +163,13 @@ fn topology(topology: DescribedTopology) -> Topology {
     };
     Topology {
         epoch: topology.epoch,
-        subtopologies: Some(topology.subtopologies.into_iter().map(subtopology).collect()),
+        subtopologies: Some(
+            topology
+                .subtopologies
+                .into_iter()
+                .map(subtopology)
+                .collect(),
+        ),
     }
 }
 

@@ -1,8 +1,10 @@
-//! StreamsGroupHeartbeat, versions 0-1: the protocol of Kafka Streams group members (KIP-1071). Members send the
-//! topology when they join, and receive tasks and errors about the topics of the group.
+//! StreamsGroupHeartbeat, versions 0-1: the protocol of Kafka Streams group members (KIP-1071).
+//! Members send the topology when they join, and receive tasks and errors about the topics of the
+//! group.
 //!
-//! Missing internal topics are created with the permissions and quota of the client. The response waits briefly for the
-//! creation so that it can report errors. Later results appear in the next heartbeat.
+//! Missing internal topics are created with the permissions and quota of the client. The response
+//! waits briefly for the creation so that it can report errors. Later results appear in the next
+//! heartbeat.
 
 use std::time::Duration;
 
@@ -10,14 +12,16 @@ use ottla_base::ErrorCode;
 use ottla_base::ids::is_internal_topic;
 use ottla_base::topic_name;
 use ottla_coordinator::command::{
-    EndpointPartitions, StreamsHeartbeat, StreamsHeartbeatResponse, StreamsStatus, StreamsStatusCode,
+    EndpointPartitions, StreamsHeartbeat, StreamsHeartbeatResponse, StreamsStatus,
+    StreamsStatusCode,
 };
 use ottla_coordinator::records::{self, InternalTopic, StreamsGroupTopologyValue};
 use ottla_coordinator::streams::tasks::{self, TaskId, TaskSets, Tasks};
 use ottla_metadata::controller::CreateTopic;
 use ottla_wire::messages::streams_group_heartbeat::{
     Endpoint, EndpointToPartitions, KeyValue, Status, StreamsGroupHeartbeatRequest,
-    StreamsGroupHeartbeatResponse, Subtopology, TaskIds, TaskOffset, TopicInfo, TopicPartition, Topology,
+    StreamsGroupHeartbeatResponse, Subtopology, TaskIds, TaskOffset, TopicInfo, TopicPartition,
+    Topology,
 };
 
 use super::common::{client_host, is_streams_protocol_enabled, task_ids};
@@ -29,7 +33,10 @@ use crate::{Ctx, MaybeReady};
 /// Longer than a normal topic creation, and much shorter than the session timeout of a member.
 const CREATION_WAIT_MAX: Duration = Duration::from_secs(2);
 
-pub fn handle(ctx: &Ctx, request: StreamsGroupHeartbeatRequest) -> MaybeReady<StreamsGroupHeartbeatResponse> {
+pub fn handle(
+    ctx: &Ctx,
+    request: StreamsGroupHeartbeatRequest,
+) -> MaybeReady<StreamsGroupHeartbeatResponse> {
     if let Err((error, message)) = admit(ctx, &request) {
         return MaybeReady::Now(failed(error, message));
     }
@@ -62,7 +69,10 @@ pub fn handle(ctx: &Ctx, request: StreamsGroupHeartbeatRequest) -> MaybeReady<St
 }
 
 /// Rejects invalid requests before they reach the group.
-fn admit(ctx: &Ctx, request: &StreamsGroupHeartbeatRequest) -> Result<(), (ErrorCode, Option<String>)> {
+fn admit(
+    ctx: &Ctx,
+    request: &StreamsGroupHeartbeatRequest,
+) -> Result<(), (ErrorCode, Option<String>)> {
     if !is_streams_protocol_enabled(ctx) {
         return Err((ErrorCode::UnsupportedVersion, None));
     }
@@ -100,7 +110,9 @@ fn admit_topics(ctx: &Ctx, topology: &Topology) -> Result<(), (ErrorCode, Option
     let refuse = |message: String| Err((ErrorCode::StreamsInvalidTopology, Some(message)));
     let topics: Vec<&str> = topology.subtopologies.iter().flat_map(topics).collect();
     if let Some(topic) = topics.iter().find(|topic| is_internal_topic(topic)) {
-        return refuse(format!("Internal topic {topic} cannot be part of a topology."));
+        return refuse(format!(
+            "Internal topic {topic} cannot be part of a topology."
+        ));
     }
     if let Some(problem) = topics.iter().find_map(|topic| topic_name::problem(topic)) {
         return refuse(problem);
@@ -196,7 +208,11 @@ fn topology(topology: Topology) -> StreamsGroupTopologyValue {
     };
     StreamsGroupTopologyValue {
         epoch: topology.epoch,
-        subtopologies: topology.subtopologies.into_iter().map(subtopology).collect(),
+        subtopologies: topology
+            .subtopologies
+            .into_iter()
+            .map(subtopology)
+            .collect(),
     }
 }
 
@@ -219,7 +235,8 @@ async fn create_missing(ctx: &Ctx, topics: Vec<InternalTopic>) -> Option<String>
         return None;
     }
     let may_create_any = ctx.allows_on_cluster(Operation::Create);
-    let may_create = |name: &str| may_create_any || ctx.audit(Operation::Create, Resource::Topic, name);
+    let may_create =
+        |name: &str| may_create_any || ctx.audit(Operation::Create, Resource::Topic, name);
     let refused: Vec<&str> = topics
         .iter()
         .map(|topic| topic.name.as_str())
@@ -259,19 +276,26 @@ fn topic_to_create(topic: InternalTopic) -> CreateTopic {
             0 => -1,
             factor => factor,
         },
-        configs: configs.map(|config| (config.key, Some(config.value))).collect(),
+        configs: configs
+            .map(|config| (config.key, Some(config.value)))
+            .collect(),
         ..CreateTopic::default()
     }
 }
 
 fn explain(status: &mut [StreamsStatus], problem: &str) {
     let mut missing = status.iter_mut();
-    if let Some(status) = missing.find(|status| status.code == StreamsStatusCode::MissingInternalTopics) {
+    if let Some(status) =
+        missing.find(|status| status.code == StreamsStatusCode::MissingInternalTopics)
+    {
         status.detail = format!("{}; {problem}", status.detail);
     }
 }
 
-fn response(member_id: String, accepted: StreamsHeartbeatResponse) -> StreamsGroupHeartbeatResponse {
+fn response(
+    member_id: String,
+    accepted: StreamsHeartbeatResponse,
+) -> StreamsGroupHeartbeatResponse {
     let status = |status: StreamsStatus| Status {
         status_code: status.code as i8,
         status_detail: shortened(status.detail),

@@ -1,7 +1,8 @@
-//! StreamsGroupTopologyDescriptionUpdate (93), version 0: a member uploads a description of its topology (KIP-1331).
+//! StreamsGroupTopologyDescriptionUpdate (93), version 0: a member uploads a description of its
+//! topology (KIP-1331).
 //!
-//! Apache Kafka passes the description to a Java plugin. Like a broker without that plugin, Ottla never requests a
-//! description in its heartbeat responses, and rejects this request.
+//! Apache Kafka passes the description to a Java plugin. Like a broker without that plugin, Ottla
+//! never requests a description in its heartbeat responses, and rejects this request.
 
 use ottla_base::ErrorCode;
 use ottla_wire::messages::streams_group_topology_description_update::{

@@ -1,4 +1,5 @@
-//! SyncGroup, versions 0-5: the leader sends the assignment of the generation, and every member receives its part.
+//! SyncGroup, versions 0-5: the leader sends the assignment of the generation, and every member
+//! receives its part.
 //!
 //! From version 5 on, the request must contain protocol type and protocol name.
 
@@ -14,7 +15,9 @@ use crate::{Ctx, MaybeReady};
 pub fn handle(ctx: &Ctx, request: SyncGroupRequest) -> MaybeReady<SyncGroupResponse> {
     let names_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
     if ctx.api_version >= 5 && !names_protocol {
-        return MaybeReady::Now(response(Synced::error(ErrorCode::InconsistentGroupProtocol)));
+        return MaybeReady::Now(response(Synced::error(
+            ErrorCode::InconsistentGroupProtocol,
+        )));
     }
     if !ctx.authorize(Operation::Read, Resource::Group, &request.group_id) {
         return MaybeReady::Now(response(Synced::error(ErrorCode::GroupAuthorizationFailed)));

@@ -1,7 +1,8 @@
-//! AddRaftVoter (80), versions 0-1: adds a controller to the voters (KIP-853). The controller must be running and have
-//! caught up with the metadata log.
+//! AddRaftVoter (80), versions 0-1: adds a controller to the voters (KIP-853). The controller must
+//! be running and have caught up with the metadata log.
 //!
-//! The response is sent after the change is committed. From version 1 on, the request can choose not to wait.
+//! The response is sent after the change is committed. From version 1 on, the request can choose
+//! not to wait.
 
 use kafka_protocol::messages::AddRaftVoterResponse;
 use ottla_metadata::Problem;
@@ -35,5 +36,7 @@ async fn add(ctx: &Ctx, request: AddRaftVoterRequest) -> Result<(), Problem> {
         kraft_versions: (0, 0),
     };
     let controller = ctx.node.controller.local_handle()?;
-    controller.add_voter(voter, request.ack_when_committed).await
+    controller
+        .add_voter(voter, request.ack_when_committed)
+        .await
 }

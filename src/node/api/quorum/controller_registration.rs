@@ -1,4 +1,5 @@
-//! ControllerRegistration (70), version 0: a controller registers its endpoints and supported features (KIP-919).
+//! ControllerRegistration (70), version 0: a controller registers its endpoints and supported
+//! features (KIP-919).
 
 use kafka_protocol::messages::{ControllerRegistrationRequest, ControllerRegistrationResponse};
 use ottla_base::ErrorCode;
@@ -35,7 +36,11 @@ fn check(image: &Image, own_id: i32, id: i32) -> Result<(), Problem> {
         let message = "The active controller itself has that id.";
         return Err(Problem::new(ErrorCode::InvalidRegistration, message));
     }
-    if image.features.metadata_version().has_controller_registration() {
+    if image
+        .features
+        .metadata_version()
+        .has_controller_registration()
+    {
         Ok(())
     } else {
         Err(Problem::new(

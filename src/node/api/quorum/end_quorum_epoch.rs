@@ -1,9 +1,12 @@
-//! EndQuorumEpoch (54), versions 0-1: the leader of the metadata log resigns and names its preferred successors.
+//! EndQuorumEpoch (54), versions 0-1: the leader of the metadata log resigns and names its
+//! preferred successors.
 //!
 //! Version 1 adds the directory ids of the successors and the endpoints of the resigning leader.
 
 use kafka_protocol::messages::end_quorum_epoch_request::PartitionData as RequestPartition;
-use kafka_protocol::messages::{EndQuorumEpochRequest, EndQuorumEpochResponse, end_quorum_epoch_response};
+use kafka_protocol::messages::{
+    EndQuorumEpochRequest, EndQuorumEpochResponse, end_quorum_epoch_response,
+};
 use ottla_base::{ErrorCode, Uuid};
 use ottla_kraft::ControllerHandle;
 use ottla_metadata::raft::{LeaderAnnouncement, PartitionResponse, ReplicaKey};
@@ -37,7 +40,9 @@ async fn end(
         address: address_in!(ctx, request.leader_endpoints),
         voter: None,
     };
-    controller.end_quorum_epoch(claim, preferred(partition)).await
+    controller
+        .end_quorum_epoch(claim, preferred(partition))
+        .await
 }
 
 /// Returns the preferred successors in the order in which they should start an election.
@@ -49,6 +54,9 @@ fn preferred(partition: RequestPartition) -> Vec<ReplicaKey> {
         .map(|id| key(id, Uuid::nil()));
     let candidates = partition.preferred_candidates.into_iter();
     by_id
-        .chain(candidates.map(|candidate| key(candidate.candidate_id.0, candidate.candidate_directory_id)))
+        .chain(
+            candidates
+                .map(|candidate| key(candidate.candidate_id.0, candidate.candidate_directory_id)),
+        )
         .collect()
 }

@@ -1,9 +1,11 @@
-//! FetchSnapshot (59), versions 0-1: returns a metadata snapshot in chunks of arbitrary size, for replicas that need
-//! records which are no longer in the log. The Fetch response contains the snapshot id.
+//! FetchSnapshot (59), versions 0-1: returns a metadata snapshot in chunks of arbitrary size, for
+//! replicas that need records which are no longer in the log. The Fetch response contains the
+//! snapshot id.
 
 use kafka_protocol::messages::fetch_snapshot_request::PartitionSnapshot as RequestedSnapshot;
 use kafka_protocol::messages::fetch_snapshot_response::{
-    LeaderIdAndEpoch, NodeEndpoint, PartitionSnapshot, SnapshotId as ResponseSnapshotId, TopicSnapshot,
+    LeaderIdAndEpoch, NodeEndpoint, PartitionSnapshot, SnapshotId as ResponseSnapshotId,
+    TopicSnapshot,
 };
 use kafka_protocol::messages::{BrokerId, FetchSnapshotRequest, FetchSnapshotResponse, TopicName};
 use ottla_base::ErrorCode;
@@ -19,7 +21,9 @@ pub fn handle(ctx: &Ctx, request: FetchSnapshotRequest) -> MaybeReady<FetchSnaps
     let replica_id = request.replica_id;
     let (topic, requested) = match parse_request(ctx, request) {
         Ok(requested) => requested,
-        Err(error) => return MaybeReady::Now(FetchSnapshotResponse::default().with_error_code(error.code())),
+        Err(error) => {
+            return MaybeReady::Now(FetchSnapshotResponse::default().with_error_code(error.code()));
+        }
     };
     let ctx = ctx.clone();
     MaybeReady::later(async move {
@@ -57,7 +61,12 @@ async fn piece(
         end_offset: requested.snapshot_id.end_offset,
         epoch: requested.snapshot_id.epoch,
     };
-    let piece = log.snapshot_piece(requested.current_leader_epoch, id, requested.position, max_bytes);
+    let piece = log.snapshot_piece(
+        requested.current_leader_epoch,
+        id,
+        requested.position,
+        max_bytes,
+    );
     let piece = piece.await?;
     led(ctx, requested.current_leader_epoch)?;
     Ok(piece)

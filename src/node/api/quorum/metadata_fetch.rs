@@ -1,8 +1,9 @@
-//! Fetch (1) on controller listeners, versions 12-18: replicates the metadata log to brokers and controllers.
+//! Fetch (1) on controller listeners, versions 12-18: replicates the metadata log to brokers and
+//! controllers.
 //!
-//! - The request contains the epoch of this leader and the epoch of the last fetched record. If the logs diverge, the
-//!   response contains the diverging epoch and its end offset. If the offset is below the log start offset, it contains
-//!   the id of the snapshot to fetch.
+//! - The request contains the epoch of this leader and the epoch of the last fetched record. If the
+//!   logs diverge, the response contains the diverging epoch and its end offset. If the offset is
+//!   below the log start offset, it contains the id of the snapshot to fetch.
 //! - The response waits until there are new records or a new high watermark (KIP-1166, version 18).
 //! - Partition limits and the minimum size are ignored, as in Kafka: replicas of this log send 0.
 //! - From version 16 on, the response contains the endpoint of the leader.
@@ -10,7 +11,8 @@
 use std::time::Duration;
 
 use kafka_protocol::messages::fetch_response::{
-    EpochEndOffset, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData, SnapshotId,
+    EpochEndOffset, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
+    SnapshotId,
 };
 use kafka_protocol::messages::{BrokerId, FetchResponse, TopicName};
 use ottla_base::ErrorCode;
@@ -98,16 +100,25 @@ fn to_raft_fetch(
     })
 }
 
-async fn fetch(ctx: &Ctx, key: ReplicaKey, follower_fetch: FollowerFetch) -> Result<BatchRange, ErrorCode> {
+async fn fetch(
+    ctx: &Ctx,
+    key: ReplicaKey,
+    follower_fetch: FollowerFetch,
+) -> Result<BatchRange, ErrorCode> {
     let log = led(ctx, follower_fetch.leader_epoch)?;
     log.record_follower(key, follower_fetch.offset, ctx.now_ms());
     let stretch = log.fetch(follower_fetch).await?;
-    // The response contains the current leader. The records are only valid if this node still leads in the same epoch.
+    // The response contains the current leader. The records are only valid if this node still leads
+    // in the same epoch.
     led(ctx, follower_fetch.leader_epoch)?;
     Ok(stretch)
 }
 
-fn partition_response(ctx: &Ctx, leader: &Leader, stretch: Result<BatchRange, ErrorCode>) -> PartitionData {
+fn partition_response(
+    ctx: &Ctx,
+    leader: &Leader,
+    stretch: Result<BatchRange, ErrorCode>,
+) -> PartitionData {
     let partition = PartitionData::default()
         .with_last_stable_offset(-1)
         .with_records(Some(bytes::Bytes::new()));

@@ -1,13 +1,15 @@
-//! Quorum APIs on controller listeners: brokers replicate the metadata log, and controllers register, vote and announce
-//! leaders. One file per API; Fetch requests are handled by [`metadata_fetch`].
+//! Quorum APIs on controller listeners: brokers replicate the metadata log, and controllers
+//! register, vote and announce leaders. One file per API; Fetch requests are handled by
+//! [`metadata_fetch`].
 //!
-//! [`ottla_metadata::raft`] implements the protocol. Apache Kafka's nodes terminate when a response contradicts their
-//! state. Each response therefore contains the leader, its epoch and its endpoint.
+//! [`ottla_metadata::raft`] implements the protocol. Apache Kafka's nodes terminate when a response
+//! contradicts their state. Each response therefore contains the leader, its epoch and its
+//! endpoint.
 //!
 //! Operators can send voter changes to any broker.
 //!
-//! If this node is the only voter, it rejects every claim of leadership and every vote request. Such requests come from
-//! another quorum and must not disturb this one.
+//! If this node is the only voter, it rejects every claim of leadership and every vote request.
+//! Such requests come from another quorum and must not disturb this one.
 
 pub mod add_raft_voter;
 pub mod begin_quorum_epoch;
@@ -46,8 +48,9 @@ struct Leader {
 }
 
 impl Leader {
-    /// Returns the leader for a response to `requester`. If the request is rejected, the response does not name `requester`
-    /// itself as the leader, because it may have resigned in the meantime.
+    /// Returns the leader for a response to `requester`. If the request is rejected, the response
+    /// does not name `requester` itself as the leader, because it may have resigned in the
+    /// meantime.
     fn of(ctx: &Ctx, requester: BrokerId, is_refused: bool) -> Self {
         let known_leader = ctx
             .node
@@ -65,7 +68,12 @@ impl Leader {
     }
 
     fn from_response(ctx: &Ctx, response: &PartitionResponse) -> Self {
-        Self::new(ctx, response.leader_id, response.epoch, response.address.clone())
+        Self::new(
+            ctx,
+            response.leader_id,
+            response.epoch,
+            response.address.clone(),
+        )
     }
 
     /// A leader without a known endpoint is left out, because the client could not connect to it.
@@ -86,8 +94,8 @@ impl Leader {
     }
 }
 
-/// Returns the address of another controller on the listener of the request. `followed` is its address on the first
-/// controller listener, which this node connects to.
+/// Returns the address of another controller on the listener of the request. `followed` is its
+/// address on the first controller listener, which this node connects to.
 fn address_for_listener(ctx: &Ctx, id: i32, followed: Option<Address>) -> Option<Address> {
     let listener = &ctx.connection.listener.name;
     if ctx.node.config.listeners.controller_names.first() == Some(listener) {
@@ -121,8 +129,8 @@ fn led(ctx: &Ctx, epoch: i32) -> Result<Arc<LeaderLog>, ErrorCode> {
     }
 }
 
-/// Rejects a claim of leadership or a vote request in `epoch` if this node is the only voter. The sender then belongs
-/// to another quorum.
+/// Rejects a claim of leadership or a vote request in `epoch` if this node is the only voter. The
+/// sender then belongs to another quorum.
 fn reject_other_leader(controller: &ControllerHandle, epoch: i32) -> Option<PartitionResponse> {
     let known_leader = controller.known_leader();
     let error = if epoch < known_leader.epoch {
@@ -148,8 +156,8 @@ fn meant(id: BrokerId, directory_id: ottla_base::Uuid) -> Option<ReplicaKey> {
 /// First version whose responses contain the endpoint of the leader.
 const ENDPOINTS_FROM: i16 = 1;
 
-/// Adds the endpoint of the leader to a response if the version supports it. A macro, because each API has its own but
-/// identical types.
+/// Adds the endpoint of the leader to a response if the version supports it. A macro, because each
+/// API has its own but identical types.
 macro_rules! with_endpoint {
     ($ctx:expr, $leader:expr, $response:expr, $endpoint:ty) => {{
         let (leader, response) = ($leader, $response);
@@ -167,8 +175,8 @@ macro_rules! with_endpoint {
 }
 use with_endpoint;
 
-/// Handles a leadership request. `$ask` passes the data of its only partition to the controller. `$finish` adds the
-/// fields of the partition that are specific to the API.
+/// Handles a leadership request. `$ask` passes the data of its only partition to the controller.
+/// `$finish` adds the fields of the partition that are specific to the API.
 macro_rules! respond {
     ($ctx:expr, $request:expr, $response:ident, $parts:ident, $ask:expr, $finish:expr) => {{
         let ctx = $ctx.clone();
@@ -179,7 +187,8 @@ macro_rules! respond {
                 return refused(error);
             }
             let topic = super::only(std::mem::take(&mut request.topics));
-            let parts = topic.and_then(|topic| Ok((topic.topic_name, super::only(topic.partitions)?)));
+            let parts =
+                topic.and_then(|topic| Ok((topic.topic_name, super::only(topic.partitions)?)));
             let (topic, partition) = match parts {
                 Ok((topic, partition)) if super::is_metadata(&topic, partition.partition_index) => {
                     (topic, partition)
@@ -209,7 +218,8 @@ macro_rules! respond {
 }
 use respond;
 
-/// Returns the address of a leader: its endpoint on the first listener in `controller.listener.names`.
+/// Returns the address of a leader: its endpoint on the first listener in
+/// `controller.listener.names`.
 macro_rules! address_in {
     ($ctx:expr, $endpoints:expr) => {{
         let names = &$ctx.node.config.listeners.controller_names;
@@ -227,8 +237,9 @@ use address_in;
 /// Checks the permission for quorum requests and the cluster id.
 fn check(ctx: &Ctx, cluster_id: Option<&StrBytes>) -> Result<(), ErrorCode> {
     if !ctx.authorize_cluster(Operation::ClusterAction) {
-        // Apache Kafka's nodes terminate on an authorization error. Until this node has loaded the ACLs from the
-        // metadata log, it therefore returns BROKER_NOT_AVAILABLE, which can be retried.
+        // Apache Kafka's nodes terminate on an authorization error. Until this node has loaded the
+        // ACLs from the metadata log, it therefore returns BROKER_NOT_AVAILABLE, which can be
+        // retried.
         return Err(if ctx.image().offset >= 0 {
             ErrorCode::ClusterAuthorizationFailed
         } else {

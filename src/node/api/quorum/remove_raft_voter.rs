@@ -1,5 +1,5 @@
-//! RemoveRaftVoter (81), version 0: removes a controller from the voters (KIP-853). The controller may be offline or
-//! continue as an observer. A leader resigns after its own removal.
+//! RemoveRaftVoter (81), version 0: removes a controller from the voters (KIP-853). The controller
+//! may be offline or continue as an observer. A leader resigns after its own removal.
 
 use kafka_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 use ottla_metadata::Problem;
@@ -27,5 +27,9 @@ async fn remove(ctx: &Ctx, request: RemoveRaftVoterRequest) -> Result<(), Proble
         id: request.voter_id,
         directory_id: request.voter_directory_id,
     };
-    ctx.node.controller.local_handle()?.remove_voter(voter).await
+    ctx.node
+        .controller
+        .local_handle()?
+        .remove_voter(voter)
+        .await
 }

@@ -1,8 +1,8 @@
-//! UpdateRaftVoter (82), version 0: a voter sends its endpoints and its supported versions of `kraft.version` to the
-//! leader (KIP-853).
+//! UpdateRaftVoter (82), version 0: a voter sends its endpoints and its supported versions of
+//! `kraft.version` to the leader (KIP-853).
 //!
-//! While the voters are configured statically, each voter sends this request to every new leader, and the leader writes
-//! nothing to the log.
+//! While the voters are configured statically, each voter sends this request to every new leader,
+//! and the leader writes nothing to the log.
 
 use kafka_protocol::messages::update_raft_voter_response::CurrentLeader;
 use kafka_protocol::messages::{BrokerId, UpdateRaftVoterRequest, UpdateRaftVoterResponse};
@@ -33,7 +33,10 @@ pub fn handle(ctx: &Ctx, request: UpdateRaftVoterRequest) -> MaybeReady<UpdateRa
     })
 }
 
-async fn update(ctx: &Ctx, request: UpdateRaftVoterRequest) -> Result<(ErrorCode, Leader), ErrorCode> {
+async fn update(
+    ctx: &Ctx,
+    request: UpdateRaftVoterRequest,
+) -> Result<(ErrorCode, Leader), ErrorCode> {
     check(ctx, request.cluster_id.as_ref())?;
     let controller = ctx
         .node

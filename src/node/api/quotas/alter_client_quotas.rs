@@ -1,9 +1,12 @@
-//! AlterClientQuotas (49), versions 0-1: sets and removes quotas. Each entity succeeds or fails independently.
+//! AlterClientQuotas (49), versions 0-1: sets and removes quotas. Each entity succeeds or fails
+//! independently.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::messages::alter_client_quotas_request::EntryData;
-use kafka_protocol::messages::alter_client_quotas_response::{EntityData, EntryData as ResponseEntry};
+use kafka_protocol::messages::alter_client_quotas_response::{
+    EntityData, EntryData as ResponseEntry,
+};
 use kafka_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 use ottla_metadata::controller::{Problem, QuotaChange};
 use ottla_metadata::image::QuotaEntity;
@@ -13,7 +16,10 @@ use crate::authorizer::Operation;
 use crate::conversions::{message, text};
 use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: AlterClientQuotasRequest) -> MaybeReady<AlterClientQuotasResponse> {
+pub fn handle(
+    ctx: &Ctx,
+    request: AlterClientQuotasRequest,
+) -> MaybeReady<AlterClientQuotasResponse> {
     let changes: Vec<QuotaChange> = request.entries.iter().map(change).collect();
     if let Err(problem) = ctx.check_cluster(Operation::AlterConfigs) {
         return MaybeReady::Now(refused(&request.entries, &problem));
@@ -81,7 +87,10 @@ fn refused(entries: &[EntryData], problem: &Problem) -> AlterClientQuotasRespons
     AlterClientQuotasResponse::default().with_entries(responses.collect())
 }
 
-fn response_entry(entity: &[(String, Option<String>)], result: Result<(), Problem>) -> ResponseEntry {
+fn response_entry(
+    entity: &[(String, Option<String>)],
+    result: Result<(), Problem>,
+) -> ResponseEntry {
     let parts = entity.iter().map(|(kind, name)| {
         EntityData::default()
             .with_entity_type(text(kind.as_str()))

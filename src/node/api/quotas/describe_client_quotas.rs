@@ -1,5 +1,5 @@
-//! DescribeClientQuotas (48), versions 0-1: returns the quotas of the entities that match a filter. kafka-configs sends
-//! this request whenever it describes a user.
+//! DescribeClientQuotas (48), versions 0-1: returns the quotas of the entities that match a filter.
+//! kafka-configs sends this request whenever it describes a user.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,10 @@ use crate::{Ctx, MaybeReady};
 
 const TYPES: [&str; 3] = ["user", "client-id", "ip"];
 
-pub fn handle(ctx: &Ctx, request: DescribeClientQuotasRequest) -> MaybeReady<DescribeClientQuotasResponse> {
+pub fn handle(
+    ctx: &Ctx,
+    request: DescribeClientQuotasRequest,
+) -> MaybeReady<DescribeClientQuotasResponse> {
     let allowed = ctx.check_cluster(Operation::DescribeConfigs);
     let filter = allowed.and_then(|()| filter(&request.components));
     MaybeReady::Now(match filter {
@@ -27,7 +30,8 @@ pub fn handle(ctx: &Ctx, request: DescribeClientQuotasRequest) -> MaybeReady<Des
         Err(problem) => DescribeClientQuotasResponse::default()
             .with_error_code(problem.code.code())
             .with_error_message(
-                message(&problem.message).filter(|_| problem.code != ErrorCode::ClusterAuthorizationFailed),
+                message(&problem.message)
+                    .filter(|_| problem.code != ErrorCode::ClusterAuthorizationFailed),
             )
             .with_entries(None),
     })
@@ -58,8 +62,8 @@ fn entries(quotas: &ClientQuotas, filter: &Filter<'_>, is_strict: bool) -> Vec<E
     entries.collect()
 }
 
-/// Sorts the quota values of an entity in the iteration order of Apache Kafka's hash map. The tests of some clients
-/// depend on this order.
+/// Sorts the quota values of an entity in the iteration order of Apache Kafka's hash map. The tests
+/// of some clients depend on this order.
 fn in_kafka_order(mut values: Vec<ValueData>) -> Vec<ValueData> {
     let mut order = [
         "consumer_byte_rate",
@@ -125,8 +129,8 @@ fn filter(components: &[ComponentData]) -> Result<Filter<'_>, Problem> {
         filter.insert(kind, name_filter);
     }
     if filter.contains_key("ip") && filter.len() > 1 {
-        let message = "Invalid entity filter component combination. IP filter component should not be used with \
-                       user or clientId filter component.";
+        let message = "Invalid entity filter component combination. IP filter component should \
+                       not be used with user or clientId filter component.";
         return invalid(message.to_owned());
     }
     Ok(filter)
@@ -166,7 +170,11 @@ mod tests {
                 image.apply(&record, offset, &mut Delta::default()).unwrap();
             }
             let entries = entries(&image.client_quotas, &Filter::new(), false);
-            let keys: Vec<&str> = entries[0].values.iter().map(|value| value.key.as_str()).collect();
+            let keys: Vec<&str> = entries[0]
+                .values
+                .iter()
+                .map(|value| value.key.as_str())
+                .collect();
             assert_eq!(keys.join(" "), expected);
         }
     }
@@ -186,14 +194,18 @@ mod tests {
             let parts = parts
                 .into_iter()
                 .map(|(kind, name)| (kind.to_owned(), name.map(str::to_owned)));
-            let record =
-                QuotaEntity::new(parts.collect()).to_record("producer_byte_rate", Some(offset as f64));
+            let record = QuotaEntity::new(parts.collect())
+                .to_record("producer_byte_rate", Some(offset as f64));
             image
                 .apply(&record.into(), offset as i64, &mut Delta::default())
                 .unwrap();
         }
         let found = |components: &[ComponentData], is_strict| {
-            let entries = entries(&image.client_quotas, &filter(components).unwrap(), is_strict);
+            let entries = entries(
+                &image.client_quotas,
+                &filter(components).unwrap(),
+                is_strict,
+            );
             let mut values: Vec<f64> = entries.iter().map(|entry| entry.values[0].value).collect();
             values.sort_by(f64::total_cmp);
             values
@@ -210,13 +222,25 @@ mod tests {
         );
         for (components, code) in [
             (vec![component("", 0, Some("x"))], ErrorCode::InvalidRequest),
-            (vec![alice.clone(), alice.clone()], ErrorCode::InvalidRequest),
-            (vec![alice, component("ip", 2, None)], ErrorCode::InvalidRequest),
+            (
+                vec![alice.clone(), alice.clone()],
+                ErrorCode::InvalidRequest,
+            ),
+            (
+                vec![alice, component("ip", 2, None)],
+                ErrorCode::InvalidRequest,
+            ),
             (vec![component("user", 0, None)], ErrorCode::InvalidRequest),
             (vec![component("user", 3, None)], ErrorCode::InvalidRequest),
-            (vec![component("group", 2, None)], ErrorCode::UnsupportedVersion),
+            (
+                vec![component("group", 2, None)],
+                ErrorCode::UnsupportedVersion,
+            ),
         ] {
-            assert_eq!(filter(&components).err().map(|problem| problem.code), Some(code));
+            assert_eq!(
+                filter(&components).err().map(|problem| problem.code),
+                Some(code)
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Client quotas. One file per API; [`limits`] converts the quotas of the metadata image for [`ottla_quota`].
+//! Client quotas. One file per API; [`limits`] converts the quotas of the metadata image for
+//! [`ottla_quota`].
 
 pub mod alter_client_quotas;
 pub mod describe_client_quotas;
@@ -6,7 +7,8 @@ pub mod describe_client_quotas;
 use ottla_metadata::image::{ClientQuotas, QuotaEntity};
 use ottla_quota::{AllLimits, Entity, Limits};
 
-/// Returns the quotas of users and client ids. Quotas of IP addresses are enforced by the listeners.
+/// Returns the quotas of users and client ids. Quotas of IP addresses are enforced by the
+/// listeners.
 pub fn limits(quotas: &ClientQuotas) -> AllLimits {
     let mut all = AllLimits::default();
     for (entity, values) in quotas.iter() {

@@ -1,5 +1,6 @@
-//! SASL mechanisms with the credentials of this node: PLAIN users from the configuration, SCRAM credentials and
-//! delegation tokens from the cluster metadata, trusted issuers for OAUTHBEARER, and keytabs for GSSAPI.
+//! SASL mechanisms with the credentials of this node: PLAIN users from the configuration, SCRAM
+//! credentials and delegation tokens from the cluster metadata, trusted issuers for OAUTHBEARER,
+//! and keytabs for GSSAPI.
 
 use std::sync::Arc;
 
@@ -22,12 +23,13 @@ use crate::Node;
 pub enum Exchange {
     Plain,
     Scram(Mechanism),
-    /// The client must send its SCRAM proof. The second value is the expiry time of the delegation token, if the client
-    /// uses one.
+    /// The client must send its SCRAM proof. The second value is the expiry time of the delegation
+    /// token, if the client uses one.
     ScramProof(scram::Exchange, Option<i64>),
     Bearer,
     Ticket,
-    /// The server has proved that it has the service key; the client must send an empty message to confirm.
+    /// The server has proved that it has the service key; the client must send an empty message to
+    /// confirm.
     AwaitingConfirmation(gssapi::Context),
     /// The client selects the security layer.
     Layer(gssapi::Context),
@@ -86,7 +88,8 @@ impl Exchange {
         match self {
             Self::Scram(mechanism) => {
                 let token = delegation(message, *mechanism, node)?;
-                let made = spawn_blocking(token).map(|token| token.ok().map(VerificationData::Delegation));
+                let made =
+                    spawn_blocking(token).map(|token| token.ok().map(VerificationData::Delegation));
                 Some(made.boxed())
             }
             Self::Bearer => {
@@ -131,12 +134,17 @@ impl Exchange {
             Self::Scram(mechanism) => {
                 let first = scram::ClientFirst::read(message)?;
                 let (credential, token_end_ms) = match verification_data {
-                    Some(VerificationData::Delegation(token)) => (token.credential, Some(token.end_ms)),
+                    Some(VerificationData::Delegation(token)) => {
+                        (token.credential, Some(token.end_ms))
+                    }
                     _ => (credential(node, &first, mechanism), None),
                 };
                 let nonce = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
                 let (exchange, response) = first.challenge(credential, &nonce);
-                Ok(Step::Next(Self::ScramProof(exchange, token_end_ms), response))
+                Ok(Step::Next(
+                    Self::ScramProof(exchange, token_end_ms),
+                    response,
+                ))
             }
             Self::ScramProof(exchange, token_end_ms) => {
                 let name = exchange.user().to_owned();
@@ -160,7 +168,9 @@ impl Exchange {
                     return Err(Failure::Undecided);
                 };
                 Ok(match result? {
-                    (context, Some(response)) => Step::Next(Self::AwaitingConfirmation(context), response),
+                    (context, Some(response)) => {
+                        Step::Next(Self::AwaitingConfirmation(context), response)
+                    }
                     (context, None) => offer(context),
                 })
             }
@@ -180,7 +190,8 @@ impl Exchange {
 }
 
 impl User {
-    /// Returns a user without a delegation token. Only the configuration of the listener limits the session.
+    /// Returns a user without a delegation token. Only the configuration of the listener limits the
+    /// session.
     fn named(name: String) -> Self {
         Self {
             name,
@@ -199,8 +210,8 @@ fn offer(context: gssapi::Context) -> Step {
     Step::Next(Exchange::Layer(context), offer)
 }
 
-/// Looks up the delegation token that the client message refers to, if any. The returned closure computes its
-/// credential, which takes milliseconds.
+/// Looks up the delegation token that the client message refers to, if any. The returned closure
+/// computes its credential, which takes milliseconds.
 fn delegation(
     message: &[u8],
     mechanism: Mechanism,
@@ -224,7 +235,10 @@ fn delegation(
     })
 }
 
-fn by_bearer(first: &bearer::ClientFirst<'_>, result: Result<Bearer, BearerError>) -> Result<Step, Failure> {
+fn by_bearer(
+    first: &bearer::ClientFirst<'_>,
+    result: Result<Bearer, BearerError>,
+) -> Result<Step, Failure> {
     match result {
         Ok(bearer) => {
             first.check_is(&bearer.principal)?;
@@ -245,8 +259,8 @@ fn by_bearer(first: &bearer::ClientFirst<'_>, result: Result<Bearer, BearerError
     }
 }
 
-/// Returns the SCRAM credential of the user, or a decoy for unknown users. Both are always computed, so that the
-/// duration does not reveal whether the user exists.
+/// Returns the SCRAM credential of the user, or a decoy for unknown users. Both are always
+/// computed, so that the duration does not reveal whether the user exists.
 fn credential(node: &Node, first: &scram::ClientFirst, mechanism: Mechanism) -> Credential {
     let user = first.user();
     let decoy = Credential::unknown_user_credential(user, mechanism, &node.logins.decoy_secret);

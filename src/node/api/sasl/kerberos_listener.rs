@@ -1,6 +1,6 @@
-//! Ticket validation of a listener for GSSAPI: the keytab of the service, which is reloaded when it changes, and the
-//! mapping of Kerberos principals to names. Tickets are not validated on reactor threads, because each validation
-//! checks the keytab file for changes.
+//! Ticket validation of a listener for GSSAPI: the keytab of the service, which is reloaded when it
+//! changes, and the mapping of Kerberos principals to names. Tickets are not validated on reactor
+//! threads, because each validation checks the keytab file for changes.
 
 use std::sync::Arc;
 
@@ -22,12 +22,16 @@ pub struct KerberosListener {
     replays: Arc<ReplayCache>,
 }
 
-/// Context of a client with a valid ticket, and the response token if the client expects one before the next step.
+/// Context of a client with a valid ticket, and the response token if the client expects one before
+/// the next step.
 pub type Accepted = (Context, Option<Vec<u8>>);
 
 impl KerberosListener {
     /// Loads the credentials. Blocks on file I/O.
-    pub fn open(settings: KerberosSettings, replays: Arc<ReplayCache>) -> Result<Self, SettingError> {
+    pub fn open(
+        settings: KerberosSettings,
+        replays: Arc<ReplayCache>,
+    ) -> Result<Self, SettingError> {
         let KerberosSettings {
             key,
             principal,
@@ -35,7 +39,8 @@ impl KerberosListener {
             ..
         } = settings;
         let parse = move |file: &[u8]| {
-            Keytab::parse(file, &principal).map(|keytab| keytab.permitting(permitted_ciphers.clone()))
+            Keytab::parse(file, &principal)
+                .map(|keytab| keytab.permitting(permitted_ciphers.clone()))
         };
         let keytab = WatchedFile::open(settings.keytab, "GSSAPI keytab", parse);
         let (rules_key, rules) = settings.rules;

@@ -37,7 +37,8 @@ enum Stage {
     New,
     Tokens {
         mechanism: SaslMechanism,
-        /// `None` if the client has changed its mechanism. The error is returned for its next token.
+        /// `None` if the client has changed its mechanism. The error is returned for its next
+        /// token.
         exchange: Option<Exchange>,
         /// Whether tokens are sent without a request header (SaslHandshake version 0).
         are_bare: bool,
@@ -90,7 +91,9 @@ impl Login {
             Stage::New if is_handshake || is(ApiKey::ApiVersions) => Admission::Request,
             Stage::New => Admission::Never("request before authentication"),
             Stage::Tokens { are_bare: true, .. } => Admission::Token,
-            Stage::Tokens { .. } if is_handshake || is_token || is(ApiKey::ApiVersions) => Admission::Request,
+            Stage::Tokens { .. } if is_handshake || is_token || is(ApiKey::ApiVersions) => {
+                Admission::Request
+            }
             Stage::Tokens { .. } => Admission::Never("request during authentication"),
             Stage::LoggedIn => match self.ends {
                 Some(ends) if ends < Instant::now() && !(is_handshake && self.may_renew()) => {
@@ -138,7 +141,9 @@ impl Login {
         listener: &Listener,
     ) -> Option<BoxFuture<'static, Option<VerificationData>>> {
         match &self.stage {
-            Stage::Tokens { exchange, .. } => exchange.as_ref()?.verification_data(message, node, listener),
+            Stage::Tokens { exchange, .. } => exchange
+                .as_ref()?
+                .verification_data(message, node, listener),
             _ => None,
         }
     }
@@ -174,7 +179,9 @@ impl Login {
             are_bare,
         } = std::mem::take(&mut self.stage)
         else {
-            return Err(FailedLogin::silent("SaslAuthenticate without SaslHandshake"));
+            return Err(FailedLogin::silent(
+                "SaslAuthenticate without SaslHandshake",
+            ));
         };
         let another = || FailedLogin::silent("SASL mechanism changed during re-authentication");
         let exchange = exchange.ok_or_else(another)?;
@@ -195,17 +202,21 @@ impl Login {
             exchange::Step::Done(user, response) => {
                 let principal = format!("User:{}", user.name);
                 if !connection.principal.prove(&principal) {
-                    return Err(FailedLogin::other_principal(&connection.principal, &principal));
+                    return Err(FailedLogin::other_principal(
+                        &connection.principal,
+                        &principal,
+                    ));
                 }
                 let session_ms = node.logins.session_ms(&connection.listener, mechanism);
                 let token_ms = user
                     .token_end_ms
                     .map(|end_ms| u64::try_from(end_ms - node.clock.now_ms()).unwrap_or(0));
                 let session_ms = (session_ms > 0).then_some(session_ms);
-                // If the token has already expired, the response contains no session lifetime, and the next request
-                // closes the connection.
+                // If the token has already expired, the response contains no session lifetime, and
+                // the next request closes the connection.
                 let session_ms = session_ms.into_iter().chain(token_ms).min();
-                self.ends = session_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
+                self.ends =
+                    session_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
                 self.is_by_token = user.is_by_delegation;
                 self.stage = Stage::LoggedIn;
                 node.meters.events.record_login(connection, |counts| {
@@ -215,9 +226,16 @@ impl Login {
                         counts.successful += 1;
                     }
                 });
-                debug!(?connection, mechanism = mechanism.name(), "client authenticated");
+                debug!(
+                    ?connection,
+                    mechanism = mechanism.name(),
+                    "client authenticated"
+                );
                 let session_ms = session_ms.unwrap_or(0);
-                Ok(Step { response, session_ms })
+                Ok(Step {
+                    response,
+                    session_ms,
+                })
             }
         }
     }

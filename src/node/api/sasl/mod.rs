@@ -1,12 +1,13 @@
-//! SASL authentication (KIP-43, KIP-152, KIP-368). The client selects a mechanism with SaslHandshake and then sends its
-//! tokens in SaslAuthenticate requests or, if it used SaslHandshake version 0, as frames without a request header.
+//! SASL authentication (KIP-43, KIP-152, KIP-368). The client selects a mechanism with
+//! SaslHandshake and then sends its tokens in SaslAuthenticate requests or, if it used
+//! SaslHandshake version 0, as frames without a request header.
 //!
-//! [`admit`] checks each frame of a SASL listener before it is handled as a request. `login` tracks the state of the
-//! connection. `exchange` runs the mechanisms of `ottla_security`, with `oauth_listener` for OAUTHBEARER tokens and
-//! `kerberos_listener` for Kerberos tickets.
+//! [`admit`] checks each frame of a SASL listener before it is handled as a request. `login` tracks
+//! the state of the connection. `exchange` runs the mechanisms of `ottla_security`, with
+//! `oauth_listener` for OAUTHBEARER tokens and `kerberos_listener` for Kerberos tickets.
 //!
-//! Failed logins get their response after `connection.failed.authentication.delay.ms`, which slows down guessing. Then
-//! the connection is closed.
+//! Failed logins get their response after `connection.failed.authentication.delay.ms`, which slows
+//! down guessing. Then the connection is closed.
 
 mod exchange;
 mod kerberos_listener;
@@ -40,8 +41,8 @@ use super::{Ctx, MaybeReady, Node, Response};
 pub struct Logins {
     by_listener: HashMap<String, ListenerMechanisms>,
     failure_delay: Duration,
-    /// Secret for the decoy credentials of unknown users. It changes with each start, so an attacker who compares the
-    /// salts from before and after a restart can detect unknown users.
+    /// Secret for the decoy credentials of unknown users. It changes with each start, so an
+    /// attacker who compares the salts from before and after a restart can detect unknown users.
     decoy_secret: [u8; 32],
     /// `None` if delegation tokens are disabled.
     pub token_key: Option<TokenKey>,
@@ -58,7 +59,8 @@ struct ListenerMechanisms {
 }
 
 impl Logins {
-    /// Opens the SASL configuration of all listeners. Blocks, and must be called within a Tokio runtime.
+    /// Opens the SASL configuration of all listeners. Blocks, and must be called within a Tokio
+    /// runtime.
     pub fn open(config: &BrokerConfig) -> Result<Self, SettingError> {
         let replays = Arc::default();
         let offer = |listener: &Listener| -> Result<ListenerMechanisms, SettingError> {
@@ -105,7 +107,8 @@ impl Logins {
 
     /// Returns whether the listener supports GSSAPI. Clients then need the host name of the broker.
     pub fn supports_gssapi(&self, listener: &Listener) -> bool {
-        self.offer(listener).is_some_and(|offer| offer.tickets.is_some())
+        self.offer(listener)
+            .is_some_and(|offer| offer.tickets.is_some())
     }
 
     fn offer(&self, listener: &Listener) -> Option<&ListenerMechanisms> {
@@ -194,10 +197,12 @@ pub(crate) fn refuse<R: Send + 'static>(
 /// Handles a token without a request header. The response has no header either.
 async fn respond_bare(node: Arc<Node>, connection: Arc<ConnectionInfo>, token: Bytes) -> Response {
     let state = &connection.state;
-    let verification_data =
-        state.with(|login: &mut Login| login.verification_data(&token, &node, &connection.listener));
+    let verification_data = state
+        .with(|login: &mut Login| login.verification_data(&token, &node, &connection.listener));
     let verification_data = OptionFuture::from(verification_data).await.flatten();
-    match state.with(|login: &mut Login| login.process(&token, verification_data, &node, &connection)) {
+    match state
+        .with(|login: &mut Login| login.process(&token, verification_data, &node, &connection))
+    {
         Ok(step) => Body::from(Bytes::from(step.response)).into(),
         Err(refusal) => {
             sleep(node.logins.failure_delay).await;

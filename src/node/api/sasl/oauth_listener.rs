@@ -1,5 +1,5 @@
-//! Token validation of a listener for OAUTHBEARER. Signatures are not verified on reactor threads, because keys can be
-//! long. A login may also wait until the identity provider returns its keys.
+//! Token validation of a listener for OAUTHBEARER. Signatures are not verified on reactor threads,
+//! because keys can be long. A login may also wait until the identity provider returns its keys.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use ottla_security::oauth::keys::KeySet;
 use ottla_security::oauth::{Bearer, BearerError, signed, strimzi, unsigned};
 use ottla_tasks::spawn_blocking;
 
-/// Validates a token. The arguments are the token, the keys of its provider, and the current time in milliseconds.
+/// Validates a token. The arguments are the token, the keys of its provider, and the current time
+/// in milliseconds.
 type Validator = Arc<dyn Fn(&str, &KeySet, i64) -> Result<Bearer, BearerError> + Send + Sync>;
 
 pub enum OauthListener {
@@ -34,8 +35,13 @@ impl OauthListener {
         })
     }
 
-    /// Validates a token and returns its principal or the reason for the rejection; `None` if no keys are available.
-    pub async fn check_token(&self, token: String, now_ms: i64) -> Option<Result<Bearer, BearerError>> {
+    /// Validates a token and returns its principal or the reason for the rejection; `None` if no
+    /// keys are available.
+    pub async fn check_token(
+        &self,
+        token: String,
+        now_ms: i64,
+    ) -> Option<Result<Bearer, BearerError>> {
         let (validate, provider) = match self {
             Self::Unsigned(rules) => return Some(unsigned::check(&token, rules, now_ms)),
             Self::Signed(validate, provider) => (validate.clone(), provider),

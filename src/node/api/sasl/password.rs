@@ -1,4 +1,5 @@
-//! Verifies a user name and a password against the PLAIN users and SCRAM credentials of listeners, for the console's login.
+//! Verifies a user name and a password against the PLAIN users and SCRAM credentials of listeners,
+//! for the console's login.
 
 use std::sync::Arc;
 
@@ -50,7 +51,9 @@ impl MatchedCredential {
 
 impl ListenerMechanisms {
     fn enables(&self, mechanism: SaslMechanism) -> bool {
-        self.mechanisms.iter().any(|(enabled, _)| *enabled == mechanism)
+        self.mechanisms
+            .iter()
+            .any(|(enabled, _)| *enabled == mechanism)
     }
 }
 
@@ -58,11 +61,14 @@ impl Logins {
     /// Returns whether one of the named listeners enables PLAIN or SCRAM.
     pub fn accepts_passwords(&self, listeners: &[String]) -> bool {
         self.is_enabled(listeners, SaslMechanism::Plain)
-            || SCRAM.iter().any(|(name, ..)| self.is_enabled(listeners, *name))
+            || SCRAM
+                .iter()
+                .any(|(name, ..)| self.is_enabled(listeners, *name))
     }
 
-    /// Returns the credential with which one of the named listeners would accept the password. Takes milliseconds of CPU time,
-    /// also for unknown users, so that the duration does not reveal whether a user exists.
+    /// Returns the credential with which one of the named listeners would accept the password.
+    /// Takes milliseconds of CPU time, also for unknown users, so that the duration does not reveal
+    /// whether a user exists.
     pub fn check_password(
         &self,
         listeners: &[String],
@@ -71,9 +77,12 @@ impl Logins {
         password: &str,
     ) -> Option<MatchedCredential> {
         let message = format!("\0{user}\0{password}");
-        let mut offers = listeners.iter().filter_map(|name| self.by_listener.get(name));
+        let mut offers = listeners
+            .iter()
+            .filter_map(|name| self.by_listener.get(name));
         if offers.any(|offer| {
-            offer.enables(SaslMechanism::Plain) && offer.plain_users.check(message.as_bytes()).is_ok()
+            offer.enables(SaslMechanism::Plain)
+                && offer.plain_users.check(message.as_bytes()).is_ok()
         }) {
             return Some(MatchedCredential::Plain);
         }
@@ -96,13 +105,19 @@ impl Logins {
     }
 
     fn is_enabled(&self, listeners: &[String], mechanism: SaslMechanism) -> bool {
-        let mut offers = listeners.iter().filter_map(|name| self.by_listener.get(name));
+        let mut offers = listeners
+            .iter()
+            .filter_map(|name| self.by_listener.get(name));
         offers.any(|offer| offer.enables(mechanism))
     }
 }
 
 /// Converts a credential of the metadata log. Returns `None` if it has too few iterations.
-pub(super) fn usable(user: &str, mechanism: Mechanism, stored: &ScramCredential) -> Option<Credential> {
+pub(super) fn usable(
+    user: &str,
+    mechanism: Mechanism,
+    stored: &ScramCredential,
+) -> Option<Credential> {
     Some(Credential {
         user: user.to_owned(),
         mechanism,

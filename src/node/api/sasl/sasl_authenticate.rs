@@ -1,5 +1,5 @@
-//! SaslAuthenticate (36), versions 0-2: a token of the mechanism selected by SaslHandshake, and the server's response.
-//! From version 1 on, the response contains the session lifetime.
+//! SaslAuthenticate (36), versions 0-2: a token of the mechanism selected by SaslHandshake, and the
+//! server's response. From version 1 on, the response contains the session lifetime.
 
 use std::time::Duration;
 
@@ -13,7 +13,10 @@ use super::login::{FailedLogin, Login};
 use crate::conversions::message;
 use crate::{Ctx, MaybeReady, Response};
 
-pub fn handle(ctx: &Ctx, request: SaslAuthenticateRequest) -> MaybeReady<Response<SaslAuthenticateResponse>> {
+pub fn handle(
+    ctx: &Ctx,
+    request: SaslAuthenticateRequest,
+) -> MaybeReady<Response<SaslAuthenticateResponse>> {
     let message = request.auth_bytes;
     let listener = &ctx.connection.listener;
     let (awaits_token, verification_data) = ctx.connection.state.with(|login: &mut Login| {
@@ -44,10 +47,9 @@ fn process_token(
     message: &[u8],
     verification_data: Option<VerificationData>,
 ) -> Result<SaslAuthenticateResponse, FailedLogin> {
-    let step = ctx
-        .connection
-        .state
-        .with(|login: &mut Login| login.process(message, verification_data, &ctx.node, &ctx.connection))?;
+    let step = ctx.connection.state.with(|login: &mut Login| {
+        login.process(message, verification_data, &ctx.node, &ctx.connection)
+    })?;
     let response = SaslAuthenticateResponse::default()
         .with_auth_bytes(Bytes::from(step.response))
         .with_session_lifetime_ms(i64::try_from(step.session_ms).unwrap_or(i64::MAX));

@@ -1,6 +1,7 @@
-//! SaslHandshake (17), versions 0-1: selects the SASL mechanism. Clients that use version 0 then send their tokens
-//! without request headers, clients that use version 1 send them with SaslAuthenticate. On an authenticated connection
-//! with a limited session, the request starts a reauthentication.
+//! SaslHandshake (17), versions 0-1: selects the SASL mechanism. Clients that use version 0 then
+//! send their tokens without request headers, clients that use version 1 send them with
+//! SaslAuthenticate. On an authenticated connection with a limited session, the request starts a
+//! reauthentication.
 
 use kafka_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 use ottla_base::ErrorCode;
@@ -10,7 +11,10 @@ use super::login::{Handshake, Login};
 use crate::conversions::text;
 use crate::{Ctx, MaybeReady, Response};
 
-pub fn handle(ctx: &Ctx, request: SaslHandshakeRequest) -> MaybeReady<Response<SaslHandshakeResponse>> {
+pub fn handle(
+    ctx: &Ctx,
+    request: SaslHandshakeRequest,
+) -> MaybeReady<Response<SaslHandshakeResponse>> {
     let logins = &ctx.node.logins;
     let offer = logins.offer(&ctx.connection.listener).into_iter();
     let offered = offer.flat_map(|offer| offer.mechanisms.iter().map(|(mechanism, _)| *mechanism));
@@ -29,9 +33,14 @@ pub fn handle(ctx: &Ctx, request: SaslHandshakeRequest) -> MaybeReady<Response<S
         .connection
         .state
         .with(|login: &mut Login| login.start(requested, are_bare));
-    let mechanisms = offered.iter().map(|mechanism| text(mechanism.name())).collect();
+    let mechanisms = offered
+        .iter()
+        .map(|mechanism| text(mechanism.name()))
+        .collect();
     let (response, reason) = match (started, requested) {
-        (Handshake::LoggedIn, _) => return MaybeReady::Now(refusal(ErrorCode::IllegalSaslState).into()),
+        (Handshake::LoggedIn, _) => {
+            return MaybeReady::Now(refusal(ErrorCode::IllegalSaslState).into());
+        }
         (Handshake::GoOn, Some(_)) => {
             let response = SaslHandshakeResponse::default().with_mechanisms(mechanisms);
             return MaybeReady::Now(response.into());
@@ -40,7 +49,10 @@ pub fn handle(ctx: &Ctx, request: SaslHandshakeRequest) -> MaybeReady<Response<S
             refusal(ErrorCode::UnsupportedSaslMechanism).with_mechanisms(mechanisms),
             "SASL mechanism is not enabled",
         ),
-        (Handshake::Again, _) => (refusal(ErrorCode::IllegalSaslState), "a second SASL handshake"),
+        (Handshake::Again, _) => (
+            refusal(ErrorCode::IllegalSaslState),
+            "a second SASL handshake",
+        ),
     };
     super::refuse(ctx, response, reason)
 }

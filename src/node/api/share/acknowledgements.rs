@@ -36,8 +36,12 @@ pub struct Acknowledger<'a> {
 }
 
 impl Acknowledger<'_> {
-    /// Applies all acknowledgements before it returns. The future completes when they are persisted.
-    pub fn apply(&self, topics: &[FetchTopic]) -> impl Future<Output = Vec<Acknowledged>> + Send + use<> {
+    /// Applies all acknowledgements before it returns. The future completes when they are
+    /// persisted.
+    pub fn apply(
+        &self,
+        topics: &[FetchTopic],
+    ) -> impl Future<Output = Vec<Acknowledged>> + Send + use<> {
         let image = self.ctx.image();
         let mut outcomes = Vec::new();
         let mut has_acknowledgements = false;
@@ -61,7 +65,8 @@ impl Acknowledger<'_> {
                 outcomes.push((id, outcome));
             }
         }
-        // As in Kafka, the response includes partitions without acknowledgements only if another partition has some.
+        // As in Kafka, the response includes partitions without acknowledgements only if another
+        // partition has some.
         outcomes.retain(|(_, outcome)| has_acknowledgements || !matches!(outcome, Outcome::Empty));
         join_all(
             outcomes
@@ -75,7 +80,9 @@ impl Acknowledger<'_> {
         let Some(known) = image.topics.by_id(topic.topic_id) else {
             return Some(ErrorCode::UnknownTopicId);
         };
-        let is_allowed = self.ctx.authorize(Operation::Read, Resource::Topic, &known.name);
+        let is_allowed = self
+            .ctx
+            .authorize(Operation::Read, Resource::Topic, &known.name);
         (!is_allowed).then_some(ErrorCode::TopicAuthorizationFailed)
     }
 
@@ -99,7 +106,10 @@ impl Acknowledger<'_> {
         if batches.is_empty() {
             return Outcome::Empty;
         }
-        let Member { group_id, member_id } = self.member;
+        let Member {
+            group_id,
+            member_id,
+        } = self.member;
         let unknown = AcknowledgeError::Unwritten(ErrorCode::UnknownTopicOrPartition);
         Outcome::Applied(match self.ctx.node.shares.partitions.get(group_id, &id) {
             Some(share) => {
@@ -123,8 +133,8 @@ impl Acknowledger<'_> {
                 .iter()
                 .map(|code| self.acknowledgement(*code));
             let types: Vec<Acknowledgement> = types.collect::<Option<_>>()?;
-            let is_each =
-                i64::try_from(types.len()).ok()? == last_offset.checked_sub(first_offset)?.checked_add(1)?;
+            let is_each = i64::try_from(types.len()).ok()?
+                == last_offset.checked_sub(first_offset)?.checked_add(1)?;
             let is_valid = first_offset <= last_offset
                 && first_offset >= last_before
                 && (types.len() == 1 || (is_each && !types.is_empty()));

@@ -1,5 +1,5 @@
-//! AlterShareGroupOffsets, version 0: sets the start offsets of an empty group, which is created if it does not exist.
-//! Error messages are left empty, so clients use their own.
+//! AlterShareGroupOffsets, version 0: sets the start offsets of an empty group, which is created if
+//! it does not exist. Error messages are left empty, so clients use their own.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,12 @@ pub fn handle(
         return MaybeReady::Now(failed(ErrorCode::InvalidGroupId));
     }
     let image = ctx.image();
-    let id_of = move |topic: &str| image.topics.by_name(topic).map_or(Uuid::nil(), |topic| topic.id);
+    let id_of = move |topic: &str| {
+        image
+            .topics
+            .by_name(topic)
+            .map_or(Uuid::nil(), |topic| topic.id)
+    };
     let (mut topics, mut altered) = (Vec::new(), Vec::new());
     for topic in request.topics {
         let error = match id_of(&topic.topic_name) {
@@ -62,7 +67,8 @@ pub fn handle(
     MaybeReady::later(async move {
         let (results, states) = match altering.await {
             Ok(altering) => altering,
-            // A missing group is created, so this group has another type. Apache Kafka's tool prints the message.
+            // A missing group is created, so this group has another type. Apache Kafka's tool
+            // prints the message.
             Err(error @ ErrorCode::GroupIdNotFound) => {
                 let reason = format!("Group {group_id} is not a share group.");
                 return failed(error).with_error_message(message(&reason));
@@ -81,7 +87,11 @@ pub fn handle(
                     *error = *problem;
                 }
             }
-            topics.push(topic_response(&name, topic_id, partitions.into_iter().collect()));
+            topics.push(topic_response(
+                &name,
+                topic_id,
+                partitions.into_iter().collect(),
+            ));
         }
         AlterShareGroupOffsetsResponse::default().with_responses(topics)
     })

@@ -1,6 +1,7 @@
-//! Operations of the group coordinator on the share-partition state of a group. The group coordinator first writes the
-//! pending operation to its log, then the share coordinators apply it, and then the group coordinator writes the
-//! completion. If a step fails, the operation is retried later.
+//! Operations of the group coordinator on the share-partition state of a group. The group
+//! coordinator first writes the pending operation to its log, then the share coordinators apply it,
+//! and then the group coordinator writes the completion. If a step fails, the operation is retried
+//! later.
 
 use std::collections::BTreeMap;
 
@@ -38,13 +39,21 @@ pub async fn initialize_states(node: &Node, group_id: &str, states: NewStates) -
     let state_epoch = states.state_epoch;
     let topics = states.start_offsets.into_iter();
     let operations = topics.flat_map(|(topic_id, partitions)| {
-        partitions.into_iter().map(move |(partition, start_offset)| {
-            let operation = InitializeState {
-                state_epoch,
-                start_offset,
-            };
-            (TopicIdPartition { topic_id, partition }, operation)
-        })
+        partitions
+            .into_iter()
+            .map(move |(partition, start_offset)| {
+                let operation = InitializeState {
+                    state_epoch,
+                    start_offset,
+                };
+                (
+                    TopicIdPartition {
+                        topic_id,
+                        partition,
+                    },
+                    operation,
+                )
+            })
     });
     let (done, failed) = submit_operations(node, group_id, operations.collect()).await;
     let given_up = group_by_topic(failed.keys());
@@ -69,12 +78,23 @@ pub async fn initialize_states(node: &Node, group_id: &str, states: NewStates) -
 pub async fn delete_states(node: &Node, group_id: &str, partitions: Partitions) -> PartitionErrors {
     let partitions = partitions.into_iter().flat_map(|(topic_id, partitions)| {
         let of_topic = partitions.into_iter();
-        of_topic.map(move |partition| (TopicIdPartition { topic_id, partition }, DeleteState))
+        of_topic.map(move |partition| {
+            (
+                TopicIdPartition {
+                    topic_id,
+                    partition,
+                },
+                DeleteState,
+            )
+        })
     });
-    submit_operations(node, group_id, partitions.collect()).await.1
+    submit_operations(node, group_id, partitions.collect())
+        .await
+        .1
 }
 
-/// Deletes the share-partition state of a group before the group itself is deleted. Does nothing for other group types.
+/// Deletes the share-partition state of a group before the group itself is deleted. Does nothing
+/// for other group types.
 pub async fn delete_group_states(node: &Node, group_id: &str) -> Result<(), ErrorCode> {
     let partitions = node
         .groups
@@ -90,7 +110,8 @@ async fn submit_operations<R: Request<StateOperation, Response>>(
     operations: Vec<(TopicIdPartition, R)>,
 ) -> (Partitions, PartitionErrors) {
     let results = node.share_persister.submit_all(group_id, operations).await;
-    let (done, failed): (Vec<_>, Vec<_>) = results.into_iter().partition(|(_, result)| result.is_ok());
+    let (done, failed): (Vec<_>, Vec<_>) =
+        results.into_iter().partition(|(_, result)| result.is_ok());
     let failed: PartitionErrors = failed
         .into_iter()
         .filter_map(|(partition, result)| Some((partition, result.err()?)))

@@ -62,8 +62,9 @@ async fn delete(
         .map(|(partition, error)| (partition.topic_id, *error));
     let problems: BTreeMap<Uuid, ErrorCode> = problems.collect();
     let problem = |id: Uuid| problems.get(&id).copied().unwrap_or(ErrorCode::None);
-    let (done, left): (BTreeSet<Uuid>, BTreeSet<Uuid>) =
-        ids.into_iter().partition(|id| problem(*id) == ErrorCode::None);
+    let (done, left): (BTreeSet<Uuid>, BTreeSet<Uuid>) = ids
+        .into_iter()
+        .partition(|id| problem(*id) == ErrorCode::None);
     if !done.is_empty() {
         step(node, group_id, ShareStatesStep::Deleted(done.clone())).await?;
     }
@@ -72,11 +73,17 @@ async fn delete(
         let name = image.topics.by_id(id).map(|topic| &*topic.name);
         topic_response(name.unwrap_or_default(), id, problem(id))
     });
-    Ok(topics.chain(nothing.into_iter().map(nothing_to_delete)).collect())
+    Ok(topics
+        .chain(nothing.into_iter().map(nothing_to_delete))
+        .collect())
 }
 
 fn nothing_to_delete(nothing: NothingToDelete) -> DeleteShareGroupOffsetsResponseTopic {
-    let topic_response = topic_response(&nothing.topic, Uuid::nil(), ErrorCode::UnknownTopicOrPartition);
+    let topic_response = topic_response(
+        &nothing.topic,
+        Uuid::nil(),
+        ErrorCode::UnknownTopicOrPartition,
+    );
     if nothing.is_unknown {
         topic_response
     } else {
@@ -84,7 +91,11 @@ fn nothing_to_delete(nothing: NothingToDelete) -> DeleteShareGroupOffsetsRespons
     }
 }
 
-fn topic_response(name: &str, topic_id: Uuid, error: ErrorCode) -> DeleteShareGroupOffsetsResponseTopic {
+fn topic_response(
+    name: &str,
+    topic_id: Uuid,
+    error: ErrorCode,
+) -> DeleteShareGroupOffsetsResponseTopic {
     DeleteShareGroupOffsetsResponseTopic::default()
         .with_topic_name(topic_name(name))
         .with_topic_id(topic_id)

@@ -1,5 +1,5 @@
-//! DeleteShareGroupState, version 0: deletes share-partition state when a group or its offsets for some topics are
-//! deleted.
+//! DeleteShareGroupState, version 0: deletes share-partition state when a group or its offsets for
+//! some topics are deleted.
 
 use ottla_coordinator::request::DeleteState;
 use ottla_wire::messages::share_group_state::delete::{self, Partition};

@@ -1,7 +1,7 @@
 //! DescribeShareGroupOffsets, versions 0-1: start offsets of share groups. Version 1 adds the lag.
 //!
-//! Unknown offsets are −1 and not an error, both for partitions that the group has not read and if the share
-//! coordinator does not respond.
+//! Unknown offsets are −1 and not an error, both for partitions that the group has not read and if
+//! the share coordinator does not respond.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -44,13 +44,18 @@ pub fn handle(
     })
 }
 
-/// Returns each group once, with the topics of all its entries. An entry of a few bytes can request all offsets.
-fn merged(entries: Vec<DescribeShareGroupOffsetsRequestGroup>) -> Vec<DescribeShareGroupOffsetsRequestGroup> {
+/// Returns each group once, with the topics of all its entries. An entry of a few bytes can request
+/// all offsets.
+fn merged(
+    entries: Vec<DescribeShareGroupOffsetsRequestGroup>,
+) -> Vec<DescribeShareGroupOffsetsRequestGroup> {
     let mut groups: Vec<DescribeShareGroupOffsetsRequestGroup> = Vec::new();
     let mut positions = HashMap::new();
 
     for entry in entries {
-        let position = *positions.entry(entry.group_id.clone()).or_insert(groups.len());
+        let position = *positions
+            .entry(entry.group_id.clone())
+            .or_insert(groups.len());
         match groups.get_mut(position) {
             None => groups.push(entry),
             Some(first) => match (&mut first.topics, entry.topics) {
@@ -110,7 +115,8 @@ async fn topics(
             let name = image.topics.by_id(id)?.name.to_string();
             Some((name, partitions))
         });
-        let authorized = named.filter(|(name, _)| ctx.audit(Operation::Describe, Resource::Topic, name));
+        let authorized =
+            named.filter(|(name, _)| ctx.audit(Operation::Describe, Resource::Topic, name));
         return Ok(of_topics(ctx, &image, group_id, authorized.collect()).await);
     };
     let (allowed, refused): (Vec<_>, Vec<_>) = deduplicate(requested)
@@ -131,7 +137,9 @@ async fn topics(
 }
 
 /// Removes duplicates, because each partition costs requests to other brokers.
-fn deduplicate(requested: Vec<DescribeShareGroupOffsetsRequestTopic>) -> BTreeMap<String, BTreeSet<i32>> {
+fn deduplicate(
+    requested: Vec<DescribeShareGroupOffsetsRequestTopic>,
+) -> BTreeMap<String, BTreeSet<i32>> {
     let mut topics: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
     for topic in requested {
         let partitions = topics.entry(owned(&topic.topic_name)).or_default();
@@ -140,36 +148,48 @@ fn deduplicate(requested: Vec<DescribeShareGroupOffsetsRequestTopic>) -> BTreeMa
     topics
 }
 
-/// Describes the offsets of a share group for these topics. In each topic, unknown partitions come last.
+/// Describes the offsets of a share group for these topics. In each topic, unknown partitions come
+/// last.
 async fn of_topics(
     ctx: &Ctx,
     image: &Image,
     group_id: &str,
     topics: Vec<(String, BTreeSet<i32>)>,
 ) -> Vec<DescribedTopic> {
-    let mut described: Vec<DescribedTopic> = join_all(topics.into_iter().map(|(topic_name, partitions)| {
-        let topic = image.topics.by_name(&topic_name);
-        let topic_id = topic.map_or(Uuid::nil(), |topic| topic.id);
-        let exists = |index: &i32| topic.is_some_and(|topic| topic.partitions.contains_key(index));
-        let (existing, unknown): (Vec<i32>, Vec<i32>) = partitions.into_iter().partition(exists);
-        async move {
-            let id = |partition| (TopicIdPartition { topic_id, partition }, SummarizeState);
-            let persister = &ctx.node.share_persister;
-            let states = persister.submit_all(group_id, existing.into_iter().map(id).collect());
-            let known = states.await.into_iter().map(|(id, state)| {
-                let partition = TopicPartition::new(topic_name.as_str(), id.partition);
-                async move { of_partition(ctx, &partition, state).await }
-            });
-            let mut partitions = join_all(known).await;
-            partitions.extend(unknown.into_iter().map(without_offset));
-            DescribedTopic {
-                topic_name,
-                topic_id,
-                partitions,
+    let mut described: Vec<DescribedTopic> =
+        join_all(topics.into_iter().map(|(topic_name, partitions)| {
+            let topic = image.topics.by_name(&topic_name);
+            let topic_id = topic.map_or(Uuid::nil(), |topic| topic.id);
+            let exists =
+                |index: &i32| topic.is_some_and(|topic| topic.partitions.contains_key(index));
+            let (existing, unknown): (Vec<i32>, Vec<i32>) =
+                partitions.into_iter().partition(exists);
+            async move {
+                let id = |partition| {
+                    (
+                        TopicIdPartition {
+                            topic_id,
+                            partition,
+                        },
+                        SummarizeState,
+                    )
+                };
+                let persister = &ctx.node.share_persister;
+                let states = persister.submit_all(group_id, existing.into_iter().map(id).collect());
+                let known = states.await.into_iter().map(|(id, state)| {
+                    let partition = TopicPartition::new(topic_name.as_str(), id.partition);
+                    async move { of_partition(ctx, &partition, state).await }
+                });
+                let mut partitions = join_all(known).await;
+                partitions.extend(unknown.into_iter().map(without_offset));
+                DescribedTopic {
+                    topic_name,
+                    topic_id,
+                    partitions,
+                }
             }
-        }
-    }))
-    .await;
+        }))
+        .await;
     described.sort_by_key(|topic| topic.topic_id.is_nil());
     described
 }
@@ -244,8 +264,15 @@ mod tests {
                 .with_topic_name(TopicName(StrBytes::from_static_str(name)))
                 .with_partitions(partitions.to_vec())
         };
-        let requested = vec![topic("t", &[1, 0, 0]), topic("s", &[0]), topic("t", &[0, 2])];
-        let expected = [("s".to_owned(), [0].into()), ("t".to_owned(), [0, 1, 2].into())];
+        let requested = vec![
+            topic("t", &[1, 0, 0]),
+            topic("s", &[0]),
+            topic("t", &[0, 2]),
+        ];
+        let expected = [
+            ("s".to_owned(), [0].into()),
+            ("t".to_owned(), [0, 1, 2].into()),
+        ];
         assert_eq!(deduplicate(requested), BTreeMap::from(expected));
     }
 }

@@ -1,5 +1,5 @@
-//! InitializeShareGroupState, version 0: initializes the state of partitions that a group starts to read, or resets
-//! their start offsets.
+//! InitializeShareGroupState, version 0: initializes the state of partitions that a group starts to
+//! read, or resets their start offsets.
 
 use ottla_coordinator::request::InitializeState;
 use ottla_wire::messages::share_group_state::initialize::{self, Partition};

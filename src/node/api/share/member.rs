@@ -12,7 +12,11 @@ use crate::Ctx;
 /// Members generate their own id, a UUID in text form.
 const MEMBER_ID_LEN_MAX: usize = 36;
 
-pub fn member(ctx: &Ctx, group_id: Option<String>, member_id: Option<String>) -> Result<Member, ErrorCode> {
+pub fn member(
+    ctx: &Ctx,
+    group_id: Option<String>,
+    member_id: Option<String>,
+) -> Result<Member, ErrorCode> {
     if ctx.image().features.level(SHARE_VERSION) < 1 {
         return Err(ErrorCode::UnsupportedVersion);
     }
@@ -21,7 +25,9 @@ pub fn member(ctx: &Ctx, group_id: Option<String>, member_id: Option<String>) ->
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
     let is_valid = |id: &String| !id.is_empty() && id.encode_utf16().count() <= MEMBER_ID_LEN_MAX;
-    let member_id = member_id.filter(is_valid).ok_or(ErrorCode::InvalidRequest)?;
+    let member_id = member_id
+        .filter(is_valid)
+        .ok_or(ErrorCode::InvalidRequest)?;
     Ok(Member {
         group_id,
         member_id: Arc::from(member_id),

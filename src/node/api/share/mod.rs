@@ -1,5 +1,5 @@
-//! Share groups (KIP-932): members, offsets, fetching and acknowledging records, and the share-partition state that
-//! brokers store for each other. One file per API.
+//! Share groups (KIP-932): members, offsets, fetching and acknowledging records, and the
+//! share-partition state that brokers store for each other. One file per API.
 
 pub mod acknowledgements;
 pub mod alter_share_group_offsets;

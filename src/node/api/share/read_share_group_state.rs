@@ -1,4 +1,5 @@
-//! ReadShareGroupState, version 0: a new partition leader reads the state that the previous leader has stored.
+//! ReadShareGroupState, version 0: a new partition leader reads the state that the previous leader
+//! has stored.
 
 use ottla_base::ErrorCode;
 use ottla_coordinator::request::ReadState;

@@ -1,5 +1,5 @@
-//! ReadShareGroupStateSummary, versions 0-1: the start offsets of a group. Version 1 adds the number of records after
-//! them that are already processed.
+//! ReadShareGroupStateSummary, versions 0-1: the start offsets of a group. Version 1 adds the
+//! number of records after them that are already processed.
 
 use ottla_base::ErrorCode;
 use ottla_coordinator::request::SummarizeState;

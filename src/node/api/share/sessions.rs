@@ -1,8 +1,9 @@
-//! Share sessions: a member sends its full list of partitions once and then only the changes. The epoch increases with
-//! each request, so that client and broker notice when a request or response is lost.
+//! Share sessions: a member sends its full list of partitions once and then only the changes. The
+//! epoch increases with each request, so that client and broker notice when a request or response
+//! is lost.
 //!
-//! A session ends with epoch −1 or when its connection closes. The records that the member has acquired are then
-//! released to other members.
+//! A session ends with epoch −1 or when its connection closes. The records that the member has
+//! acquired are then released to other members.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -44,7 +45,8 @@ struct Session {
     id: u64,
     /// Expected epoch of the next request; the final epoch after the member has closed the session.
     epoch: i32,
-    /// Partitions of the session. The value is true if the next response must include the partition even without data.
+    /// Partitions of the session. The value is true if the next response must include the partition
+    /// even without data.
     partitions: BTreeMap<TopicIdPartition, bool>,
 }
 
@@ -56,7 +58,8 @@ pub struct SessionRequest {
     pub has_acknowledgements: bool,
 }
 
-/// The part of a partition's response data that determines whether the response includes the partition.
+/// The part of a partition's response data that determines whether the response includes the
+/// partition.
 #[derive(Clone, Copy, Debug)]
 pub struct PartitionResult {
     pub has_records: bool,
@@ -89,15 +92,18 @@ impl ShareFetchState {
             INITIAL_EPOCH if request.has_acknowledgements => Err(ErrorCode::InvalidRequest),
             INITIAL_EPOCH => self.open(connection, member, request.wants),
             FINAL_EPOCH => self.check(member, FINAL_EPOCH).map(|()| Vec::new()),
-            epoch => self.sessions.lock().continue_session(member, epoch, |session| {
-                for partition in request.wants {
-                    session.partitions.entry(partition).or_insert(true);
-                }
-                for partition in &request.forgotten {
-                    session.partitions.remove(partition);
-                }
-                session.partitions.keys().copied().collect()
-            }),
+            epoch => self
+                .sessions
+                .lock()
+                .continue_session(member, epoch, |session| {
+                    for partition in request.wants {
+                        session.partitions.entry(partition).or_insert(true);
+                    }
+                    for partition in &request.forgotten {
+                        session.partitions.remove(partition);
+                    }
+                    session.partitions.keys().copied().collect()
+                }),
         }
     }
 
@@ -115,7 +121,8 @@ impl ShareFetchState {
         }
     }
 
-    /// Returns which partitions the response to a request of this epoch must include. The first response includes all.
+    /// Returns which partitions the response to a request of this epoch must include. The first
+    /// response includes all.
     pub fn included_partitions(
         &self,
         member: &Member,
@@ -127,8 +134,8 @@ impl ShareFetchState {
         }
         let mut sessions = self.sessions.lock();
         let session = sessions.by_member.get_mut(member);
-        // Return an error if another request has used the session in the meantime, because this request is then a
-        // duplicate.
+        // Return an error if another request has used the session in the meantime, because this
+        // request is then a duplicate.
         let session = session
             .filter(|session| session.epoch == next_epoch(epoch))
             .ok_or(ErrorCode::InvalidShareSessionEpoch)?;
@@ -143,8 +150,8 @@ impl ShareFetchState {
         Ok(is_included.collect())
     }
 
-    /// Called after the last request of a session: releases the member's records to other members. If the member has
-    /// opened a new session in the meantime, the new session stays open.
+    /// Called after the last request of a session: releases the member's records to other members.
+    /// If the member has opened a new session in the meantime, the new session stays open.
     pub fn close(self: &Arc<Self>, member: &Member) {
         let mut sessions = self.sessions.lock();
         let session = sessions.by_member.get(member);
@@ -161,7 +168,10 @@ impl ShareFetchState {
         member: &Member,
         wants: Vec<TopicIdPartition>,
     ) -> Result<Vec<TopicIdPartition>, ErrorCode> {
-        let partitions: BTreeMap<_, _> = wants.into_iter().map(|partition| (partition, false)).collect();
+        let partitions: BTreeMap<_, _> = wants
+            .into_iter()
+            .map(|partition| (partition, false))
+            .collect();
         let fetched = partitions.keys().copied().collect();
         let mut sessions = self.sessions.lock();
         sessions.by_member.remove(member);
@@ -183,35 +193,45 @@ impl ShareFetchState {
             id,
         };
         // Remove the member's earlier session on this connection, if there is one.
-        let _over = connection.state.with(|open: &mut HashMap<Member, OpenSession>| {
-            let over = self.remove_ended(open);
-            (over, open.insert(member.clone(), opened))
-        });
+        let _over = connection
+            .state
+            .with(|open: &mut HashMap<Member, OpenSession>| {
+                let over = self.remove_ended(open);
+                (over, open.insert(member.clone(), opened))
+            });
         Ok(fetched)
     }
 
-    /// Removes the sessions that ended before their connection. Runs each time the number of sessions reaches a power
-    /// of two.
+    /// Removes the sessions that ended before their connection. Runs each time the number of
+    /// sessions reaches a power of two.
     fn remove_ended(&self, open: &mut HashMap<Member, OpenSession>) -> Vec<(Member, OpenSession)> {
         if !open.len().is_power_of_two() {
             return Vec::new();
         }
         let sessions = self.sessions.lock();
-        open.extract_if(|_, opened| !sessions.contains(opened)).collect()
+        open.extract_if(|_, opened| !sessions.contains(opened))
+            .collect()
     }
 
-    /// Releases the records of the member synchronously. The member may return immediately, and records that it
-    /// acquires then must not be released.
+    /// Releases the records of the member synchronously. The member may return immediately, and
+    /// records that it acquires then must not be released.
     fn release(self: &Arc<Self>, member: Member) {
         // A connection may be dropped on a thread outside the runtime.
         let _runtime = self.runtime.enter();
-        let Member { group_id, member_id } = member;
+        let Member {
+            group_id,
+            member_id,
+        } = member;
         let released = self.partitions.release(&group_id, &member_id);
         let shares = Arc::clone(self);
         self.runtime.spawn(async move {
             released.await;
             let sessions = shares.sessions.lock();
-            if !sessions.by_member.keys().any(|other| other.group_id == group_id) {
+            if !sessions
+                .by_member
+                .keys()
+                .any(|other| other.group_id == group_id)
+            {
                 shares.partitions.leave(&group_id);
             }
         });
@@ -272,7 +292,9 @@ mod tests {
     use ottla_base::{ManualClock, Uuid};
     use ottla_config::{Listener, SecurityProtocol, Source};
     use ottla_replica::share::dead_letters::{DeadLetterQueues, DeadLetters};
-    use ottla_replica::share::states::{SharePartitionKey, ShareState, ShareStateChange, ShareStates};
+    use ottla_replica::share::states::{
+        SharePartitionKey, ShareState, ShareStateChange, ShareStates,
+    };
 
     use super::*;
 
@@ -357,7 +379,9 @@ mod tests {
         }
     }
 
-    fn partitions(fetched: Result<Vec<TopicIdPartition>, ErrorCode>) -> Result<Vec<i32>, ErrorCode> {
+    fn partitions(
+        fetched: Result<Vec<TopicIdPartition>, ErrorCode>,
+    ) -> Result<Vec<i32>, ErrorCode> {
         fetched.map(|fetched| fetched.iter().map(|fetched| fetched.partition).collect())
     }
 
@@ -365,8 +389,14 @@ mod tests {
     async fn session_epochs_increase_by_one() {
         let (shares, connection, a) = (shares(10), connection(), member("a"));
         let fetch = |request| partitions(shares.fetch(&connection, &a, request));
-        assert_eq!(fetch(request(1, &[0], &[])), Err(ErrorCode::ShareSessionNotFound));
-        assert_eq!(fetch(request(-1, &[], &[])), Err(ErrorCode::ShareSessionNotFound));
+        assert_eq!(
+            fetch(request(1, &[0], &[])),
+            Err(ErrorCode::ShareSessionNotFound)
+        );
+        assert_eq!(
+            fetch(request(-1, &[], &[])),
+            Err(ErrorCode::ShareSessionNotFound)
+        );
         let invalid = SessionRequest {
             has_acknowledgements: true,
             ..request(0, &[0], &[])
@@ -379,7 +409,10 @@ mod tests {
             Err(ErrorCode::InvalidShareSessionEpoch)
         );
         assert_eq!(shares.check(&a, 2), Ok(()));
-        assert_eq!(shares.check(&a, 0), Err(ErrorCode::InvalidShareSessionEpoch));
+        assert_eq!(
+            shares.check(&a, 0),
+            Err(ErrorCode::InvalidShareSessionEpoch)
+        );
         assert_eq!(fetch(request(3, &[], &[])), Ok(vec![1, 2]));
         assert_eq!(fetch(request(-1, &[], &[])), Ok(vec![]));
         shares.close(&a);
@@ -397,11 +430,16 @@ mod tests {
             };
             shares.included_partitions(&a, epoch, &[(partition(0), result), (partition(1), result)])
         };
-        let next = |epoch, wants: &[i32]| shares.fetch(&connection, &a, request(epoch, wants, &[])).unwrap();
+        let next = |epoch, wants: &[i32]| {
+            shares
+                .fetch(&connection, &a, request(epoch, wants, &[]))
+                .unwrap()
+        };
         next(0, &[0]);
         assert_eq!(included(0, false, false), Ok(vec![true, true]));
         next(1, &[1]);
-        // The request adds the second partition to the session, so the response includes it even without data.
+        // The request adds the second partition to the session, so the response includes it even
+        // without data.
         assert_eq!(included(1, false, false), Ok(vec![false, true]));
         next(2, &[]);
         assert_eq!(included(2, false, false), Ok(vec![false, false]));
@@ -412,7 +450,10 @@ mod tests {
         next(5, &[]);
         // The error is gone.
         assert_eq!(included(5, false, false), Ok(vec![true, true]));
-        assert_eq!(included(4, true, false), Err(ErrorCode::InvalidShareSessionEpoch));
+        assert_eq!(
+            included(4, true, false),
+            Err(ErrorCode::InvalidShareSessionEpoch)
+        );
     }
 
     #[tokio::test]
@@ -425,8 +466,8 @@ mod tests {
         };
         assert_eq!(open(&first, "a"), Ok(vec![0]));
         assert_eq!(open(&second, "b"), Err(ErrorCode::ShareSessionLimitReached));
-        // The member can open a new session, also on another connection. Closing the first connection then does not end the
-        // new session.
+        // The member can open a new session, also on another connection. Closing the first
+        // connection then does not end the new session.
         assert_eq!(open(&first, "a"), Ok(vec![0]));
         assert_eq!(open(&second, "a"), Ok(vec![0]));
         drop(first);
@@ -444,7 +485,9 @@ mod tests {
         let (shares, connection) = (shares(10), connection());
         for id in 0..100 {
             let member = member(&id.to_string());
-            shares.fetch(&connection, &member, request(0, &[0], &[])).unwrap();
+            shares
+                .fetch(&connection, &member, request(0, &[0], &[]))
+                .unwrap();
             assert_eq!(shares.check(&member, FINAL_EPOCH), Ok(()));
             shares.close(&member);
         }
@@ -462,8 +505,8 @@ mod tests {
         assert_eq!(fetch(FINAL_EPOCH), Ok(vec![]));
         assert_eq!(fetch(1), Err(ErrorCode::InvalidShareSessionEpoch));
         assert_eq!(fetch(0), Ok(vec![0]));
-        // The first session is only closed now, after its last acknowledgements have been persisted. This must not close
-        // the new session.
+        // The first session is only closed now, after its last acknowledgements have been
+        // persisted. This must not close the new session.
         shares.close(&a);
         assert_eq!(fetch(1), Ok(vec![0]));
     }

@@ -6,8 +6,8 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
 use ottla_wire::TopicKey;
 use ottla_wire::messages::share_acknowledge::{
-    LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeRequest, ShareAcknowledgeResponse,
-    ShareAcknowledgeTopicResponse,
+    LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeRequest,
+    ShareAcknowledgeResponse, ShareAcknowledgeTopicResponse,
 };
 
 use super::acknowledgements::{Acknowledged, Acknowledger};
@@ -48,7 +48,11 @@ pub fn handle(ctx: &Ctx, request: ShareAcknowledgeRequest) -> MaybeReady<ShareAc
     })
 }
 
-fn response(ctx: &Ctx, acknowledged: Vec<Acknowledged>, lock_duration_ms: i32) -> ShareAcknowledgeResponse {
+fn response(
+    ctx: &Ctx,
+    acknowledged: Vec<Acknowledged>,
+    lock_duration_ms: i32,
+) -> ShareAcknowledgeResponse {
     let mut endpoints = Vec::new();
     let mut responses: Vec<ShareAcknowledgeTopicResponse> = Vec::new();
     for Acknowledged {
@@ -73,7 +77,9 @@ fn response(ctx: &Ctx, acknowledged: Vec<Acknowledged>, lock_duration_ms: i32) -
             current_leader,
         };
         match responses.last_mut() {
-            Some(topic) if topic.topic_id == partition.topic_id => topic.partitions.push(partition_response),
+            Some(topic) if topic.topic_id == partition.topic_id => {
+                topic.partitions.push(partition_response)
+            }
             _ => responses.push(ShareAcknowledgeTopicResponse {
                 topic_id: partition.topic_id,
                 partitions: vec![partition_response],

@@ -1,10 +1,12 @@
-//! ShareFetch, versions 1-2 (KIP-932): acquires records for a member of a share group. No other member gets them while
-//! the acquisition lock is held.
+//! ShareFetch, versions 1-2 (KIP-932): acquires records for a member of a share group. No other
+//! member gets them while the acquisition lock is held.
 //!
-//! The request can contain acknowledgements of earlier records, which are applied first. The response contains their
-//! results. Like Fetch, it waits until there is enough data. The records stay in the segment files until they are sent.
+//! The request can contain acknowledgements of earlier records, which are applied first. The
+//! response contains their results. Like Fetch, it waits until there is enough data. The records
+//! stay in the segment files until they are sent.
 //!
-//! Version 2 adds limits by records instead of batches (KIP-1206) and the renewal of acquisition locks (KIP-1222).
+//! Version 2 adds limits by records instead of batches (KIP-1206) and the renewal of acquisition
+//! locks (KIP-1222).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,11 +76,18 @@ impl Fetch {
             settings: &settings,
             is_renewal: request.is_renew_ack,
         };
-        let acknowledged = has_acknowledgements.then(|| acknowledger.apply(&request.topics).boxed());
+        let acknowledged =
+            has_acknowledgements.then(|| acknowledger.apply(&request.topics).boxed());
         let plan = if request.is_renew_ack {
             Plan::default()
         } else {
-            Plan::of(ctx, &member, &settings, &Limits::of(ctx, &request), partitions)
+            Plan::of(
+                ctx,
+                &member,
+                &settings,
+                &Limits::of(ctx, &request),
+                partitions,
+            )
         };
         Ok(Self {
             ctx: ctx.clone(),
@@ -94,16 +103,19 @@ impl Fetch {
         let acknowledged = self.acknowledged.take();
         if acknowledged.is_none()
             && let Some(pass) = self.plan.read(&self.settings, Blocking::Forbidden)
-            && let Acquisition::All(fetched) =
-                self.plan
-                    .acquire(pass, &self.settings, self.ctx.monotonic_ms(), wait.is_zero())
+            && let Acquisition::All(fetched) = self.plan.acquire(
+                pass,
+                &self.settings,
+                self.ctx.monotonic_ms(),
+                wait.is_zero(),
+            )
         {
             return MaybeReady::Now(self.response(fetched, Vec::new()));
         }
         let deadline = Instant::now() + wait;
         MaybeReady::later(async move {
-            // Acquire records last, because their lock timeout starts then and persisting the acknowledgements may take
-            // long.
+            // Acquire records last, because their lock timeout starts then and persisting the
+            // acknowledgements may take long.
             let acknowledged = match acknowledged {
                 Some(acknowledged) => acknowledged.await,
                 None => Vec::new(),
@@ -142,13 +154,20 @@ impl Fetch {
         for ((id, partition), _) in included {
             self.add(&mut response, id, partition);
         }
-        acknowledged.into_iter().for_each(|one| response.acknowledge(one));
+        acknowledged
+            .into_iter()
+            .for_each(|one| response.acknowledge(one));
         let body = encode(response);
         self.ctx.record_fetched(body.len());
         body
     }
 
-    fn add(&self, response: &mut ShareFetchResponseData, id: TopicIdPartition, mut partition: FetchedShare) {
+    fn add(
+        &self,
+        response: &mut ShareFetchResponseData,
+        id: TopicIdPartition,
+        mut partition: FetchedShare,
+    ) {
         let key = TopicKey::Id(id.topic_id);
         if partition.error != ErrorCode::None {
             self.ctx.record_read_error(&key, partition.error);
@@ -161,7 +180,9 @@ impl Fetch {
                 ClientFlags::SHARE_GROUP,
             );
         }
-        if let Some(hint) = partition_lookup::hint_after(&self.ctx, partition.error, &key, id.partition) {
+        if let Some(hint) =
+            partition_lookup::hint_after(&self.ctx, partition.error, &key, id.partition)
+        {
             partition.current_leader = (hint.leader_id, hint.leader_epoch);
             partition_lookup::add_endpoint(&mut response.node_endpoints, hint.endpoint);
         }
@@ -188,7 +209,10 @@ fn wants_records(request: &ShareFetchRequest) -> bool {
 }
 
 fn session_request(request: &ShareFetchRequest) -> SessionRequest {
-    let id = |topic_id, partition| TopicIdPartition { topic_id, partition };
+    let id = |topic_id, partition| TopicIdPartition {
+        topic_id,
+        partition,
+    };
     let wants = request.topics.iter().flat_map(|topic| {
         let partitions = topic.partitions.iter();
         partitions.map(|partition| id(topic.topic_id, partition.partition_index))
@@ -202,6 +226,7 @@ fn session_request(request: &ShareFetchRequest) -> SessionRequest {
         epoch: request.share_session_epoch,
         wants: wants.collect(),
         forgotten: forgotten.collect(),
-        has_acknowledgements: partitions.any(|partition| !partition.acknowledgement_batches.is_empty()),
+        has_acknowledgements: partitions
+            .any(|partition| !partition.acknowledgement_batches.is_empty()),
     }
 }

@@ -1,14 +1,17 @@
-//! Reads the partitions of a share fetch: finds the available records of the group and acquires them for the member.
+//! Reads the partitions of a share fetch: finds the available records of the group and acquires
+//! them for the member.
 //!
-//! The first pass checks whether there is enough data, and the second acquires the records. If another member has
-//! acquired them in between, the check is repeated.
+//! The first pass checks whether there is enough data, and the second acquires the records. If
+//! another member has acquired them in between, the check is repeated.
 
 use std::sync::Arc;
 
 use ottla_base::{Clock, ErrorCode, TopicIdPartition};
 use ottla_metadata::Image;
 use ottla_replica::Partition;
-use ottla_replica::share::{AcquireRequest, SharePartition, ShareRead, ShareSettings, UnacquiredBatches};
+use ottla_replica::share::{
+    AcquireRequest, SharePartition, ShareRead, ShareSettings, UnacquiredBatches,
+};
 use ottla_storage::Blocking;
 use ottla_tasks::spawn_blocking;
 use ottla_wire::messages::share_fetch::ShareFetchRequest;
@@ -33,7 +36,8 @@ pub struct Limits {
     max_records: i64,
     batch_size: i64,
     counts_records: bool,
-    /// Session epoch. It determines with which partition the fetch starts, so that no partition is always the last one.
+    /// Session epoch. It determines with which partition the fetch starts, so that no partition is
+    /// always the last one.
     epoch: i32,
 }
 
@@ -114,9 +118,9 @@ impl Plan {
         let targets = partitions.into_iter().filter_map(|id| {
             let share = match readable(ctx, &image, id) {
                 Ok(_) if limits.is_empty() => return None,
-                found => {
-                    found.and_then(|partition| shares.get_or_load(&member.group_id, &partition, settings))
-                }
+                found => found.and_then(|partition| {
+                    shares.get_or_load(&member.group_id, &partition, settings)
+                }),
             };
             Some(Target { id, share })
         });
@@ -127,8 +131,9 @@ impl Plan {
         }
     }
 
-    /// Reads the available records of all partitions. The maximum response size is divided evenly among the partitions
-    /// with data. Returns `None` if blocking is forbidden and data is not in memory.
+    /// Reads the available records of all partitions. The maximum response size is divided evenly
+    /// among the partitions with data. Returns `None` if blocking is forbidden and data is not in
+    /// memory.
     pub fn read(&self, settings: &ShareSettings, blocking: Blocking) -> Option<Pass> {
         let positions = self.targets.iter().map(|target| {
             let share = target.share.as_ref().map_err(|error| *error)?;
@@ -165,24 +170,33 @@ impl Plan {
             Some(Found::Open(stretch))
         });
         let found: Vec<Found> = found.collect::<Option<_>>()?;
-        is_enough |= (open > 0 && bytes >= self.limits.min_bytes) || self.needs_immediate_response(&found);
+        is_enough |=
+            (open > 0 && bytes >= self.limits.min_bytes) || self.needs_immediate_response(&found);
         Some(Pass { found, is_enough })
     }
 
-    /// Returns whether an error needs an immediate response. That is the case if a partition has become unavailable
-    /// since the request arrived, or if all were unavailable from the start. Other errors are returned when the wait
-    /// ends; otherwise a member without permission for one of its topics would retry in a tight loop.
+    /// Returns whether an error needs an immediate response. That is the case if a partition has
+    /// become unavailable since the request arrived, or if all were unavailable from the start.
+    /// Other errors are returned when the wait ends; otherwise a member without permission for one
+    /// of its topics would retry in a tight loop.
     fn needs_immediate_response(&self, found: &[Found]) -> bool {
         let mut targets = self.targets.iter().zip(found);
-        // UNKNOWN_SERVER_ERROR is the error of a failed download from remote storage, which repeats itself.
-        let is_lost =
-            |found: &Found| matches!(found, Found::Failed(error) if *error != ErrorCode::UnknownServerError);
+        // UNKNOWN_SERVER_ERROR is the error of a failed download from remote storage, which repeats
+        // itself.
+        let is_lost = |found: &Found| matches!(found, Found::Failed(error) if *error != ErrorCode::UnknownServerError);
         let has_lost = targets.any(|(target, found)| target.share.is_ok() && is_lost(found));
         has_lost || self.targets.iter().all(|target| target.share.is_err())
     }
 
-    /// Acquires the available records for the member. `is_last` is true if the request must not wait any longer.
-    pub fn acquire(&self, pass: Pass, settings: &ShareSettings, now_ms: i64, is_last: bool) -> Acquisition {
+    /// Acquires the available records for the member. `is_last` is true if the request must not
+    /// wait any longer.
+    pub fn acquire(
+        &self,
+        pass: Pass,
+        settings: &ShareSettings,
+        now_ms: i64,
+        is_last: bool,
+    ) -> Acquisition {
         if !pass.is_enough && !is_last {
             return Acquisition::TooLittle;
         }
@@ -265,7 +279,10 @@ impl Plan {
 
 /// Returns the local replica, or the reason why the client cannot read it.
 fn readable(ctx: &Ctx, image: &Image, id: TopicIdPartition) -> Result<Arc<Partition>, ErrorCode> {
-    let topic = image.topics.by_id(id.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
+    let topic = image
+        .topics
+        .by_id(id.topic_id)
+        .ok_or(ErrorCode::UnknownTopicId)?;
     if !ctx.authorize(Operation::Read, Resource::Topic, &topic.name) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }

@@ -1,5 +1,5 @@
-//! Encoder for ShareFetch responses. Hand-written, because the records stay in the segment files until they are sent.
-//! Both versions have the same format.
+//! Encoder for ShareFetch responses. Hand-written, because the records stay in the segment files
+//! until they are sent. Both versions have the same format.
 
 use std::collections::BTreeMap;
 
@@ -75,7 +75,8 @@ impl ShareFetchResponseData {
         self.partitions.insert(id, partition);
     }
 
-    /// Adds the result of the acknowledgements for a partition, next to its records if there are any.
+    /// Adds the result of the acknowledgements for a partition, next to its records if there are
+    /// any.
     pub fn acknowledge(&mut self, acknowledged: Acknowledged) {
         let Acknowledged {
             partition: id,

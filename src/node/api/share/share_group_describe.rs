@@ -3,7 +3,9 @@
 use kafka_protocol::messages::share_group_describe_response::{
     Assignment, DescribedGroup, Member, TopicPartitions,
 };
-use kafka_protocol::messages::{GroupId, ShareGroupDescribeRequest, ShareGroupDescribeResponse, TopicName};
+use kafka_protocol::messages::{
+    GroupId, ShareGroupDescribeRequest, ShareGroupDescribeResponse, TopicName,
+};
 use ottla_base::ErrorCode;
 use ottla_base::key_hash::listing_order;
 use ottla_coordinator::command::{DescribedShareGroup, DescribedShareMember, DescribedTopic};
@@ -15,7 +17,10 @@ use crate::conversions::{error_message, text};
 use crate::groups::common::{owned, submit_by_partition};
 use crate::{Ctx, MaybeReady, operations};
 
-pub fn handle(ctx: &Ctx, request: ShareGroupDescribeRequest) -> MaybeReady<ShareGroupDescribeResponse> {
+pub fn handle(
+    ctx: &Ctx,
+    request: ShareGroupDescribeRequest,
+) -> MaybeReady<ShareGroupDescribeResponse> {
     let ids = request.group_ids.iter().map(|id| owned(id));
     if !is_share_protocol_enabled(ctx) {
         let groups = ids.map(|id| failed(id, ErrorCode::UnsupportedVersion));
@@ -40,15 +45,17 @@ pub fn handle(ctx: &Ctx, request: ShareGroupDescribeRequest) -> MaybeReady<Share
                 Ok(described) => {
                     let described = described.into_iter().map(|(id, one)| match one {
                         Ok(one) if hide_unauthorized(&ctx, &one) => {
-                            let operations = operations::group_operations(&ctx, with_operations, &one.group_id);
+                            let operations =
+                                operations::group_operations(&ctx, with_operations, &one.group_id);
                             group(one).with_authorized_operations(operations)
                         }
-                        Ok(_) => failed(id, ErrorCode::TopicAuthorizationFailed).with_error_message(Some(
-                            text("The group subscribes to topics that the client is not authorized to describe."),
-                        )),
-                        Err(message) => {
-                            failed(id, ErrorCode::GroupIdNotFound).with_error_message(Some(text(message)))
-                        }
+                        Ok(_) => failed(id, ErrorCode::TopicAuthorizationFailed)
+                            .with_error_message(Some(text(
+                                "The group subscribes to topics that the client is not authorized \
+                                 to describe.",
+                            ))),
+                        Err(message) => failed(id, ErrorCode::GroupIdNotFound)
+                            .with_error_message(Some(text(message))),
                     });
                     groups.extend(described);
                 }
@@ -67,7 +74,8 @@ fn response(groups: Vec<DescribedGroup>) -> ShareGroupDescribeResponse {
     ShareGroupDescribeResponse::default().with_groups(groups)
 }
 
-/// Replaces the description with an error if the members use topics that the client may not describe.
+/// Replaces the description with an error if the members use topics that the client may not
+/// describe.
 fn hide_unauthorized(ctx: &Ctx, group: &DescribedShareGroup) -> bool {
     let mut topics = group.members.iter().flat_map(|member| &member.assignment);
     topics.all(|topic| ctx.authorize(Operation::Describe, Resource::Topic, &topic.name))
@@ -87,7 +95,10 @@ fn group(mut group: DescribedShareGroup) -> DescribedGroup {
 }
 
 fn member(member: DescribedShareMember) -> Member {
-    let names = member.topic_names.into_iter().map(|name| TopicName(text(name)));
+    let names = member
+        .topic_names
+        .into_iter()
+        .map(|name| TopicName(text(name)));
     let topic = |topic: DescribedTopic| {
         TopicPartitions::default()
             .with_topic_id(topic.topic_id)

@@ -1,8 +1,8 @@
-//! ShareGroupHeartbeat, version 1: the protocol of share group members. Members use it to join, subscribe to topics,
-//! receive partitions, and leave.
+//! ShareGroupHeartbeat, version 1: the protocol of share group members. Members use it to join,
+//! subscribe to topics, receive partitions, and leave.
 //!
-//! Before a partition is assigned to the group for the first time, its share-partition state must be initialized. The
-//! response does not wait for that; the next response contains the partition.
+//! Before a partition is assigned to the group for the first time, its share-partition state must
+//! be initialized. The response does not wait for that; the next response contains the partition.
 
 use kafka_protocol::messages::share_group_heartbeat_response::{Assignment, TopicPartitions};
 use kafka_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
@@ -19,7 +19,10 @@ use crate::{Ctx, MaybeReady};
 /// Length of a UUID in text form; members generate their own id.
 const MEMBER_ID_CHARS_MAX: usize = 36;
 
-pub fn handle(ctx: &Ctx, request: ShareGroupHeartbeatRequest) -> MaybeReady<ShareGroupHeartbeatResponse> {
+pub fn handle(
+    ctx: &Ctx,
+    request: ShareGroupHeartbeatRequest,
+) -> MaybeReady<ShareGroupHeartbeatResponse> {
     if let Err(error) = admit(ctx, &request) {
         return MaybeReady::Now(failed(error, None));
     }
@@ -56,8 +59,10 @@ fn admit(ctx: &Ctx, request: &ShareGroupHeartbeatRequest) -> Result<(), ErrorCod
         return Err(ErrorCode::InvalidRequest);
     }
     let topics = request.subscribed_topic_names.iter().flatten();
-    // Check every topic instead of stopping at the first denied one, so that all denials are logged.
-    let refused = topics.filter(|topic| !ctx.authorize(Operation::Describe, Resource::Topic, topic));
+    // Check every topic instead of stopping at the first denied one, so that all denials are
+    // logged.
+    let refused =
+        topics.filter(|topic| !ctx.authorize(Operation::Describe, Resource::Topic, topic));
     match refused.count() {
         0 => Ok(()),
         _ => Err(ErrorCode::TopicAuthorizationFailed),

@@ -1,5 +1,5 @@
-//! Shared implementation of the five share-partition state APIs. Each request contains partitions of one group, and the
-//! local share coordinator shard of each partition handles it.
+//! Shared implementation of the five share-partition state APIs. Each request contains partitions
+//! of one group, and the local share coordinator shard of each partition handles it.
 
 use std::sync::Arc;
 
@@ -17,8 +17,9 @@ use crate::authorizer::Operation;
 /// A value for each partition, by topic and in request order.
 pub type ByPartition<T> = Vec<(Uuid, Vec<(i32, T)>)>;
 
-/// Defines `handle` for the API with the messages in module `$api`. `$operation` converts a partition of the request, and
-/// `$result` builds a partition of the response. By default, that contains only the error.
+/// Defines `handle` for the API with the messages in module `$api`. `$operation` converts a
+/// partition of the request, and `$result` builds a partition of the response. By default, that
+/// contains only the error.
 macro_rules! handler {
     ($api:ident, $operation:expr) => {
         states::handler!($api, $operation, |(partition, response)| {
@@ -31,7 +32,10 @@ macro_rules! handler {
         });
     };
     ($api:ident, $operation:expr, $result:expr) => {
-        pub fn handle(ctx: &$crate::Ctx, request: $api::Request) -> $crate::MaybeReady<$api::Response> {
+        pub fn handle(
+            ctx: &$crate::Ctx,
+            request: $api::Request,
+        ) -> $crate::MaybeReady<$api::Response> {
             let topics = request.topics.into_iter().map(|topic| {
                 let partitions = topic.partitions.into_iter().map($operation);
                 (topic.topic_id, partitions.collect())
@@ -52,8 +56,8 @@ macro_rules! handler {
 }
 pub(super) use handler;
 
-/// Sends the commands to their shards before it returns. As in Kafka, a request without group or partitions gets an
-/// empty response.
+/// Sends the commands to their shards before it returns. As in Kafka, a request without group or
+/// partitions gets an empty response.
 pub fn submit_commands<Q: Request<StateOperation, Response>>(
     ctx: &Ctx,
     group_id: String,
@@ -77,7 +81,8 @@ pub fn submit_commands<Q: Request<StateOperation, Response>>(
                 topic_id,
                 partition,
             };
-            let response = is_allowed.then(|| coordinator.submit(key, group_hash, request.into_command()));
+            let response =
+                is_allowed.then(|| coordinator.submit(key, group_hash, request.into_command()));
             async move {
                 match response {
                     Some(response) => (partition, Q::response(response.await)),

@@ -1,5 +1,5 @@
-//! WriteShareGroupState, versions 0-1: a partition leader stores its share-partition state. Version 1 adds the number
-//! of processed records.
+//! WriteShareGroupState, versions 0-1: a partition leader stores its share-partition state. Version
+//! 1 adds the number of processed records.
 
 use ottla_coordinator::share_state::command::StateChange;
 use ottla_wire::messages::share_group_state::write::{self, Partition};

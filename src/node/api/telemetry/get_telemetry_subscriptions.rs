@@ -1,6 +1,9 @@
-//! GetTelemetrySubscriptions (71), version 0: returns the metrics that a client should push, and the push interval.
+//! GetTelemetrySubscriptions (71), version 0: returns the metrics that a client should push, and
+//! the push interval.
 
-use kafka_protocol::messages::{GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse};
+use kafka_protocol::messages::{
+    GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse,
+};
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
 use ottla_base::ids::random_id;
@@ -20,10 +23,18 @@ pub fn handle(
     };
     let subscription = Subscription::of_client(ctx, id);
     let now_ms = ctx.monotonic_ms();
-    if let Err(error) = TelemetryState::with(ctx, id, &subscription, |instance| instance.get(now_ms)) {
-        return MaybeReady::Now(GetTelemetrySubscriptionsResponse::default().with_error_code(error.code()));
+    if let Err(error) =
+        TelemetryState::with(ctx, id, &subscription, |instance| instance.get(now_ms))
+    {
+        return MaybeReady::Now(
+            GetTelemetrySubscriptionsResponse::default().with_error_code(error.code()),
+        );
     }
-    let metrics = subscription.metrics.iter().cloned().map(StrBytes::from_string);
+    let metrics = subscription
+        .metrics
+        .iter()
+        .cloned()
+        .map(StrBytes::from_string);
     MaybeReady::Now(
         GetTelemetrySubscriptionsResponse::default()
             .with_error_code(ErrorCode::None.code())

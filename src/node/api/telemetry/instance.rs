@@ -1,4 +1,5 @@
-//! State of a client that pushes metrics: the times of its last requests, to enforce the push interval.
+//! State of a client that pushes metrics: the times of its last requests, to enforce the push
+//! interval.
 
 use ottla_base::{ErrorCode, Uuid};
 
@@ -29,8 +30,9 @@ impl TelemetryState {
         ctx.connection.state.with(run)
     }
 
-    /// Runs `f` on the state of this client instance. The state is reset if the subscription has changed. It is
-    /// replaced if the request comes from another client instance, unless `f` rejects the request.
+    /// Runs `f` on the state of this client instance. The state is reset if the subscription has
+    /// changed. It is replaced if the request comes from another client instance, unless `f`
+    /// rejects the request.
     fn for_subscription(
         &mut self,
         id: Uuid,
@@ -57,8 +59,8 @@ impl TelemetryState {
         }
     }
 
-    /// Checks whether the client may request its subscription now: after the push interval, or after an error about its
-    /// subscription or compression type.
+    /// Checks whether the client may request its subscription now: after the push interval, or
+    /// after an error about its subscription or compression type.
     pub fn get(&mut self, now_ms: i64) -> Result<(), ErrorCode> {
         let must_resubscribe = matches!(
             self.last_error,
@@ -76,15 +78,18 @@ impl TelemetryState {
         result
     }
 
-    /// Checks whether the client may push now, and whether `content` is valid. It may push once after it has requested
-    /// the subscription, then once per interval, and a last time when it terminates.
+    /// Checks whether the client may push now, and whether `content` is valid. It may push once
+    /// after it has requested the subscription, then once per interval, and a last time when it
+    /// terminates.
     pub fn push(
         &mut self,
         now_ms: i64,
         terminating: bool,
         content: impl FnOnce() -> Result<(), ErrorCode>,
     ) -> Result<(), ErrorCode> {
-        let result = self.admit_push(now_ms, terminating).and_then(|()| content());
+        let result = self
+            .admit_push(now_ms, terminating)
+            .and_then(|()| content());
         self.last_error = result.err();
         self.terminating |= terminating;
         result
@@ -186,6 +191,9 @@ mod tests {
         assert_eq!(client.push(11, false, right), Ok(()));
         assert_eq!(client.push(12, true, right), Ok(()));
         assert_eq!(client.push(13, true, right), Err(ErrorCode::InvalidRequest));
-        assert_eq!(client.push(14, false, right), Err(ErrorCode::InvalidRequest));
+        assert_eq!(
+            client.push(14, false, right),
+            Err(ErrorCode::InvalidRequest)
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Cache of the compiled patterns of client-metrics subscriptions. Each telemetry request is matched against all
-//! patterns, and compiling a large one takes about 100 ms.
+//! Cache of the compiled patterns of client-metrics subscriptions. Each telemetry request is
+//! matched against all patterns, and compiling a large one takes about 100 ms.
 
 use std::collections::HashMap;
 
@@ -20,8 +20,8 @@ impl PatternCache {
         self.0.lock().clear();
     }
 
-    /// Returns whether the pattern matches the whole value. Invalid patterns match nothing, and neither do patterns that
-    /// exceed the backtracking limit.
+    /// Returns whether the pattern matches the whole value. Invalid patterns match nothing, and
+    /// neither do patterns that exceed the backtracking limit.
     pub fn is_match(&self, pattern: &str, value: &str) -> bool {
         let cached = self.0.lock().get(pattern).cloned();
         let compiled = cached.unwrap_or_else(|| {

@@ -1,5 +1,6 @@
-//! PushTelemetry (72), version 0: validates the metrics as Kafka does. With `ottla.client.telemetry.enable`, it stores them
-//! for the application of the connection; otherwise it discards them.
+//! PushTelemetry (72), version 0: validates the metrics as Kafka does. With
+//! `ottla.client.telemetry.enable`, it stores them for the application of the connection; otherwise
+//! it discards them.
 
 use kafka_protocol::messages::{PushTelemetryRequest, PushTelemetryResponse};
 use ottla_base::ErrorCode;
@@ -49,13 +50,14 @@ fn push(ctx: &Ctx, request: &PushTelemetryRequest) -> Result<(), ErrorCode> {
     })
 }
 
-/// Rejects metrics with INVALID_RECORD if they cannot be decompressed or have more than `bytes_max` bytes after
-/// decompression.
+/// Rejects metrics with INVALID_RECORD if they cannot be decompressed or have more than `bytes_max`
+/// bytes after decompression.
 fn decompress(codec: i8, metrics: &[u8], bytes_max: usize) -> Result<Vec<u8>, ErrorCode> {
     if metrics.is_empty() {
         return Ok(Vec::new());
     }
-    let codec = Codec::from_attributes(codec.into()).map_err(|_| ErrorCode::UnsupportedCompressionType)?;
+    let codec =
+        Codec::from_attributes(codec.into()).map_err(|_| ErrorCode::UnsupportedCompressionType)?;
     compression::decompress(codec, metrics, bytes_max).map_err(|_| ErrorCode::InvalidRecord)
 }
 
@@ -70,8 +72,13 @@ mod tests {
     fn metrics_must_be_compressed_as_declared() {
         for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
             let id = i8::try_from(codec.bits()).unwrap();
-            let metrics = compression::compress(Compression::of(codec), &mut &[0; 1000][..]).unwrap();
-            assert_eq!(decompress(id, &metrics, 1000), Ok(vec![0; 1000]), "{codec:?}");
+            let metrics =
+                compression::compress(Compression::of(codec), &mut &[0; 1000][..]).unwrap();
+            assert_eq!(
+                decompress(id, &metrics, 1000),
+                Ok(vec![0; 1000]),
+                "{codec:?}"
+            );
             assert_eq!(decompress(id, b"", 1000), Ok(Vec::new()), "{codec:?}");
             assert_eq!(
                 decompress(id, &metrics, 999),

@@ -27,7 +27,8 @@ struct Client {
     source_port: String,
 }
 
-/// Merged subscription: all metric prefixes of the matching resources, with the shortest of their intervals.
+/// Merged subscription: all metric prefixes of the matching resources, with the shortest of their
+/// intervals.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subscription {
     /// Computed from the contents and the client instance id.
@@ -39,8 +40,12 @@ pub struct Subscription {
 impl Subscription {
     /// Returns the current subscription of the client that sent a request.
     pub fn of_client(ctx: &Ctx, instance_id: Uuid) -> Self {
-        let (software_name, software_version) =
-            ctx.connection.client_software.get().cloned().unwrap_or_default();
+        let (software_name, software_version) = ctx
+            .connection
+            .client_software
+            .get()
+            .cloned()
+            .unwrap_or_default();
         let client = Client {
             instance_id,
             client_id: ctx.client_id().to_owned(),
@@ -56,7 +61,9 @@ impl Subscription {
         let mut metrics = BTreeSet::new();
         let mut interval_ms = None;
         for (_, values) in configs.of_kind(ConfigKind::ClientMetrics) {
-            let own = values.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+            let own = values
+                .iter()
+                .map(|(key, value)| (key.as_str(), value.as_str()));
             let settings = ClientMetricsSettings::new(own);
             if !settings
                 .get(keys::client_metrics::MATCH)
@@ -83,8 +90,8 @@ impl Subscription {
 }
 
 impl Client {
-    /// Returns whether the client matches `property=pattern`. Invalid pairs match no client; the controller rejects
-    /// them.
+    /// Returns whether the client matches `property=pattern`. Invalid pairs match no client; the
+    /// controller rejects them.
     fn matches(&self, pair: &str, patterns: &PatternCache) -> bool {
         let Some((property, pattern)) = pair.split_once('=') else {
             return false;
@@ -106,8 +113,8 @@ impl Client {
     }
 }
 
-/// Computes the id as Kafka does: the CRC of the contents as text, combined with the Java hash code of the client
-/// instance id.
+/// Computes the id as Kafka does: the CRC of the contents as text, combined with the Java hash code
+/// of the client instance id.
 fn subscription_id(metrics: &[String], interval_ms: i32, instance: Uuid) -> i32 {
     let content = format!("[{}]{interval_ms}", metrics.join(", "));
     let (most, least) = instance.as_u64_pair();
@@ -185,7 +192,8 @@ mod tests {
         ]);
         let of = |client_id, software| {
             let client = client(client_id, software);
-            let subscription = Subscription::collect(&image.configs, &client, &PatternCache::default());
+            let subscription =
+                Subscription::collect(&image.configs, &client, &PatternCache::default());
             (subscription.metrics.join(" "), subscription.interval_ms)
         };
         let (consumer, producer) = ("org.apache.kafka.consumer.", "org.apache.kafka.producer");

@@ -1,5 +1,5 @@
-//! CreateDelegationToken (38), versions 1-3: creates a token for the client itself or, from version 3 on, for another
-//! user (KIP-373).
+//! CreateDelegationToken (38), versions 1-3: creates a token for the client itself or, from version
+//! 3 on, for another user (KIP-373).
 
 use kafka_protocol::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
 use ottla_base::ErrorCode;
@@ -11,7 +11,10 @@ use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
 use crate::{Ctx, MaybeReady, forwarding};
 
-pub fn handle(ctx: &Ctx, request: CreateDelegationTokenRequest) -> MaybeReady<CreateDelegationTokenResponse> {
+pub fn handle(
+    ctx: &Ctx,
+    request: CreateDelegationTokenRequest,
+) -> MaybeReady<CreateDelegationTokenResponse> {
     let new_token = token_to_create(ctx, &request);
     let blank = blank(ctx, &new_token);
     if let Err(code) = check(ctx, &request, &new_token) {
@@ -59,7 +62,9 @@ fn check(
     new_token: &CreateToken,
 ) -> Result<(), ErrorCode> {
     check_requester(ctx)?;
-    let CreateToken { owner, requester, .. } = new_token;
+    let CreateToken {
+        owner, requester, ..
+    } = new_token;
     if owner != requester && !ctx.authorize(Operation::CreateTokens, Resource::User, owner) {
         return Err(ErrorCode::DelegationTokenAuthorizationFailed);
     }
@@ -73,11 +78,15 @@ fn check(
 }
 
 /// Creates a token and returns it with its secret.
-async fn create(ctx: &Ctx, new_token: CreateToken) -> Result<(DelegationTokenRecord, Vec<u8>), ErrorCode> {
+async fn create(
+    ctx: &Ctx,
+    new_token: CreateToken,
+) -> Result<(DelegationTokenRecord, Vec<u8>), ErrorCode> {
     let key = ctx.node.logins.token_key.as_ref();
     let key = key.ok_or(ErrorCode::DelegationTokenAuthDisabled)?;
     let controller = &ctx.node.controller;
-    let created = controller.try_write(move |c, image, now_ms| c.create_token(image, new_token, now_ms));
+    let created =
+        controller.try_write(move |c, image, now_ms| c.create_token(image, new_token, now_ms));
     let token = created.await.map_err(|problem| problem.code)?;
     let secret = key.secret(&token.token_id);
     Ok((token, secret))

@@ -1,5 +1,6 @@
-//! DescribeDelegationToken (41), versions 1-3: returns tokens with their secrets. The client gets the tokens of which it is
-//! the owner, requester or renewer, and the tokens that it has permission to describe.
+//! DescribeDelegationToken (41), versions 1-3: returns tokens with their secrets. The client gets
+//! the tokens of which it is the owner, requester or renewer, and the tokens that it has permission
+//! to describe.
 
 use std::collections::HashSet;
 
@@ -28,7 +29,9 @@ pub fn handle(
     let key = match key {
         Ok(key) => key,
         Err(code) => {
-            return MaybeReady::Now(DescribeDelegationTokenResponse::default().with_error_code(code.code()));
+            return MaybeReady::Now(
+                DescribeDelegationTokenResponse::default().with_error_code(code.code()),
+            );
         }
     };
     // A null list selects the tokens of all owners, an empty one none.
@@ -65,7 +68,11 @@ fn is_shown(ctx: &Ctx, owners: Option<&HashSet<String>>, token: &DelegationToken
         return false;
     }
     principals().any(|principal| principal == &**ctx.connection.principal)
-        || ctx.audit(Operation::Describe, Resource::DelegationToken, &token.token_id)
+        || ctx.audit(
+            Operation::Describe,
+            Resource::DelegationToken,
+            &token.token_id,
+        )
         || ctx.audit(Operation::DescribeTokens, Resource::User, &token.owner)
 }
 

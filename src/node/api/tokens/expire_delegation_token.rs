@@ -1,4 +1,5 @@
-//! ExpireDelegationToken (40), versions 1-2: changes the expiry time of a token, or expires it immediately.
+//! ExpireDelegationToken (40), versions 1-2: changes the expiry time of a token, or expires it
+//! immediately.
 
 use kafka_protocol::messages::{ExpireDelegationTokenRequest, ExpireDelegationTokenResponse};
 use ottla_base::ErrorCode;
@@ -7,8 +8,12 @@ use ottla_metadata::Controller;
 use super::respond_to_change;
 use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: ExpireDelegationTokenRequest) -> MaybeReady<ExpireDelegationTokenResponse> {
-    let fields = |request: ExpireDelegationTokenRequest| (request.hmac, request.expiry_time_period_ms);
+pub fn handle(
+    ctx: &Ctx,
+    request: ExpireDelegationTokenRequest,
+) -> MaybeReady<ExpireDelegationTokenResponse> {
+    let fields =
+        |request: ExpireDelegationTokenRequest| (request.hmac, request.expiry_time_period_ms);
     respond_to_change(ctx, request, fields, Controller::expire_token, response)
 }
 

@@ -1,8 +1,8 @@
-//! Delegation tokens (KIP-48, KIP-373): secrets that authenticate other clients as the owner for a limited time. One
-//! file per API.
+//! Delegation tokens (KIP-48, KIP-373): secrets that authenticate other clients as the owner for a
+//! limited time. One file per API.
 //!
-//! Clients must be authenticated, but not with a delegation token. For forwarded requests, the forwarding broker has
-//! checked this.
+//! Clients must be authenticated, but not with a delegation token. For forwarded requests, the
+//! forwarding broker has checked this.
 
 pub mod create_delegation_token;
 pub mod describe_delegation_token;
@@ -43,8 +43,8 @@ pub(super) fn may_manage_tokens(connection: &ConnectionInfo) -> bool {
 /// Controller operation that changes a token.
 type Change = fn(&Controller, &Image, &TokenChange, i64) -> Result<Outcome<i64>, Problem>;
 
-/// Handles a request that changes the expiry time of a token, locally or on the active controller. `response` builds
-/// the response from error and expiry time.
+/// Handles a request that changes the expiry time of a token, locally or on the active controller.
+/// `response` builds the response from error and expiry time.
 fn respond_to_change<Q>(
     ctx: &Ctx,
     request: Q,
@@ -74,7 +74,12 @@ where
 }
 
 /// Changes the token with this secret on the local controller. Returns the new expiry time.
-async fn change(ctx: &Ctx, secret: Bytes, period_ms: i64, change: Change) -> Result<i64, ErrorCode> {
+async fn change(
+    ctx: &Ctx,
+    secret: Bytes,
+    period_ms: i64,
+    change: Change,
+) -> Result<i64, ErrorCode> {
     let key = ctx.node.logins.token_key.clone();
     let key = key.ok_or(ErrorCode::DelegationTokenAuthDisabled)?;
     let find = move |ctx: &Ctx| {
@@ -84,13 +89,15 @@ async fn change(ctx: &Ctx, secret: Bytes, period_ms: i64, change: Change) -> Res
     };
     let token_id = ctx.run_with_permit(Pool::General, find).await.flatten();
     let token_change = TokenChange {
-        // An unknown secret results in an empty id, for which the controller reports an unknown token.
+        // An unknown secret results in an empty id, for which the controller reports an unknown
+        // token.
         token_id: token_id.unwrap_or_default(),
         principal: ctx.connection.principal.to_string(),
         period_ms,
     };
     let controller = &ctx.node.controller;
-    let changed = controller.try_write(move |c, image, now_ms| change(c, image, &token_change, now_ms));
+    let changed =
+        controller.try_write(move |c, image, now_ms| change(c, image, &token_change, now_ms));
     changed.await.map_err(|problem| problem.code)
 }
 

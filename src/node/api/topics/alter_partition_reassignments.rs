@@ -1,15 +1,18 @@
-//! AlterPartitionReassignments (45), versions 0-1: reassigns replicas (KIP-455), or cancels a reassignment if the
-//! replicas are null.
+//! AlterPartitionReassignments (45), versions 0-1: reassigns replicas (KIP-455), or cancels a
+//! reassignment if the replicas are null.
 //!
-//! From version 1 on, the request can disallow changes of the replication factor (KIP-860). Each partition succeeds or
-//! fails independently. With a [private field](ottla_wire::private_fields), its change is a compare-and-set.
+//! From version 1 on, the request can disallow changes of the replication factor (KIP-860). Each
+//! partition succeeds or fails independently. With a [private field](ottla_wire::private_fields),
+//! its change is a compare-and-set.
 
 use std::sync::Arc;
 
 use kafka_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
-use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
+use kafka_protocol::messages::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+};
 use ottla_base::TopicPartition;
 use ottla_metadata::controller::{Problem, Reassignment};
 use ottla_wire::private_fields::{TAG, decode_replicas};
@@ -39,7 +42,11 @@ pub fn handle(
     if request.topics.is_empty() {
         return MaybeReady::Now(AlterPartitionReassignmentsResponse::default());
     }
-    let requested = request.topics.iter().map(|topic| topic.partitions.len()).sum();
+    let requested = request
+        .topics
+        .iter()
+        .map(|topic| topic.partitions.len())
+        .sum();
     if let Err(problem) = check_partition_count(&ctx.image(), requested) {
         let response = AlterPartitionReassignmentsResponse::default()
             .with_error_code(problem.code.code())
@@ -49,8 +56,9 @@ pub fn handle(
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         let controller = &ctx.node.controller;
-        let write = controller
-            .write(move |c, image, _now_ms| c.alter_reassignments(image, &moves, allow_factor_change));
+        let write = controller.write(move |c, image, _now_ms| {
+            c.alter_reassignments(image, &moves, allow_factor_change)
+        });
         let response = AlterPartitionReassignmentsResponse::default()
             .with_error_message(None)
             .with_allow_replication_factor_change(allow_factor_change);
@@ -78,15 +86,19 @@ fn moves(request: &AlterPartitionReassignmentsRequest) -> Vec<Reassignment> {
 }
 
 fn by_topic(results: Vec<(TopicPartition, Result<(), Problem>)>) -> Vec<ReassignableTopicResponse> {
-    let topics = group_by_topic(results).into_iter().map(|(name, partitions)| {
-        ReassignableTopicResponse::default()
-            .with_name(topic_name(&name))
-            .with_partitions(partitions.into_iter().map(partition_response).collect())
-    });
+    let topics = group_by_topic(results)
+        .into_iter()
+        .map(|(name, partitions)| {
+            ReassignableTopicResponse::default()
+                .with_name(topic_name(&name))
+                .with_partitions(partitions.into_iter().map(partition_response).collect())
+        });
     topics.collect()
 }
 
-fn partition_response((index, result): (i32, Result<(), Problem>)) -> ReassignablePartitionResponse {
+fn partition_response(
+    (index, result): (i32, Result<(), Problem>),
+) -> ReassignablePartitionResponse {
     let entry = ReassignablePartitionResponse::default().with_partition_index(index);
     match result {
         Ok(()) => entry.with_error_message(None),

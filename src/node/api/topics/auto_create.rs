@@ -1,4 +1,5 @@
-//! Automatic creation of topics: the missing topics of a Metadata request, and the internal topics of streams groups.
+//! Automatic creation of topics: the missing topics of a Metadata request, and the internal topics
+//! of streams groups.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -21,10 +22,12 @@ const CREATIONS_MAX: usize = 256;
 /// Without a controller, a creation takes longer than the request timeout of the clients.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// The creations that Metadata requests have started. Their clients retry, so those beyond the limits are dropped.
+/// The creations that Metadata requests have started. Their clients retry, so those beyond the
+/// limits are dropped.
 #[derive(Default)]
 pub struct AutoCreations {
-    /// The topics of one creation share a channel without messages, which closes when the creation ends.
+    /// The topics of one creation share a channel without messages, which closes when the creation
+    /// ends.
     topics: HashMap<String, watch::Sender<()>>,
     count: usize,
 }
@@ -53,7 +56,8 @@ impl AutoCreations {
         }
     }
 
-    /// Returns a future that resolves when the current creations of these topics have ended, or after [`WAIT_MAX`].
+    /// Returns a future that resolves when the current creations of these topics have ended, or
+    /// after [`WAIT_MAX`].
     pub fn wait(&self, names: &[String]) -> impl Future<Output = ()> + use<> {
         let channels = names.iter().filter_map(|name| self.topics.get(name));
         let receivers: Vec<_> = channels.map(watch::Sender::subscribe).collect();
@@ -85,21 +89,25 @@ pub fn start(ctx: &Ctx, mut names: Vec<String>) {
     });
 }
 
-/// Creates the topics. Internal topics get the same partitions, replicas and settings as when a coordinator creates
-/// them, because monitoring tools read them before the first group exists.
+/// Creates the topics. Internal topics get the same partitions, replicas and settings as when a
+/// coordinator creates them, because monitoring tools read them before the first group exists.
 ///
-/// Failures are only logged. As in Apache Kafka, the client gets UNKNOWN_TOPIC_OR_PARTITION and retries, which succeeds
-/// once enough brokers and the controller are available.
+/// Failures are only logged. As in Apache Kafka, the client gets UNKNOWN_TOPIC_OR_PARTITION and
+/// retries, which succeeds once enough brokers and the controller are available.
 async fn create(ctx: Ctx, names: Vec<String>) {
     let config = &*ctx.node.config;
     let topics = names.into_iter().map(|name| topic(name, config)).collect();
     match create_for_client(&ctx, topics).await {
-        Err(error) => info!(?error, "no controller creates topics for a Metadata request"),
+        Err(error) => info!(
+            ?error,
+            "no controller creates topics for a Metadata request"
+        ),
         Ok(results) => {
             let failed = results
                 .into_iter()
                 .filter_map(|(topic, result)| Some((topic, result.err()?)));
-            let mut failed = failed.filter(|(_, problem)| problem.code != ErrorCode::TopicAlreadyExists);
+            let mut failed =
+                failed.filter(|(_, problem)| problem.code != ErrorCode::TopicAlreadyExists);
             if let Some((topic, problem)) = failed.next() {
                 let others = failed.count();
                 info!(topic, %problem, others, "failed to create topics for a Metadata request");
@@ -109,7 +117,10 @@ async fn create(ctx: Ctx, names: Vec<String>) {
 }
 
 /// Creates topics with the permissions and the quota of the client.
-pub async fn create_for_client(ctx: &Ctx, topics: Vec<CreateTopic>) -> Result<CreateTopicsResult, ErrorCode> {
+pub async fn create_for_client(
+    ctx: &Ctx,
+    topics: Vec<CreateTopic>,
+) -> Result<CreateTopicsResult, ErrorCode> {
     let client = Client {
         principal: ctx.connection.principal.clone(),
         address: ctx.connection.peer_addr.ip(),
@@ -145,7 +156,8 @@ fn topic(name: String, config: &BrokerConfig) -> CreateTopic {
         None => CreateTopic {
             name,
             partitions: own(keys::NUM_PARTITIONS),
-            replication_factor: i16::try_from(own(keys::DEFAULT_REPLICATION_FACTOR)).unwrap_or(i16::MAX),
+            replication_factor: i16::try_from(own(keys::DEFAULT_REPLICATION_FACTOR))
+                .unwrap_or(i16::MAX),
             ..CreateTopic::default()
         },
     }
@@ -158,7 +170,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_request_waits_for_a_creation_for_a_limited_time() {
         let mut creations = AutoCreations::default();
-        let names = creations.begin(vec!["a".to_owned(), "b".to_owned()]).unwrap();
+        let names = creations
+            .begin(vec!["a".to_owned(), "b".to_owned()])
+            .unwrap();
         let start = Instant::now();
 
         creations.wait(&names).await;
@@ -180,7 +194,13 @@ mod tests {
         }
         assert_eq!(creations.begin(topic(CREATIONS_MAX)), None);
         creations.end(&topic(0));
-        assert_eq!(creations.begin((0..=TOPICS_MAX).flat_map(topic).collect()), None);
-        assert_eq!(creations.begin([topic(0), topic(1)].concat()), Some(topic(0)));
+        assert_eq!(
+            creations.begin((0..=TOPICS_MAX).flat_map(topic).collect()),
+            None
+        );
+        assert_eq!(
+            creations.begin([topic(0), topic(1)].concat()),
+            Some(topic(0))
+        );
     }
 }

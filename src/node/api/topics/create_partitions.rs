@@ -1,8 +1,8 @@
-//! CreatePartitions (37), versions 0-3: adds partitions to topics, with replicas assigned by the controller or by the
-//! client.
+//! CreatePartitions (37), versions 0-3: adds partitions to topics, with replicas assigned by the
+//! controller or by the client.
 //!
-//! Duplicate topics are rejected with INVALID_REQUEST. Each topic succeeds or fails independently. From version 3 on,
-//! changes that exceed the client's quota are rejected (KIP-599).
+//! Duplicate topics are rejected with INVALID_REQUEST. Each topic succeeds or fails independently.
+//! From version 3 on, changes that exceed the client's quota are rejected (KIP-599).
 
 use std::collections::HashMap;
 
@@ -60,7 +60,8 @@ fn partitions_to_create(topic: &CreatePartitionsTopic) -> CreatePartitions {
     CreatePartitions {
         topic: topic.name.to_string(),
         count: topic.count,
-        assignments: assignments.map(|list| list.iter().map(|a| plain_ids(&a.broker_ids)).collect()),
+        assignments: assignments
+            .map(|list| list.iter().map(|a| plain_ids(&a.broker_ids)).collect()),
     }
 }
 
@@ -72,8 +73,14 @@ async fn create(
     if topics.is_empty() {
         return Vec::new();
     }
-    let names: Vec<TopicName> = topics.iter().map(|topic| topic_name(&topic.topic)).collect();
-    let (controller, quota) = (&ctx.node.controller, ctx.partition_changes(STRICT_QUOTA_FROM));
+    let names: Vec<TopicName> = topics
+        .iter()
+        .map(|topic| topic_name(&topic.topic))
+        .collect();
+    let (controller, quota) = (
+        &ctx.node.controller,
+        ctx.partition_changes(STRICT_QUOTA_FROM),
+    );
     let write = controller.write(move |c, image, _now_ms| {
         c.create_partitions(image, &topics, validate_only, &mut |partitions| {
             quota.permit(partitions)

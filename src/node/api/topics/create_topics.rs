@@ -1,19 +1,23 @@
-//! CreateTopics (19), versions 2-7: creates topics with their configurations, with replicas assigned by the controller
-//! or by the client.
+//! CreateTopics (19), versions 2-7: creates topics with their configurations, with replicas
+//! assigned by the controller or by the client.
 //!
-//! - Each topic succeeds or fails independently. The successful ones are written as one batch to the metadata log.
-//! - The response waits until this node has applied the batch, so that the client can produce immediately.
-//! - From version 5 on, the response contains the number of partitions, the replication factor and the effective
-//!   configuration (KIP-525), in version 7 also the topic id. Clients that may not describe the configuration of the
-//!   topic only get the id.
-//! - If the client exceeds its partition mutation quota, the request is rejected with THROTTLING_QUOTA_EXCEEDED from
-//!   version 6 on, and throttled before (KIP-599).
+//! - Each topic succeeds or fails independently. The successful ones are written as one batch to
+//!   the metadata log.
+//! - The response waits until this node has applied the batch, so that the client can produce
+//!   immediately.
+//! - From version 5 on, the response contains the number of partitions, the replication factor and
+//!   the effective configuration (KIP-525), in version 7 also the topic id. Clients that may not
+//!   describe the configuration of the topic only get the id.
+//! - If the client exceeds its partition mutation quota, the request is rejected with
+//!   THROTTLING_QUOTA_EXCEEDED from version 6 on, and throttled before (KIP-599).
 //! - Duplicate names and the topic of the metadata log are rejected with INVALID_REQUEST.
 
 use std::collections::{BTreeMap, HashMap};
 
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
-use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
+use kafka_protocol::messages::create_topics_response::{
+    CreatableTopicConfigs, CreatableTopicResult,
+};
 use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
 use ottla_base::ErrorCode;
 use ottla_base::ids::METADATA_TOPIC;
@@ -35,23 +39,34 @@ pub fn handle(ctx: &Ctx, request: CreateTopicsRequest) -> MaybeReady<EncodedResp
     MaybeReady::later(async move {
         let results = create(&ctx, accepted.clone(), request.validate_only).await;
         let defaults = effective(&ctx, &ctx.image());
-        let results = accepted.iter().zip(results).map(|(topic, result)| match result {
-            Ok(created) => made(&ctx, topic, &created, &defaults),
-            Err(problem) => failed(&topic_name(&topic.name), &problem),
-        });
-        let (count, results) = (refused.len() + results.len(), refused.into_iter().chain(results));
+        let results = accepted
+            .iter()
+            .zip(results)
+            .map(|(topic, result)| match result {
+                Ok(created) => made(&ctx, topic, &created, &defaults),
+                Err(problem) => failed(&topic_name(&topic.name), &problem),
+            });
+        let (count, results) = (
+            refused.len() + results.len(),
+            refused.into_iter().chain(results),
+        );
         EncodedResponse(encode_results(ctx.api_key, ctx.api_version, count, results))
     })
 }
 
-/// Splits the topics into those that already have a result and those that the controller must create.
-fn split_request(ctx: &Ctx, topics: &[CreatableTopic]) -> (Vec<CreatableTopicResult>, Vec<CreateTopic>) {
+/// Splits the topics into those that already have a result and those that the controller must
+/// create.
+fn split_request(
+    ctx: &Ctx,
+    topics: &[CreatableTopic],
+) -> (Vec<CreatableTopicResult>, Vec<CreateTopic>) {
     let mut times: HashMap<&TopicName, usize> = HashMap::new();
     for topic in topics {
         *times.entry(&topic.name).or_default() += 1;
     }
     let may_create_any = ctx.allows_on_cluster(Operation::Create);
-    let may_create = |name: &str| may_create_any || ctx.authorize(Operation::Create, Resource::Topic, name);
+    let may_create =
+        |name: &str| may_create_any || ctx.authorize(Operation::Create, Resource::Topic, name);
     let mut refused = Vec::new();
     let mut accepted = Vec::new();
     for topic in topics {
@@ -114,7 +129,10 @@ async fn create(
         return Vec::new();
     }
     let count = topics.len();
-    let (controller, quota) = (&ctx.node.controller, ctx.partition_changes(STRICT_QUOTA_FROM));
+    let (controller, quota) = (
+        &ctx.node.controller,
+        ctx.partition_changes(STRICT_QUOTA_FROM),
+    );
     let written = controller
         .write(move |c, image, _now_ms| {
             c.create_topics(image, &topics, validate_only, &mut |partitions| {
@@ -169,7 +187,8 @@ fn configs(topic: &CreateTopic, defaults: &EffectiveConfig) -> Vec<CreatableTopi
     entries.collect()
 }
 
-/// Unlike DescribeConfigs, Kafka's controller also reports the fallback keys in its file as the source of a value.
+/// Unlike DescribeConfigs, Kafka's controller also reports the fallback keys in its file as the
+/// source of a value.
 fn origin(entry: &describe::Entry, defaults: &EffectiveConfig) -> Origin {
     let fallback_keys: &[&str] = match entry.name.as_str() {
         "segment.ms" => &["log.roll.hours"],

@@ -1,12 +1,16 @@
 //! DeleteTopics (20), versions 1-6: deletes topics by name, from version 6 on also by id.
 //!
-//! - With `delete.topic.enable=false`, every topic returns TOPIC_DELETION_DISABLED (INVALID_REQUEST before version 3).
-//! - Each topic must be specified once, by either name or id. Anything else returns a single INVALID_REQUEST.
-//! - Without permission to delete a topic, the client gets TOPIC_AUTHORIZATION_FAILED. Without permission to describe
-//!   it, the response does not reveal whether the name exists or which name belongs to an id.
-//! - From version 5 on, changes that exceed the client's partition mutation quota return THROTTLING_QUOTA_EXCEEDED
-//!   (KIP-599).
-//! - The files are deleted after `file.delete.delay.ms`. Clients no longer see the topic once the response is sent.
+//! - With `delete.topic.enable=false`, every topic returns TOPIC_DELETION_DISABLED (INVALID_REQUEST
+//!   before version 3).
+//! - Each topic must be specified once, by either name or id. Anything else returns a single
+//!   INVALID_REQUEST.
+//! - Without permission to delete a topic, the client gets TOPIC_AUTHORIZATION_FAILED. Without
+//!   permission to describe it, the response does not reveal whether the name exists or which name
+//!   belongs to an id.
+//! - From version 5 on, changes that exceed the client's partition mutation quota return
+//!   THROTTLING_QUOTA_EXCEEDED (KIP-599).
+//! - The files are deleted after `file.delete.delay.ms`. Clients no longer see the topic once the
+//!   response is sent.
 
 use std::collections::HashMap;
 
@@ -68,17 +72,25 @@ impl<'a> Permissions<'a> {
         Self { ctx, on_all }
     }
 
-    /// Returns whether the client may describe the topic, and whether it may delete it. Checks both, so that the log has
-    /// the same denials as in Kafka.
+    /// Returns whether the client may describe the topic, and whether it may delete it. Checks
+    /// both, so that the log has the same denials as in Kafka.
     fn on(&self, topic: &str) -> (bool, bool) {
-        let may_describe = self.on_all || self.ctx.audit(Operation::Describe, Resource::Topic, topic);
-        let may_delete = self.on_all || self.ctx.authorize(Operation::Delete, Resource::Topic, topic);
+        let may_describe =
+            self.on_all || self.ctx.audit(Operation::Describe, Resource::Topic, topic);
+        let may_delete = self.on_all
+            || self
+                .ctx
+                .authorize(Operation::Delete, Resource::Topic, topic);
         (may_describe, may_delete)
     }
 }
 
 /// Resolves the topics of the request. Duplicates get a single result.
-fn resolve(permissions: &Permissions<'_>, image: &Image, requested: &[DeleteTopicState]) -> Vec<Resolved> {
+fn resolve(
+    permissions: &Permissions<'_>,
+    image: &Image,
+    requested: &[DeleteTopicState],
+) -> Vec<Resolved> {
     let mut resolved: Vec<Resolved> = Vec::with_capacity(requested.len());
     let mut positions = HashMap::new();
     for topic in requested {
@@ -108,7 +120,9 @@ fn repeated(
             id,
             &invalid("The provided topic name maps to an ID that was already supplied."),
         ),
-        _ if requested.name.is_none() => failed(None, requested.topic_id, &invalid("Duplicate topic id.")),
+        _ if requested.name.is_none() => {
+            failed(None, requested.topic_id, &invalid("Duplicate topic id."))
+        }
         _ => failed(
             requested.name.clone(),
             requested.topic_id,
@@ -117,7 +131,11 @@ fn repeated(
     }
 }
 
-fn resolve_one(permissions: &Permissions<'_>, image: &Image, requested: &DeleteTopicState) -> Resolved {
+fn resolve_one(
+    permissions: &Permissions<'_>,
+    image: &Image,
+    requested: &DeleteTopicState,
+) -> Resolved {
     let (name, id) = (requested.name.clone(), requested.topic_id);
     match (&name, id.is_nil()) {
         (Some(_), false) => Err(failed(
@@ -130,15 +148,17 @@ fn resolve_one(permissions: &Permissions<'_>, image: &Image, requested: &DeleteT
             id,
             &invalid("Neither topic name nor id were specified."),
         )),
-        (Some(topic_name), true) => match (image.topics.by_name(topic_name), permissions.on(topic_name)) {
-            (Some(topic), (true, true)) => Ok((topic_name.clone(), topic.id)),
-            (Some(_), _) | (None, (false, _)) => Err(failed(name, id, &unauthorized())),
-            (None, _) => Err(failed(
-                name,
-                id,
-                &Problem::new(ErrorCode::UnknownTopicOrPartition, UNKNOWN_NAME),
-            )),
-        },
+        (Some(topic_name), true) => {
+            match (image.topics.by_name(topic_name), permissions.on(topic_name)) {
+                (Some(topic), (true, true)) => Ok((topic_name.clone(), topic.id)),
+                (Some(_), _) | (None, (false, _)) => Err(failed(name, id, &unauthorized())),
+                (None, _) => Err(failed(
+                    name,
+                    id,
+                    &Problem::new(ErrorCode::UnknownTopicOrPartition, UNKNOWN_NAME),
+                )),
+            }
+        }
         (None, false) => match image.topics.by_id(id) {
             Some(topic) => match permissions.on(&topic.name) {
                 (_, true) => Ok((topic_name(&topic.name), id)),
@@ -161,14 +181,22 @@ async fn delete(ctx: &Ctx, resolved: Vec<Resolved>) -> Vec<DeletableTopicResult>
     let outcomes: HashMap<Uuid, Result<(), Problem>> = if ids.is_empty() {
         HashMap::new()
     } else {
-        let (controller, quota) = (&ctx.node.controller, ctx.partition_changes(STRICT_QUOTA_FROM));
+        let (controller, quota) = (
+            &ctx.node.controller,
+            ctx.partition_changes(STRICT_QUOTA_FROM),
+        );
         let topic_ids = ids.clone();
         let written = controller.write(move |c, image, _now_ms| {
-            c.delete_topics(image, &topic_ids, &mut |partitions| quota.permit(partitions))
+            c.delete_topics(image, &topic_ids, &mut |partitions| {
+                quota.permit(partitions)
+            })
         });
         match written.await {
             Ok(results) => results.into_iter().collect(),
-            Err(error) => ids.iter().map(|id| (*id, Err(Problem::new(error, "")))).collect(),
+            Err(error) => ids
+                .iter()
+                .map(|id| (*id, Err(Problem::new(error, ""))))
+                .collect(),
         }
     };
     let result = |resolved: Resolved| match resolved {

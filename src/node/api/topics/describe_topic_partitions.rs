@@ -1,18 +1,22 @@
-//! DescribeTopicPartitions (75), version 0: partitions with their eligible leader replicas, with pagination (KIP-966).
+//! DescribeTopicPartitions (75), version 0: partitions with their eligible leader replicas, with
+//! pagination (KIP-966).
 //!
-//! Topics are sorted by name. A page contains at most `max.request.partition.size.limit` partitions, or fewer if the
-//! request has a lower limit. The cursor contains the first partition of the next page. An empty list selects all
-//! topics. If the cursor matches none of the requested topics, every topic returns INVALID_REQUEST.
+//! Topics are sorted by name. A page contains at most `max.request.partition.size.limit`
+//! partitions, or fewer if the request has a lower limit. The cursor contains the first partition
+//! of the next page. An empty list selects all topics. If the cursor matches none of the requested
+//! topics, every topic returns INVALID_REQUEST.
 //!
-//! When all topics are requested, topics without DESCRIBE permission are left out. When requested by name, they
-//! return TOPIC_AUTHORIZATION_FAILED, whether they exist or not.
+//! When all topics are requested, topics without DESCRIBE permission are left out. When requested
+//! by name, they return TOPIC_AUTHORIZATION_FAILED, whether they exist or not.
 
 use std::collections::BTreeSet;
 
 use kafka_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
-use kafka_protocol::messages::{BrokerId, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
+use kafka_protocol::messages::{
+    BrokerId, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
+};
 use ottla_base::ErrorCode;
 use ottla_base::ids::is_internal_topic;
 use ottla_config::{Settings, keys};
@@ -49,7 +53,9 @@ pub fn handle(
     };
     if request.topics.is_empty() {
         // Reads only as many topics as fit on the page.
-        let topics = image.topics.from(first.as_ref().map_or("", |(name, _)| name));
+        let topics = image
+            .topics
+            .from(first.as_ref().map_or("", |(name, _)| name));
         let names = topics.map(|topic| &*topic.name);
         let may_describe = |name: &&str| ctx.audit(Operation::Describe, Resource::Topic, name);
         page.fill(names.filter(may_describe), first.as_ref());
@@ -58,13 +64,18 @@ pub fn handle(
         let names = names(&request, first.as_ref().map(|(name, _)| name.as_str()));
         let (names, hidden): (Vec<&str>, Vec<&str>) = names.into_iter().partition(may_describe);
         page.fill(names.into_iter(), first.as_ref());
-        page.response.topics.extend(hidden.into_iter().map(unauthorized));
+        page.response
+            .topics
+            .extend(hidden.into_iter().map(unauthorized));
     }
     MaybeReady::Now(page.response)
 }
 
 /// Returns whether the cursor points to a partition of a requested topic.
-fn is_possible(request: &DescribeTopicPartitionsRequest, (name, partition): &(String, i32)) -> bool {
+fn is_possible(
+    request: &DescribeTopicPartitionsRequest,
+    (name, partition): &(String, i32),
+) -> bool {
     let topics = &request.topics;
     *partition >= 0 && (topics.is_empty() || topics.iter().any(|topic| topic.name.as_str() == name))
 }
@@ -131,7 +142,11 @@ impl Page<'_> {
         self.response.next_cursor.is_none()
     }
 
-    fn partition(&self, index: i32, partition: &Partition) -> DescribeTopicPartitionsResponsePartition {
+    fn partition(
+        &self,
+        index: i32,
+        partition: &Partition,
+    ) -> DescribeTopicPartitionsResponsePartition {
         let view = view(self.ctx, self.image, partition);
         DescribeTopicPartitionsResponsePartition::default()
             .with_error_code(view.error.code())

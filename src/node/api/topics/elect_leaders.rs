@@ -1,10 +1,12 @@
-//! ElectLeaders (43), versions 0-2: triggers a preferred (0) or unclean (1) leader election for some or all partitions.
+//! ElectLeaders (43), versions 0-2: triggers a preferred (0) or unclean (1) leader election for
+//! some or all partitions.
 //!
-//! Version 0 has no election type and uses the preferred election. Unknown types return INVALID_REQUEST. Partitions
-//! that need no election return ELECTION_NOT_NEEDED if they were specified, and are left out if all partitions were
-//! requested.
+//! Version 0 has no election type and uses the preferred election. Unknown types return
+//! INVALID_REQUEST. Partitions that need no election return ELECTION_NOT_NEEDED if they were
+//! specified, and are left out if all partitions were requested.
 //!
-//! Version 0 has no top-level error code. As in Kafka, an error of the whole request is returned for each partition.
+//! Version 0 has no top-level error code. As in Kafka, an error of the whole request is returned
+//! for each partition.
 
 use std::sync::Arc;
 
@@ -39,17 +41,25 @@ pub fn handle(ctx: &Ctx, request: ElectLeadersRequest) -> MaybeReady<ElectLeader
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         let controller = &ctx.node.controller;
-        let write =
-            controller.write(move |c, image, _now_ms| c.elect_leaders(image, kind, partitions.as_deref()));
+        let write = controller
+            .write(move |c, image, _now_ms| c.elect_leaders(image, kind, partitions.as_deref()));
         match write.await {
             Ok(results) => {
-                // As in Kafka, an election for all partitions also lists the topics that needed none.
+                // As in Kafka, an election for all partitions also lists the topics that needed
+                // none.
                 let image = ctx.image();
-                let all = image.topics.iter().filter(|_| request.topic_partitions.is_none());
+                let all = image
+                    .topics
+                    .iter()
+                    .filter(|_| request.topic_partitions.is_none());
                 let results = by_topic(all.map(|topic| topic.name.clone()), results);
                 ElectLeadersResponse::default().with_replica_election_results(results)
             }
-            Err(error) => failed(ctx.api_version, &request, &Problem::new(error, String::new())),
+            Err(error) => failed(
+                ctx.api_version,
+                &request,
+                &Problem::new(error, String::new()),
+            ),
         }
     })
 }

@@ -1,4 +1,5 @@
-//! ListPartitionReassignments (46), version 0: lists the ongoing reassignments of some or all partitions.
+//! ListPartitionReassignments (46), version 0: lists the ongoing reassignments of some or all
+//! partitions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,7 +7,9 @@ use std::sync::Arc;
 use kafka_protocol::messages::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
-use kafka_protocol::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
+use kafka_protocol::messages::{
+    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
+};
 use ottla_base::TopicPartition;
 use ottla_base::limits::TOPIC_NAME_LENGTH_MAX;
 use ottla_metadata::Problem;
@@ -44,7 +47,10 @@ pub fn handle(
             .with_replicas(broker_ids(&ongoing.replicas))
             .with_adding_replicas(broker_ids(&ongoing.adding))
             .with_removing_replicas(broker_ids(&ongoing.removing));
-        topics.entry(ongoing.partition.topic).or_default().push(entry);
+        topics
+            .entry(ongoing.partition.topic)
+            .or_default()
+            .push(entry);
     }
     let topics = topics.into_iter().map(|(name, partitions)| {
         OngoingTopicReassignment::default()

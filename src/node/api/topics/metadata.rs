@@ -1,14 +1,17 @@
-//! Metadata (3), versions 0-13: brokers, topics, partitions and their leaders. Can create missing topics.
+//! Metadata (3), versions 0-13: brokers, topics, partitions and their leaders. Can create missing
+//! topics.
 //!
 //! - A null list of topics (an empty one in version 0) selects all topics.
-//! - Topics can be requested by id from version 12 on. Versions 10 and 11 have the field, but Kafka rejects ids in
-//!   them. If a request has an id, its topics without one are ignored.
-//! - A missing topic is created if the request and `auto.create.topics.enable` allow it. The response does not wait for
-//!   that: it contains UNKNOWN_TOPIC_OR_PARTITION, and the client retries. `ottla.auto.create.topics.wait.enable` makes it wait.
+//! - Topics can be requested by id from version 12 on. Versions 10 and 11 have the field, but Kafka
+//!   rejects ids in them. If a request has an id, its topics without one are ignored.
+//! - A missing topic is created if the request and `auto.create.topics.enable` allow it. The
+//!   response does not wait for that: it contains UNKNOWN_TOPIC_OR_PARTITION, and the client
+//!   retries. `ottla.auto.create.topics.wait.enable` makes it wait.
 //! - Duplicate topics are returned once.
-//! - When all topics are requested, topics without DESCRIBE permission are left out. When requested by name, they
-//!   return TOPIC_AUTHORIZATION_FAILED, whether they exist or not.
-//! - Authorized operations (KIP-430) are returned for the cluster in versions 8-10, and for topics from version 8 on.
+//! - When all topics are requested, topics without DESCRIBE permission are left out. When requested
+//!   by name, they return TOPIC_AUTHORIZATION_FAILED, whether they exist or not.
+//! - Authorized operations (KIP-430) are returned for the cluster in versions 8-10, and for topics
+//!   from version 8 on.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -33,9 +36,11 @@ use crate::conversions::{broker_ids, topic_name};
 use crate::cpu_permits::Pool;
 use crate::{Ctx, MaybeReady, client_failover, endpoints, operations};
 
-/// Maximum number of partitions in a response that is built on a reactor thread. Building it takes about a quarter of a millisecond.
+/// Maximum number of partitions in a response that is built on a reactor thread. Building it takes
+/// about a quarter of a millisecond.
 const QUICK_PARTITIONS_MAX: usize = 500;
-/// Maximum number of topics in a request that waits for their creation. A reactor thread authorizes them.
+/// Maximum number of topics in a request that waits for their creation. A reactor thread authorizes
+/// them.
 const AWAITED_TOPICS_MAX: usize = 500;
 
 pub fn handle(ctx: &Ctx, request: MetadataRequest) -> MaybeReady<Response<EncodedResponse>> {
@@ -60,7 +65,10 @@ fn is_named(image: &Image, request: &MetadataRequest, broker: i32) -> bool {
     };
     match &request.topics {
         None => image.topics.iter().any(|topic| is_led(topic)),
-        Some(topics) => topics.iter().filter_map(|topic| lookup(image, topic)).any(is_led),
+        Some(topics) => topics
+            .iter()
+            .filter_map(|topic| lookup(image, topic))
+            .any(is_led),
     }
 }
 
@@ -98,10 +106,16 @@ fn respond(ctx: &Ctx, mut request: MetadataRequest) -> MaybeReady<Response<Encod
     })
 }
 
-/// Returns the topics whose creation the response waits for. Logs no denial, because the response authorizes the topics again.
+/// Returns the topics whose creation the response waits for. Logs no denial, because the response
+/// authorizes the topics again.
 fn awaited_topics(ctx: &Ctx, request: &MetadataRequest) -> Vec<String> {
     let topics = request.topics.as_deref().unwrap_or_default();
-    if topics.len() > AWAITED_TOPICS_MAX || !ctx.node.config.get(keys::OTTLA_AUTO_CREATE_TOPICS_WAIT_ENABLE) {
+    if topics.len() > AWAITED_TOPICS_MAX
+        || !ctx
+            .node
+            .config
+            .get(keys::OTTLA_AUTO_CREATE_TOPICS_WAIT_ENABLE)
+    {
         return Vec::new();
     }
 
@@ -120,7 +134,8 @@ fn describe(
     request: MetadataRequest,
     starts_creations: bool,
 ) -> MaybeReady<Response<EncodedResponse>> {
-    // A large response needs a CPU permit: on a reactor thread, it would delay heartbeats and replica fetches.
+    // A large response needs a CPU permit: on a reactor thread, it would delay heartbeats and
+    // replica fetches.
     let is_large = is_large(&ctx.image(), &request);
     let build = move |ctx: &Ctx| encoded(ctx, response(ctx, request, starts_creations));
     if !is_large {
@@ -150,7 +165,10 @@ fn is_large(image: &Image, request: &MetadataRequest) -> bool {
 
 fn encoded(ctx: &Ctx, response: MetadataResponse) -> Response<EncodedResponse> {
     for topic in &response.topics {
-        let codes = topic.partitions.iter().map(|partition| partition.error_code);
+        let codes = topic
+            .partitions
+            .iter()
+            .map(|partition| partition.error_code);
         ctx.node
             .meters
             .failures
@@ -159,7 +177,8 @@ fn encoded(ctx: &Ctx, response: MetadataResponse) -> Response<EncodedResponse> {
     EncodedResponse(ottla_wire::encode(ctx.api_key, ctx.api_version, response)).into()
 }
 
-/// Removes the topics that the client may not describe from the request, and returns their error responses.
+/// Removes the topics that the client may not describe from the request, and returns their error
+/// responses.
 fn remove_unauthorized(
     ctx: &Ctx,
     image: &Image,
@@ -178,7 +197,11 @@ fn remove_unauthorized(
         let is_shown = ctx.authorize(Operation::Describe, Resource::Topic, name);
         if !is_shown {
             let name = requested.name.clone().filter(|_| !by_id);
-            let error = topic_error(name, requested.topic_id, ErrorCode::TopicAuthorizationFailed);
+            let error = topic_error(
+                name,
+                requested.topic_id,
+                ErrorCode::TopicAuthorizationFailed,
+            );
             hidden.push(error.with_is_internal(false));
         }
         is_shown
@@ -237,7 +260,8 @@ fn missing_topics(ctx: &Ctx, image: &Image, request: &MetadataRequest) -> (Vec<S
     (missing, refused.collect())
 }
 
-/// Builds the response from one image, so that a topic cannot appear between its authorization and its description.
+/// Builds the response from one image, so that a topic cannot appear between its authorization and
+/// its description.
 fn response(ctx: &Ctx, mut request: MetadataRequest, starts_creations: bool) -> MetadataResponse {
     let image = ctx.image();
     let hidden = remove_unauthorized(ctx, &image, &mut request);
@@ -262,7 +286,10 @@ fn response(ctx: &Ctx, mut request: MetadataRequest, starts_creations: bool) -> 
         .with_brokers(brokers.collect())
         .with_cluster_id(Some(StrBytes::from_string(ctx.node.cluster_id.clone())))
         .with_controller_id(BrokerId(controller_id))
-        .with_cluster_authorized_operations(operations::cluster_operations(ctx, with_cluster_operations))
+        .with_cluster_authorized_operations(operations::cluster_operations(
+            ctx,
+            with_cluster_operations,
+        ))
         .with_topics(topics)
 }
 
@@ -272,10 +299,12 @@ fn topics(
     request: &MetadataRequest,
     errors: &Errors,
 ) -> Vec<MetadataResponseTopic> {
-    let operations =
-        |name: &str| operations::topic_operations(ctx, request.include_topic_authorized_operations, name);
-    let shown =
-        |topic: &Topic| found(ctx, image, topic).with_topic_authorized_operations(operations(&topic.name));
+    let operations = |name: &str| {
+        operations::topic_operations(ctx, request.include_topic_authorized_operations, name)
+    };
+    let shown = |topic: &Topic| {
+        found(ctx, image, topic).with_topic_authorized_operations(operations(&topic.name))
+    };
     let Some(named) = &request.topics else {
         let may_describe =
             |topic: &&Arc<Topic>| ctx.allows(Operation::Describe, Resource::Topic, &topic.name);
@@ -286,19 +315,23 @@ fn topics(
             .map(|topic| shown(topic))
             .collect();
     };
-    let named = named.iter().map(|requested| match lookup(image, requested) {
-        Some(topic) => shown(topic),
-        None => {
-            let response = absent(requested, errors);
-            match &response.name {
-                Some(name) if response.error_code != ErrorCode::TopicAuthorizationFailed.code() => {
-                    let operations = operations(name);
-                    response.with_topic_authorized_operations(operations)
+    let named = named
+        .iter()
+        .map(|requested| match lookup(image, requested) {
+            Some(topic) => shown(topic),
+            None => {
+                let response = absent(requested, errors);
+                match &response.name {
+                    Some(name)
+                        if response.error_code != ErrorCode::TopicAuthorizationFailed.code() =>
+                    {
+                        let operations = operations(name);
+                        response.with_topic_authorized_operations(operations)
+                    }
+                    _ => response,
                 }
-                _ => response,
             }
-        }
-    });
+        });
     named.collect()
 }
 
@@ -324,7 +357,12 @@ fn found(ctx: &Ctx, image: &Image, topic: &Topic) -> MetadataResponseTopic {
         .with_partitions(partitions)
 }
 
-fn partition(ctx: &Ctx, image: &Image, index: i32, partition: &Partition) -> MetadataResponsePartition {
+fn partition(
+    ctx: &Ctx,
+    image: &Image,
+    index: i32,
+    partition: &Partition,
+) -> MetadataResponsePartition {
     let view = view(ctx, image, partition);
     let (mut replicas, mut isr) = (broker_ids(&partition.replicas), broker_ids(&partition.isr));
     if ctx.api_version == 0 {
@@ -334,7 +372,9 @@ fn partition(ctx: &Ctx, image: &Image, index: i32, partition: &Partition) -> Met
         }
     }
     let error = match view.error {
-        ErrorCode::None if replicas.len() < partition.replicas.len() => ErrorCode::ReplicaNotAvailable,
+        ErrorCode::None if replicas.len() < partition.replicas.len() => {
+            ErrorCode::ReplicaNotAvailable
+        }
         ErrorCode::ListenerNotFound if ctx.api_version < 6 => ErrorCode::LeaderNotAvailable,
         error => error,
     };

@@ -17,11 +17,15 @@ use std::sync::Arc;
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_metadata::{Image, Problem};
 
-/// Rejects a request that contains far more partitions than exist, because the response would contain an error for each
-/// of them.
+/// Rejects a request that contains far more partitions than exist, because the response would
+/// contain an error for each of them.
 fn check_partition_count(image: &Image, requested: usize) -> Result<(), Problem> {
     const UNKNOWN_MAX: usize = 10_000;
-    let existing: usize = image.topics.iter().map(|topic| topic.partitions.len()).sum();
+    let existing: usize = image
+        .topics
+        .iter()
+        .map(|topic| topic.partitions.len())
+        .sum();
     if requested <= existing + UNKNOWN_MAX {
         Ok(())
     } else {
@@ -32,7 +36,8 @@ fn check_partition_count(image: &Image, requested: usize) -> Result<(), Problem>
     }
 }
 
-/// Groups values by topic name. Adjacent partitions that share their name cost one lookup, however long it is.
+/// Groups values by topic name. Adjacent partitions that share their name cost one lookup, however
+/// long it is.
 pub(crate) fn group_by_topic<T>(
     values: impl IntoIterator<Item = (TopicPartition, T)>,
 ) -> BTreeMap<Arc<str>, Vec<(i32, T)>> {
@@ -55,7 +60,8 @@ mod tests {
     #[test]
     fn a_request_may_name_some_partitions_that_do_not_exist() {
         assert_eq!(check_partition_count(&Image::empty(), 10_000), Ok(()));
-        let refused = check_partition_count(&Image::empty(), 10_001).map_err(|problem| problem.code);
+        let refused =
+            check_partition_count(&Image::empty(), 10_001).map_err(|problem| problem.code);
         assert_eq!(refused, Err(ErrorCode::PolicyViolation));
     }
 }

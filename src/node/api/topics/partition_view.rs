@@ -1,5 +1,5 @@
-//! Partition state in Metadata and DescribeTopicPartitions responses: the leader, if clients can reach it, and the
-//! offline replicas.
+//! Partition state in Metadata and DescribeTopicPartitions responses: the leader, if clients can
+//! reach it, and the offline replicas.
 
 use ottla_base::ErrorCode;
 use ottla_base::ids::{DIRECTORY_LOST, Uuid};
@@ -33,15 +33,24 @@ pub fn view(ctx: &Ctx, image: &Image, partition: &Partition) -> PartitionView {
 }
 
 fn is_alive(image: &Image, broker: i32) -> bool {
-    image.brokers.get(&broker).is_some_and(|broker| !broker.fenced)
+    image
+        .brokers
+        .get(&broker)
+        .is_some_and(|broker| !broker.fenced)
 }
 
 pub fn is_reachable(image: &Image, broker: i32, listener: &str) -> bool {
     let broker = image.brokers.get(&broker).filter(|broker| !broker.fenced);
-    broker.is_some_and(|broker| broker.endpoints.iter().any(|endpoint| endpoint.name == listener))
+    broker.is_some_and(|broker| {
+        broker
+            .endpoints
+            .iter()
+            .any(|endpoint| endpoint.name == listener)
+    })
 }
 
-/// Returns the replicas on inactive brokers, on brokers without this listener, or in offline log directories.
+/// Returns the replicas on inactive brokers, on brokers without this listener, or in offline log
+/// directories.
 fn offline_replicas(image: &Image, partition: &Partition, listener: &str) -> Vec<i32> {
     let directories = partition
         .directories

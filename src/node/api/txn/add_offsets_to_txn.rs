@@ -1,6 +1,6 @@
-//! AddOffsetsToTxn, versions 0-4: adds the `__consumer_offsets` partition of a group to a transaction, so that offsets
-//! can be committed with it. Clients with `transaction.version` 2 do not send it, because TxnOffsetCommit adds the
-//! partition.
+//! AddOffsetsToTxn, versions 0-4: adds the `__consumer_offsets` partition of a group to a
+//! transaction, so that offsets can be committed with it. Clients with `transaction.version` 2 do
+//! not send it, because TxnOffsetCommit adds the partition.
 
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use ottla_base::ErrorCode;

@@ -1,8 +1,8 @@
 //! AddPartitionsToTxn, versions 0-5: adds partitions to a transaction, all or none.
 //!
-//! Up to version 3, clients send the request, for one transaction. From version 4 on, brokers send it, for several
-//! transactions: before they append the first batch of a transaction, they add its partitions or verify that these have
-//! been added (KIP-890).
+//! Up to version 3, clients send the request, for one transaction. From version 4 on, brokers send
+//! it, for several transactions: before they append the first batch of a transaction, they add its
+//! partitions or verify that these have been added (KIP-890).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,9 @@ use kafka_protocol::messages::add_partitions_to_txn_request::{
 use kafka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
-use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, TransactionalId};
+use kafka_protocol::messages::{
+    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, TransactionalId,
+};
 use ottla_base::ErrorCode;
 use ottla_base::ids::is_internal_topic;
 use ottla_coordinator::request::AddOrVerifyPartitions;
@@ -34,7 +36,10 @@ const BATCHED: i16 = 4;
 /// Result of each partition, by topic and index.
 type Results = BTreeMap<Arc<str>, BTreeMap<i32, ErrorCode>>;
 
-pub fn handle(ctx: &Ctx, request: AddPartitionsToTxnRequest) -> MaybeReady<AddPartitionsToTxnResponse> {
+pub fn handle(
+    ctx: &Ctx,
+    request: AddPartitionsToTxnRequest,
+) -> MaybeReady<AddPartitionsToTxnResponse> {
     let version = ctx.api_version;
     if version >= BATCHED && !ctx.authorize_cluster(Operation::ClusterAction) {
         let refused = ErrorCode::ClusterAuthorizationFailed.code();
@@ -82,7 +87,8 @@ fn submit(
 ) -> impl Future<Output = (TransactionalId, Vec<AddPartitionsToTxnTopicResult>)> + Send + use<> {
     let version = ctx.api_version;
     let id = &transaction.transactional_id;
-    let may_write = version >= BATCHED || ctx.authorize(Operation::Write, Resource::TransactionalId, id);
+    let may_write =
+        version >= BATCHED || ctx.authorize(Operation::Write, Resource::TransactionalId, id);
     let refused = if may_write {
         refused_partitions(ctx, image, &transaction.topics)
     } else {
@@ -94,7 +100,11 @@ fn submit(
             producer_id: transaction.producer_id.0,
             producer_epoch: transaction.producer_epoch,
             partitions: partitions(&transaction.topics),
-            client_version: if version >= BATCHED { EPOCH_BUMP_VERSION } else { 0 },
+            client_version: if version >= BATCHED {
+                EPOCH_BUMP_VERSION
+            } else {
+                0
+            },
         };
         let command = AddOrVerifyPartitions {
             add,
@@ -106,8 +116,14 @@ fn submit(
     });
     async move {
         let (results, error) = match result {
-            None if !may_write => (Results::new(), ErrorCode::TransactionalIdAuthorizationFailed),
-            None => (refused.unwrap_or_default(), ErrorCode::OperationNotAttempted),
+            None if !may_write => (
+                Results::new(),
+                ErrorCode::TransactionalIdAuthorizationFailed,
+            ),
+            None => (
+                refused.unwrap_or_default(),
+                ErrorCode::OperationNotAttempted,
+            ),
             Some(result) => match result.await {
                 Ok(None) => (Results::new(), ErrorCode::None),
                 Ok(Some(verified)) => (of_verified(verified), ErrorCode::UnknownServerError),
@@ -117,14 +133,20 @@ fn submit(
         let topics = transaction.topics.into_iter();
         (
             transaction.transactional_id,
-            topics.map(|topic| topic_result(topic, &results, error)).collect(),
+            topics
+                .map(|topic| topic_result(topic, &results, error))
+                .collect(),
         )
     }
 }
 
-/// Returns errors for partitions that are unknown or that the client may not write to, if there are any. Clients may
-/// not write to internal topics.
-fn refused_partitions(ctx: &Ctx, image: &Image, topics: &[AddPartitionsToTxnTopic]) -> Option<Results> {
+/// Returns errors for partitions that are unknown or that the client may not write to, if there are
+/// any. Clients may not write to internal topics.
+fn refused_partitions(
+    ctx: &Ctx,
+    image: &Image,
+    topics: &[AddPartitionsToTxnTopic],
+) -> Option<Results> {
     let mut refused = Results::new();
     for topic in topics {
         let may_write = ctx.api_version >= BATCHED
@@ -184,6 +206,12 @@ fn topic_result(
             .with_partition_error_code(own.unwrap_or(error).code())
     };
     AddPartitionsToTxnTopicResult::default()
-        .with_results_by_partition(topic.partitions.iter().map(|index| partition(*index)).collect())
+        .with_results_by_partition(
+            topic
+                .partitions
+                .iter()
+                .map(|index| partition(*index))
+                .collect(),
+        )
         .with_name(topic.name)
 }

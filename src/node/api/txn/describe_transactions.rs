@@ -1,12 +1,13 @@
-//! DescribeTransactions, version 0: returns the state of transactional ids (KIP-664). Topics that the client may not
-//! describe are left out.
+//! DescribeTransactions, version 0: returns the state of transactional ids (KIP-664). Topics that
+//! the client may not describe are left out.
 
 use std::collections::HashSet;
 
 use futures::future::join_all;
 use kafka_protocol::messages::describe_transactions_response::{TopicData, TransactionState};
 use kafka_protocol::messages::{
-    DescribeTransactionsRequest, DescribeTransactionsResponse, ProducerId, TopicName, TransactionalId,
+    DescribeTransactionsRequest, DescribeTransactionsResponse, ProducerId, TopicName,
+    TransactionalId,
 };
 use ottla_base::ErrorCode;
 use ottla_coordinator::request::DescribeTransaction;
@@ -16,9 +17,12 @@ use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
 use crate::{Ctx, MaybeReady};
 
-pub fn handle(ctx: &Ctx, request: DescribeTransactionsRequest) -> MaybeReady<DescribeTransactionsResponse> {
-    // Describe each id only once, even if the request repeats it, because a transaction may have thousands of
-    // partitions.
+pub fn handle(
+    ctx: &Ctx,
+    request: DescribeTransactionsRequest,
+) -> MaybeReady<DescribeTransactionsResponse> {
+    // Describe each id only once, even if the request repeats it, because a transaction may have
+    // thousands of partitions.
     let mut seen = HashSet::new();
     let ids = request.transactional_ids.into_iter();
     let ids = ids.filter(|id| seen.insert(id.clone()));
@@ -36,12 +40,16 @@ pub fn handle(ctx: &Ctx, request: DescribeTransactionsRequest) -> MaybeReady<Des
         }
     });
     let states = join_all(states.collect::<Vec<_>>());
-    MaybeReady::later(
-        async move { DescribeTransactionsResponse::default().with_transaction_states(states.await) },
-    )
+    MaybeReady::later(async move {
+        DescribeTransactionsResponse::default().with_transaction_states(states.await)
+    })
 }
 
-fn state(ctx: &Ctx, id: TransactionalId, result: Result<Description, ErrorCode>) -> TransactionState {
+fn state(
+    ctx: &Ctx,
+    id: TransactionalId,
+    result: Result<Description, ErrorCode>,
+) -> TransactionState {
     let state = TransactionState::default().with_transactional_id(id);
     match result {
         Ok(description) => described(ctx, state, &description),
@@ -51,7 +59,8 @@ fn state(ctx: &Ctx, id: TransactionalId, result: Result<Description, ErrorCode>)
 
 fn described(ctx: &Ctx, state: TransactionState, description: &Description) -> TransactionState {
     let partitions = description.partitions.iter();
-    let visible = partitions.filter(|(topic, _)| ctx.audit(Operation::Describe, Resource::Topic, topic));
+    let visible =
+        partitions.filter(|(topic, _)| ctx.audit(Operation::Describe, Resource::Topic, topic));
     let topics = visible.map(|(topic, indexes)| {
         TopicData::default()
             .with_topic(TopicName(text(topic.to_string())))

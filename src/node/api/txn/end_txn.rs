@@ -1,8 +1,8 @@
-//! EndTxn, versions 0-5: commits or aborts a transaction. The response is sent when the decision is persisted; the
-//! markers are written afterwards.
+//! EndTxn, versions 0-5: commits or aborts a transaction. The response is sent when the decision is
+//! persisted; the markers are written afterwards.
 //!
-//! From version 5 on (`transaction.version` 2, KIP-890), the producer epoch is increased with each transaction, and the
-//! response contains producer id and epoch for the next one.
+//! From version 5 on (`transaction.version` 2, KIP-890), the producer epoch is increased with each
+//! transaction, and the response contains producer id and epoch for the next one.
 
 use kafka_protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 use ottla_base::ErrorCode;
@@ -48,8 +48,8 @@ pub fn handle(ctx: &Ctx, request: EndTxnRequest) -> MaybeReady<EndTxnResponse> {
     })
 }
 
-/// Syncs an abort without an epoch bump if the coordinator has no other replica. If a power failure removed that decision, the next
-/// commit of the producer would include the aborted records.
+/// Syncs an abort without an epoch bump if the coordinator has no other replica. If a power failure
+/// removed that decision, the next commit of the producer would include the aborted records.
 async fn end_transaction(node: &Node, end: EndTransaction) -> Result<(i64, i16), ErrorCode> {
     if end.committed || end.client_version >= EPOCH_BUMP_VERSION {
         return node.transactions.end_transaction(end).await;

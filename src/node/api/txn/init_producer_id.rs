@@ -1,8 +1,9 @@
 //! InitProducerId, versions 0-5: assigns a producer id.
 //!
-//! An idempotent producer sends the id with each batch, so that the broker detects retries and appends them only once.
-//! A transactional producer gets an id and an epoch, which fence previous producers with the same transactional id.
-//! From version 3 on, producers can send their current id and epoch to recover from an error (KIP-360).
+//! An idempotent producer sends the id with each batch, so that the broker detects retries and
+//! appends them only once. A transactional producer gets an id and an epoch, which fence previous
+//! producers with the same transactional id. From version 3 on, producers can send their current id
+//! and epoch to recover from an error (KIP-360).
 //!
 //! Idempotent producers need IDEMPOTENT_WRITE on the cluster or WRITE on any topic.
 //!
@@ -45,7 +46,8 @@ pub fn handle(ctx: &Ctx, request: InitProducerIdRequest) -> MaybeReady<InitProdu
     let init = InitProducerId {
         transactional_id: transactional_id.as_str().to_owned(),
         timeout_ms: request.transaction_timeout_ms,
-        expected: (request.producer_id.0 != NONE).then_some((request.producer_id.0, request.producer_epoch)),
+        expected: (request.producer_id.0 != NONE)
+            .then_some((request.producer_id.0, request.producer_epoch)),
         ..InitProducerId::default()
     };
     let version = ctx.api_version;
@@ -69,7 +71,8 @@ fn authorize(ctx: &Ctx, transactional_id: Option<&str>) -> Result<(), ErrorCode>
         ),
     };
     if !is_allowed && transactional_id.is_none() {
-        // The producer stops here, before a Produce request names its topic. Kafka does not log this denial.
+        // The producer stops here, before a Produce request names its topic. Kafka does not log
+        // this denial.
         ctx.record_denial(Operation::IdempotentWrite, Resource::Cluster, CLUSTER);
     }
     is_allowed.then_some(()).ok_or(refusal)

@@ -1,6 +1,6 @@
-//! ListTransactions, versions 0-2: lists the transactional ids of this coordinator (KIP-664), filtered by state and
-//! producer id, from version 1 on by duration (KIP-994), from version 2 on by a pattern for the id (KIP-1152). Those
-//! that the client may not describe are left out.
+//! ListTransactions, versions 0-2: lists the transactional ids of this coordinator (KIP-664),
+//! filtered by state and producer id, from version 1 on by duration (KIP-994), from version 2 on by
+//! a pattern for the id (KIP-1152). Those that the client may not describe are left out.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,7 +20,8 @@ use crate::conversions::text;
 use crate::cpu_permits::Pool;
 use crate::{Ctx, MaybeReady};
 
-/// Time limit for matching the pattern. An ordinary pattern takes a few milliseconds for 10,000 ids.
+/// Time limit for matching the pattern. An ordinary pattern takes a few milliseconds for 10,000
+/// ids.
 const MATCHING_TIME_MAX: Duration = Duration::from_secs(1);
 
 pub fn handle(ctx: &Ctx, request: ListTransactionsRequest) -> MaybeReady<ListTransactionsResponse> {
@@ -41,10 +42,12 @@ pub fn handle(ctx: &Ctx, request: ListTransactionsRequest) -> MaybeReady<ListTra
     };
     let filters = Arc::new(filters);
     let unknown = filters.unknown_states().map(|state| text(state.to_owned()));
-    let response = ListTransactionsResponse::default().with_unknown_state_filters(unknown.collect());
+    let response =
+        ListTransactionsResponse::default().with_unknown_state_filters(unknown.collect());
     let transactions = &ctx.node.transactions;
     let partitions = transactions.led_partitions().into_iter();
-    let by_partition = partitions.map(|partition| transactions.submit_to(partition, filters.clone()));
+    let by_partition =
+        partitions.map(|partition| transactions.submit_to(partition, filters.clone()));
     let by_partition = join_all(by_partition.collect::<Vec<_>>());
     let ctx = ctx.clone();
     MaybeReady::later(async move {
@@ -66,8 +69,8 @@ pub fn handle(ctx: &Ctx, request: ListTransactionsRequest) -> MaybeReady<ListTra
         let Some(pattern) = pattern else {
             return response.with_transaction_states(listed);
         };
-        // Clients choose both the ids and the pattern, so matching may take seconds. It therefore has a time limit and
-        // needs a CPU permit.
+        // Clients choose both the ids and the pattern, so matching may take seconds. It therefore
+        // has a time limit and needs a CPU permit.
         let work = move |_: &Ctx| {
             let deadline = Instant::now() + MATCHING_TIME_MAX;
             matching(&pattern, listed, || Instant::now() < deadline)
@@ -82,8 +85,8 @@ pub fn handle(ctx: &Ctx, request: ListTransactionsRequest) -> MaybeReady<ListTra
     })
 }
 
-/// Returns the transactions whose whole id matches, or `None` if `has_time` returns false. `has_time` is called before
-/// each match.
+/// Returns the transactions whose whole id matches, or `None` if `has_time` returns false.
+/// `has_time` is called before each match.
 fn matching(
     pattern: &Re2Pattern,
     listed: Vec<TransactionState>,
@@ -117,8 +120,9 @@ mod tests {
     use super::*;
 
     fn listed(ids: &[&str]) -> Vec<TransactionState> {
-        let with_id =
-            |id: &&str| TransactionState::default().with_transactional_id(TransactionalId(text(*id)));
+        let with_id = |id: &&str| {
+            TransactionState::default().with_transactional_id(TransactionalId(text(*id)))
+        };
         ids.iter().map(with_id).collect()
     }
 
@@ -126,7 +130,10 @@ mod tests {
     fn the_pattern_must_match_the_whole_id_in_time() {
         let pattern = Re2Pattern::for_text("a.c").unwrap();
         let all = || listed(&["abc", "abcd", "aéc"]);
-        assert_eq!(matching(&pattern, all(), || true), Some(listed(&["abc", "aéc"])));
+        assert_eq!(
+            matching(&pattern, all(), || true),
+            Some(listed(&["abc", "aéc"]))
+        );
         let mut ids_left = 2;
         let has_time = || {
             ids_left -= 1;

@@ -1,10 +1,11 @@
-//! TxnOffsetCommit, versions 0-6: commits offsets of a group as part of a transaction. They take effect when the
-//! transaction commits.
+//! TxnOffsetCommit, versions 0-6: commits offsets of a group as part of a transaction. They take
+//! effect when the transaction commits.
 //!
-//! Version 2 adds leader epochs, 3 the group member on whose behalf the producer commits (KIP-447), 4
-//! TRANSACTION_ABORTABLE. From version 5 on, the request itself adds the group to the transaction (KIP-890). The
-//! `__consumer_offsets` partition is part of the transaction and is verified like any other. Version 6 has topic ids
-//! instead of names, and the errors GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH (KIP-1319).
+//! Version 2 adds leader epochs, 3 the group member on whose behalf the producer commits (KIP-447),
+//! 4 TRANSACTION_ABORTABLE. From version 5 on, the request itself adds the group to the transaction
+//! (KIP-890). The `__consumer_offsets` partition is part of the transaction and is verified like
+//! any other. Version 6 has topic ids instead of names, and the errors GROUP_ID_NOT_FOUND and
+//! STALE_MEMBER_EPOCH (KIP-1319).
 
 use ottla_base::ErrorCode;
 use ottla_coordinator::command::{CommitOffsets, CommitPartition, CommitTopic, TopicErrors};
@@ -25,11 +26,20 @@ const LOADING_KNOWN_FROM: i16 = 2;
 /// First version with KIP-1319.
 const TOPIC_IDS_FROM: i16 = 6;
 
-pub fn handle(ctx: &Ctx, mut request: TxnOffsetCommitRequest) -> MaybeReady<TxnOffsetCommitResponse> {
+pub fn handle(
+    ctx: &Ctx,
+    mut request: TxnOffsetCommitRequest,
+) -> MaybeReady<TxnOffsetCommitResponse> {
     let version = ctx.api_version;
-    let topics = std::mem::take(&mut request.topics).into_iter().map(commit_topic);
-    let (results, topics) =
-        CommitResults::check(ctx, topics, version >= TOPIC_IDS_FROM, refusal(ctx, &request));
+    let topics = std::mem::take(&mut request.topics)
+        .into_iter()
+        .map(commit_topic);
+    let (results, topics) = CommitResults::check(
+        ctx,
+        topics,
+        version >= TOPIC_IDS_FROM,
+        refusal(ctx, &request),
+    );
     if topics.is_empty() {
         return MaybeReady::Now(response(results.into_errors(), version));
     }
@@ -56,7 +66,10 @@ pub fn handle(ctx: &Ctx, mut request: TxnOffsetCommitRequest) -> MaybeReady<TxnO
             is_transactional: true,
             topics,
         };
-        let result = ctx.node.groups.submit_in(&request.group_id, transaction, commit);
+        let result = ctx
+            .node
+            .groups
+            .submit_in(&request.group_id, transaction, commit);
         response(results.complete(result.await), version)
     })
 }
@@ -76,14 +89,15 @@ fn refusal(ctx: &Ctx, request: &TxnOffsetCommitRequest) -> Option<ErrorCode> {
     }
 }
 
-/// Verifies that the group's partition is part of the transaction, and returns the transaction for the append.
+/// Verifies that the group's partition is part of the transaction, and returns the transaction for
+/// the append.
 async fn verify(ctx: &Ctx, request: &TxnOffsetCommitRequest) -> Result<InTransaction, ErrorCode> {
     let index = ctx.node.groups.partition_for(&request.group_id);
     let support = Support::of_txn_offset_commit(ctx.api_version);
     let Some(partition) = ctx.node.replicas.by_name(CONSUMER_OFFSETS, index) else {
         // In Kafka, only the verification notices that the topic does not exist.
-        let is_unknown =
-            support.is_verified(&ctx.node) && ctx.image().partition(CONSUMER_OFFSETS, index).is_none();
+        let is_unknown = support.is_verified(&ctx.node)
+            && ctx.image().partition(CONSUMER_OFFSETS, index).is_none();
         return Err(if is_unknown {
             ErrorCode::CoordinatorNotAvailable
         } else {
@@ -130,12 +144,15 @@ fn client_code(error: ErrorCode, version: i16) -> ErrorCode {
 }
 
 fn commit_topic(topic: TxnOffsetCommitRequestTopic) -> CommitTopic {
-    let partitions = topic.partitions.into_iter().map(|partition| CommitPartition {
-        partition: partition.partition_index,
-        offset: partition.committed_offset,
-        leader_epoch: partition.committed_leader_epoch,
-        metadata: partition.committed_metadata,
-    });
+    let partitions = topic
+        .partitions
+        .into_iter()
+        .map(|partition| CommitPartition {
+            partition: partition.partition_index,
+            offset: partition.committed_offset,
+            leader_epoch: partition.committed_leader_epoch,
+            metadata: partition.committed_metadata,
+        });
     CommitTopic {
         topic_id: topic.topic_id,
         name: topic.name,
@@ -148,11 +165,13 @@ fn response(results: Vec<TopicErrors>, version: i16) -> TxnOffsetCommitResponse 
         partition_index,
         error_code: client_code(error, version).code(),
     };
-    let topics = results.into_iter().map(|topic| TxnOffsetCommitResponseTopic {
-        name: topic.name,
-        topic_id: topic.topic_id,
-        partitions: topic.partitions.into_iter().map(partition).collect(),
-    });
+    let topics = results
+        .into_iter()
+        .map(|topic| TxnOffsetCommitResponseTopic {
+            name: topic.name,
+            topic_id: topic.topic_id,
+            partitions: topic.partitions.into_iter().map(partition).collect(),
+        });
     TxnOffsetCommitResponse {
         throttle_time_ms: 0,
         topics: topics.collect(),

@@ -1,5 +1,6 @@
-//! Transaction verification before the first batch of a transaction is appended to a partition (KIP-890), for Produce
-//! and TxnOffsetCommit. The broker sends a request to the transaction coordinator.
+//! Transaction verification before the first batch of a transaction is appended to a partition
+//! (KIP-890), for Produce and TxnOffsetCommit. The broker sends a request to the transaction
+//! coordinator.
 //!
 //! | client request | request to the coordinator | error if the transaction is not open |
 //! |---|---|---|
@@ -7,9 +8,10 @@
 //! | Produce 11, TxnOffsetCommit 4 | verify that the partition has been added | TRANSACTION_ABORTABLE |
 //! | Produce from 12, TxnOffsetCommit from 5 | add the partition | TRANSACTION_ABORTABLE |
 //!
-//! While the coordinator is still writing the markers of the previous transaction, it cannot start the next one.
-//! Clients with `transaction.version` 2 often run into this, so the broker retries for a short time before it returns
-//! the error. For these clients, it also retries during a failover of the coordinator.
+//! While the coordinator is still writing the markers of the previous transaction, it cannot start
+//! the next one. Clients with `transaction.version` 2 often run into this, so the broker retries
+//! for a short time before it returns the error. For these clients, it also retries during a
+//! failover of the coordinator.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,8 +25,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::{Node, NodeRef};
 
-/// How long to retry after the coordinator has become unavailable. Another broker usually takes over within this time,
-/// and producers would wait longer before they retry.
+/// How long to retry after the coordinator has become unavailable. Another broker usually takes
+/// over within this time, and producers would wait longer before they retry.
 const TAKEOVER_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Initial and maximum delay of these retries.
 const TAKEOVER_DELAY_MIN: Duration = Duration::from_millis(5);
@@ -36,8 +38,8 @@ pub enum Support {
     Old,
     /// Supports TRANSACTION_ABORTABLE.
     Abortable,
-    /// Relies on the broker to add partitions to the transaction, and increases the producer epoch with each
-    /// transaction (`transaction.version` 2). Also supports TRANSACTION_ABORTABLE.
+    /// Relies on the broker to add partitions to the transaction, and increases the producer epoch
+    /// with each transaction (`transaction.version` 2). Also supports TRANSACTION_ABORTABLE.
     AddsPartitions,
 }
 
@@ -74,16 +76,17 @@ pub struct Target {
     pub base_sequence: i32,
 }
 
-/// The guard for the append, `None` if the transaction is already open in the partition; or the error that prevents the
-/// append.
+/// The guard for the append, `None` if the transaction is already open in the partition; or the
+/// error that prevents the append.
 pub type Verified = Result<Option<VerificationGuard>, ErrorCode>;
 
-/// Results of the local check, one for each target in order. Some of them may have to wait for disk I/O.
+/// Results of the local check, one for each target in order. Some of them may have to wait for disk
+/// I/O.
 pub struct LocalCheck(Vec<SubmittedJob<Result<Option<VerificationGuard>, ReplicaError>>>);
 
 impl LocalCheck {
-    /// Returns the results if they are final: none waits for a disk, and no guard requires a request to the
-    /// coordinator.
+    /// Returns the results if they are final: none waits for a disk, and no guard requires a
+    /// request to the coordinator.
     pub fn into_final_results(self) -> Result<Vec<Verified>, Self> {
         if !self
             .0
@@ -111,7 +114,8 @@ impl LocalCheck {
     }
 }
 
-/// Transaction verification for one request: the transaction, and the partitions to which the request writes.
+/// Transaction verification for one request: the transaction, and the partitions to which the
+/// request writes.
 pub struct Verification {
     pub node: NodeRef,
     pub transactional_id: String,
@@ -149,12 +153,14 @@ impl Verification {
     /// Verifies the remaining partitions of [`Self::check_locally`] with the coordinator.
     pub async fn complete(&self, check: LocalCheck) -> Vec<Verified> {
         let mut results = check.known().await;
-        // Without a new epoch, the guard of a repeated check could belong to the next transaction of the producer.
+        // Without a new epoch, the guard of a repeated check could belong to the next transaction
+        // of the producer.
         if self.support != Support::AddsPartitions {
             return self.request_verification(results).await;
         }
         let config = self.node.replicas.config();
-        let millis = |key: Key<i32>| Duration::from_millis(u64::try_from(config.get(key)).unwrap_or(0));
+        let millis =
+            |key: Key<i32>| Duration::from_millis(u64::try_from(config.get(key)).unwrap_or(0));
         let start = Instant::now();
         let mut retries = Retries {
             deadline: start + millis(keys::REQUEST_TIMEOUT_MS),
@@ -190,7 +196,10 @@ impl Verification {
             adds_partitions: self.support == Support::AddsPartitions,
         });
         let mut responses = responses.await.into_iter();
-        for result in results.iter_mut().filter(|result| matches!(result, Ok(Some(_)))) {
+        for result in results
+            .iter_mut()
+            .filter(|result| matches!(result, Ok(Some(_))))
+        {
             let error = responses.next().unwrap_or(ErrorCode::UnknownServerError);
             if error != ErrorCode::None {
                 self.node
@@ -208,7 +217,9 @@ impl Verification {
     fn producer_error(&self, error: ErrorCode) -> ErrorCode {
         match error {
             ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
-            ErrorCode::TransactionAbortable if self.support == Support::Old => ErrorCode::InvalidTxnState,
+            ErrorCode::TransactionAbortable if self.support == Support::Old => {
+                ErrorCode::InvalidTxnState
+            }
             other => other,
         }
     }
@@ -222,8 +233,8 @@ struct Retries {
     end_delay: Duration,
     end_deadline: Instant,
     takeover_delay: Duration,
-    /// Set when the coordinator is unavailable for the first time. The first request can take long, because a broker that
-    /// hangs is fenced only when its session expires.
+    /// Set when the coordinator is unavailable for the first time. The first request can take long,
+    /// because a broker that hangs is fenced only when its session expires.
     takeover_deadline: Option<Instant>,
 }
 
@@ -239,7 +250,9 @@ impl Retries {
             )
         });
         if is_in_takeover {
-            let deadline = *self.takeover_deadline.get_or_insert(now + TAKEOVER_WAIT_MAX);
+            let deadline = *self
+                .takeover_deadline
+                .get_or_insert(now + TAKEOVER_WAIT_MAX);
             let delay = self.takeover_delay;
             self.takeover_delay = (delay * 2).min(TAKEOVER_DELAY_MAX);
             return (now < deadline.min(self.deadline)).then_some(delay);
@@ -270,7 +283,10 @@ mod tests {
         };
         assert_eq!(retries.delay(&[Ok(None)], start), None);
         let ending = [Err(ErrorCode::ConcurrentTransactions)];
-        assert_eq!(retries.delay(&ending, start), Some(Duration::from_millis(20)));
+        assert_eq!(
+            retries.delay(&ending, start),
+            Some(Duration::from_millis(20))
+        );
         // The coordinator hung, and was fenced after nine seconds.
         let fenced = start + Duration::from_secs(9);
         let unavailable = [Ok(None), Err(ErrorCode::CoordinatorNotAvailable)];
@@ -284,7 +300,10 @@ mod tests {
         assert_eq!(delay(fenced + TAKEOVER_WAIT_MAX), None);
         assert_eq!(retries.delay(&ending, fenced), None);
         retries.takeover_deadline = None;
-        assert_eq!(retries.delay(&unavailable, start + Duration::from_secs(30)), None);
+        assert_eq!(
+            retries.delay(&unavailable, start + Duration::from_secs(30)),
+            None
+        );
     }
 
     #[test]

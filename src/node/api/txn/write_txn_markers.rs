@@ -1,8 +1,9 @@
-//! WriteTxnMarkers, versions 1-2: a transaction coordinator writes transaction markers to partitions that this broker
-//! leads.
+//! WriteTxnMarkers, versions 1-2: a transaction coordinator writes transaction markers to
+//! partitions that this broker leads.
 //!
-//! Version 2 adds the transaction version. From `transaction.version` 2 on, the epoch of the marker must be greater
-//! than that of the transaction (KIP-1228). The coordinator on this node uses the same code without a request.
+//! Version 2 adds the transaction version. From `transaction.version` 2 on, the epoch of the marker
+//! must be greater than that of the transaction (KIP-1228). The coordinator on this node uses the
+//! same code without a request.
 //!
 //! The response contains each producer once, even if the request ends several of its transactions.
 
@@ -27,7 +28,8 @@ use crate::{Ctx, MaybeReady};
 type Results = BTreeMap<Arc<str>, BTreeMap<i32, ErrorCode>>;
 
 pub fn handle(ctx: &Ctx, request: WriteTxnMarkersRequest) -> MaybeReady<WriteTxnMarkersResponse> {
-    // ALTER permission is also sufficient, because administrators use this request to abort hanging transactions.
+    // ALTER permission is also sufficient, because administrators use this request to abort hanging
+    // transactions.
     let is_allowed =
         ctx.allows_on_cluster(Operation::Alter) || ctx.authorize_cluster(Operation::ClusterAction);
     let markers = ctx.node.markers.clone();
@@ -35,9 +37,12 @@ pub fn handle(ctx: &Ctx, request: WriteTxnMarkersRequest) -> MaybeReady<WriteTxn
     MaybeReady::later(async move { response(write_all(writer.as_deref(), request.markers).await) })
 }
 
-/// Writes the markers one by one, because the markers of a producer must stay in order. Without a `writer`, the client
-/// is not authorized and all markers are rejected.
-async fn write_all(writer: Option<&MarkerWriter>, markers: Vec<WritableTxnMarker>) -> BTreeMap<i64, Results> {
+/// Writes the markers one by one, because the markers of a producer must stay in order. Without a
+/// `writer`, the client is not authorized and all markers are rejected.
+async fn write_all(
+    writer: Option<&MarkerWriter>,
+    markers: Vec<WritableTxnMarker>,
+) -> BTreeMap<i64, Results> {
     let mut by_producer: BTreeMap<i64, Results> = BTreeMap::new();
     for marker in markers {
         let partitions = partitions(&marker);

@@ -1,12 +1,14 @@
-//! AlterUserScramCredentials (51), version 0: sets and deletes SCRAM credentials. The request contains the salted
-//! password. It is converted to the stored and server keys here, so that the metadata log contains nothing that could
-//! be used to log in.
+//! AlterUserScramCredentials (51), version 0: sets and deletes SCRAM credentials. The request
+//! contains the salted password. It is converted to the stored and server keys here, so that the
+//! metadata log contains nothing that could be used to log in.
 
 use std::collections::BTreeSet;
 
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use kafka_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
-use kafka_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
+use kafka_protocol::messages::{
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+};
 use ottla_base::ErrorCode;
 use ottla_metadata::controller::{Problem, ScramChange};
 use ottla_metadata::records::UserScramCredentialRecord;
@@ -21,27 +23,37 @@ pub fn handle(
     request: AlterUserScramCredentialsRequest,
 ) -> MaybeReady<AlterUserScramCredentialsResponse> {
     if let Err(problem) = ctx.check_cluster(Operation::Alter) {
-        let deleted = request.deletions.iter().map(|deletion| deletion.name.to_string());
+        let deleted = request
+            .deletions
+            .iter()
+            .map(|deletion| deletion.name.to_string());
         let set = request
             .upsertions
             .iter()
             .map(|upsertion| upsertion.name.to_string());
         return MaybeReady::Now(refused(deleted.chain(set).collect(), &problem));
     }
-    let removals = request.deletions.iter().map(|deletion| ScramChange::Remove {
-        user: deletion.name.to_string(),
-        mechanism: deletion.mechanism,
-    });
+    let removals = request
+        .deletions
+        .iter()
+        .map(|deletion| ScramChange::Remove {
+            user: deletion.name.to_string(),
+            mechanism: deletion.mechanism,
+        });
     let settings = request
         .upsertions
         .iter()
         .map(|upsertion| ScramChange::Set(record(upsertion)));
     let changes: Vec<ScramChange> = removals.chain(settings).collect();
-    let users: BTreeSet<String> = changes.iter().map(|change| change.user().to_owned()).collect();
+    let users: BTreeSet<String> = changes
+        .iter()
+        .map(|change| change.user().to_owned())
+        .collect();
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         let controller = &ctx.node.controller;
-        let written = controller.write(move |c, image, _now_ms| c.alter_scram_credentials(image, changes));
+        let written =
+            controller.write(move |c, image, _now_ms| c.alter_scram_credentials(image, changes));
         match written.await {
             Ok(results) => {
                 let results = results
@@ -62,7 +74,8 @@ fn refused(users: BTreeSet<String>, problem: &Problem) -> AlterUserScramCredenti
     AlterUserScramCredentialsResponse::default().with_results(results.collect())
 }
 
-/// If the mechanism is unknown or the salted password is empty, the record has no keys, and the controller rejects it.
+/// If the mechanism is unknown or the salted password is empty, the record has no keys, and the
+/// controller rejects it.
 fn record(upsertion: &ScramCredentialUpsertion) -> UserScramCredentialRecord {
     let mechanism = [Mechanism::Sha256, Mechanism::Sha512]
         .into_iter()

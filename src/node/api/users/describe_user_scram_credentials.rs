@@ -1,11 +1,14 @@
-//! DescribeUserScramCredentials (50), version 0: returns the SCRAM mechanisms and iterations of users, but no keys.
+//! DescribeUserScramCredentials (50), version 0: returns the SCRAM mechanisms and iterations of
+//! users, but no keys.
 
 use std::collections::BTreeMap;
 
 use kafka_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
 };
-use kafka_protocol::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
+use kafka_protocol::messages::{
+    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
+};
 use ottla_base::ErrorCode;
 use ottla_metadata::image::{Scram, ScramMechanism};
 
@@ -31,8 +34,8 @@ pub fn handle(
         return MaybeReady::Now(refused.with_error_code(code).with_error_message(None));
     }
     let image = ctx.image();
-    // Number of times that the request contains each user, to detect duplicates. A request without names selects all
-    // users.
+    // Number of times that the request contains each user, to detect duplicates. A request without
+    // names selects all users.
     let mut users = BTreeMap::<String, usize>::new();
     for user in request.users.unwrap_or_default() {
         *users.entry(user.name.to_string()).or_default() += 1;
@@ -61,8 +64,9 @@ fn describe(scram: &Scram, user: String, times: usize) -> DescribeUserScramCrede
         .filter_map(info)
         .collect();
     let (code, why) = if times > 1 {
-        let why =
-            format!("Cannot describe SCRAM credentials for the same user twice in a single request: {user}");
+        let why = format!(
+            "Cannot describe SCRAM credentials for the same user twice in a single request: {user}"
+        );
         (ErrorCode::DuplicateResource, why)
     } else if infos.is_empty() {
         let why = format!("Attempt to describe a user credential that does not exist: {user}");

@@ -1,5 +1,5 @@
-//! Packs the records of a state machine into batches: as few as the maximum batch size allows, with records that belong
-//! together in the same batch.
+//! Packs the records of a state machine into batches: as few as the maximum batch size allows, with
+//! records that belong together in the same batch.
 
 use bytes::Bytes;
 use ottla_base::ErrorCode;
@@ -22,8 +22,8 @@ pub(super) struct Unit<M: Machine> {
     size_bytes: usize,
 }
 
-/// Converts the outcome of a command to units that are appended as a whole. There is one unit, unless the records may
-/// be split and are too large for one batch.
+/// Converts the outcome of a command to units that are appended as a whole. There is one unit,
+/// unless the records may be split and are too large for one batch.
 pub(super) fn units<M: Machine>(
     outcome: Outcome<M>,
     transaction: Option<InTransaction>,
@@ -39,8 +39,8 @@ pub(super) fn units<M: Machine>(
     let capacity = batch_bytes_max.saturating_sub(HEADER_BYTES);
     let bytes_max = if splittable { usize::MAX } else { capacity };
     let Some(encoded) = encode_all::<M>(&records, bytes_max) else {
-        // The records are too large, or a string or an array of the request is too long for its field. Only this
-        // request fails.
+        // The records are too large, or a string or an array of the request is too long for its
+        // field. Only this request fails.
         return Err(Refused {
             delayed_responses,
             then,
@@ -93,7 +93,8 @@ pub(super) fn units<M: Machine>(
     }
 }
 
-/// Stops as soon as the records exceed `bytes_max`. Each may repeat a long id that the request contains only once.
+/// Stops as soon as the records exceed `bytes_max`. Each may repeat a long id that the request
+/// contains only once.
 fn encode_all<M: Machine>(records: &[M::Record], bytes_max: usize) -> Option<Vec<Encoded>> {
     let mut bytes_left = bytes_max;
     let encoded = records.iter().map(|record| {
@@ -122,16 +123,24 @@ fn replayed_like<M: Machine>(then: &AfterCommit<M>) -> AfterCommit<M> {
     }
 }
 
-/// Takes as many units from the front as fit into one batch, but at least one. All records of a batch belong to the
-/// same transaction, or to none.
-pub(super) fn next_batch<M: Machine>(units: &mut Vec<Unit<M>>, batch_bytes_max: usize) -> Vec<Unit<M>> {
+/// Takes as many units from the front as fit into one batch, but at least one. All records of a
+/// batch belong to the same transaction, or to none.
+pub(super) fn next_batch<M: Machine>(
+    units: &mut Vec<Unit<M>>,
+    batch_bytes_max: usize,
+) -> Vec<Unit<M>> {
     let mut size_bytes = HEADER_BYTES;
     let transaction = units.first().and_then(|unit| unit.transaction);
     let fits = |unit: &&Unit<M>| {
         size_bytes += unit.size_bytes;
         size_bytes <= batch_bytes_max && unit.transaction == transaction
     };
-    let count = units.iter().take_while(fits).count().max(1).min(units.len());
+    let count = units
+        .iter()
+        .take_while(fits)
+        .count()
+        .max(1)
+        .min(units.len());
     units.drain(..count).collect()
 }
 
@@ -143,7 +152,12 @@ pub(super) fn build<M: Machine>(units: &[Unit<M>], codec: Codec, timestamp_ms: i
         ..batch_options(transaction)
     });
     for record in units.iter().flat_map(|unit| &unit.encoded) {
-        builder.append(timestamp_ms, Some(&record.key), record.value.as_deref(), &[]);
+        builder.append(
+            timestamp_ms,
+            Some(&record.key),
+            record.value.as_deref(),
+            &[],
+        );
     }
     builder.build()
 }

@@ -1,6 +1,7 @@
-//! Loads a `__consumer_offsets` partition written by Apache Kafka 4.3.1: classic groups with and without members, a
-//! static member, consumer and share groups, a deleted group, and transactions that were committed, aborted and timed
-//! out. The expected values are the output of Kafka's tools before the broker was stopped.
+//! Loads a `__consumer_offsets` partition written by Apache Kafka 4.3.1: classic groups with and
+//! without members, a static member, consumer and share groups, a deleted group, and transactions
+//! that were committed, aborted and timed out. The expected values are the output of Kafka's tools
+//! before the broker was stopped.
 
 use std::fs;
 use std::sync::Arc;
@@ -61,7 +62,9 @@ impl CoordinatorLog for GoldenLog {
     }
 
     fn end_offset(&self) -> i64 {
-        AnyBatch::parse(self.0.last().unwrap()).unwrap().next_offset()
+        AnyBatch::parse(self.0.last().unwrap())
+            .unwrap()
+            .next_offset()
     }
 
     fn read(&self, offset: i64, _: usize, into: &mut Vec<u8>) -> Result<(), CoordinatorLogError> {
@@ -100,8 +103,14 @@ impl Loaded {
 
     fn ask(&mut self, command: Command) -> Response {
         let outcome = self.0.handle(command, Token(1), NOW);
-        let responses = outcome.responses.into_iter().chain(outcome.delayed_responses);
-        responses.map(|(_, response)| response).next().expect("an answer")
+        let responses = outcome
+            .responses
+            .into_iter()
+            .chain(outcome.delayed_responses);
+        responses
+            .map(|(_, response)| response)
+            .next()
+            .expect("an answer")
     }
 
     /// Returns each topic and partition with its committed offset, or with an error.
@@ -135,14 +144,17 @@ fn at(topic: &str, partition: i32, offset: i64) -> (String, i32, Result<i64, Err
 fn every_record_is_understood_and_written_back_byte_for_byte() {
     let mut types = std::collections::BTreeMap::new();
     for batch in GoldenLog::open().0 {
-        if matches!(AnyBatch::parse(&batch).unwrap(), AnyBatch::Current(header) if header.is_control()) {
+        if matches!(AnyBatch::parse(&batch).unwrap(), AnyBatch::Current(header) if header.is_control())
+        {
             continue;
         }
         for record in records_shared(&batch, 1 << 20).unwrap() {
             let record = record.unwrap();
-            let decoded = Record::decode(record.key.as_deref().unwrap(), record.value.as_deref()).unwrap();
+            let decoded =
+                Record::decode(record.key.as_deref().unwrap(), record.value.as_deref()).unwrap();
             let encoded = decoded.encode().unwrap();
-            // Ottla leaves out the topic id only for Apache Kafka 3.3 and 3.4, which need version 3.
+            // Ottla leaves out the topic id only for Apache Kafka 3.3 and 3.4, which need version
+            // 3.
             if matches!(&decoded, Record::OffsetCommit(_, Some(value)) if value.topic_id.is_nil()) {
                 assert_eq!(
                     Record::decode(&encoded.key, encoded.value.as_deref()).unwrap(),
@@ -197,7 +209,10 @@ fn loaded_offsets_equal_kafkas() {
         loaded.offsets("consumer-live"),
         [at("numbers", 0, 50), at("numbers", 1, 0)]
     );
-    assert_eq!(loaded.offsets("simple"), [at("words", 0, 5), at("words", 1, 6)]);
+    assert_eq!(
+        loaded.offsets("simple"),
+        [at("words", 0, 5), at("words", 1, 6)]
+    );
     assert_eq!(
         loaded.offsets("static"),
         [at("numbers", 0, 8), at("words", 0, 52), at("words", 1, 4)]
@@ -214,7 +229,11 @@ fn a_transaction_that_is_open_keeps_its_offset_unstable_and_an_aborted_one_leave
     assert_eq!(Loaded::from(&log).offsets("transactional"), stable);
     log.0
         .retain(|batch| AnyBatch::parse(batch).unwrap().last_offset() < TIMED_OUT_AT);
-    let unstable = ("numbers".to_owned(), 0, Err(ErrorCode::UnstableOffsetCommit));
+    let unstable = (
+        "numbers".to_owned(),
+        0,
+        Err(ErrorCode::UnstableOffsetCommit),
+    );
     assert_eq!(
         Loaded::from(&log).offsets("transactional"),
         [unstable, at("numbers", 1, 31)]
@@ -243,7 +262,8 @@ fn groups_with_members_are_stable_and_others_empty() {
         ("transactional", "classic", "Empty"),
     ];
     assert_eq!(listed, expected);
-    let Response::Described(groups) = loaded.ask(Command::Describe(vec!["static".to_owned()])) else {
+    let Response::Described(groups) = loaded.ask(Command::Describe(vec!["static".to_owned()]))
+    else {
         panic!("no description")
     };
     let member = &groups[0].members[0];
@@ -260,7 +280,8 @@ fn groups_with_members_are_stable_and_others_empty() {
 fn groups_of_other_protocols_go_only_when_empty() {
     let mut loaded = Loaded::new();
     let groups = [
-        // The group accepts members with the classic protocol. The first JoinGroup response only assigns the member id.
+        // The group accepts members with the classic protocol. The first JoinGroup response only
+        // assigns the member id.
         (
             "consumer-live",
             ErrorCode::MemberIdRequired,

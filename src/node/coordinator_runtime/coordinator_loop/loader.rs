@@ -1,13 +1,13 @@
 //! Loads a coordinator partition by replaying its whole log into a state machine.
 //!
-//! Most records of a coordinator's log are superseded by later ones, and decoding and applying them would take most of
-//! the time. So there are two passes: the first reads only the keys and finds the [superseded
-//! records](super::superseded_records); the second skips these, just as compaction could have removed them.
-//! Transactional records are never skipped and never supersede others, because the outcome of their transaction is not
-//! known yet.
+//! Most records of a coordinator's log are superseded by later ones, and decoding and applying them
+//! would take most of the time. So there are two passes: the first reads only the keys and finds
+//! the [superseded records](super::superseded_records); the second skips these, just as compaction
+//! could have removed them. Transactional records are never skipped and never supersede others,
+//! because the outcome of their transaction is not known yet.
 //!
-//! Clients can write arbitrary records to the internal topics. A record that cannot be decoded is therefore ignored, but only
-//! if the checksum of its batch is valid (decision 17).
+//! Clients can write arbitrary records to the internal topics. A record that cannot be decoded is
+//! therefore ignored, but only if the checksum of its batch is valid (decision 17).
 
 #![deny(clippy::indexing_slicing)]
 
@@ -56,7 +56,8 @@ pub(super) struct Summary {
     invalid: u64,
     /// Offset of the first of these records, and the reason.
     first_invalid: Option<(i64, RecordError)>,
-    /// Whether an undecodable record may have superseded a valid record of its key in the first pass.
+    /// Whether an undecodable record may have superseded a valid record of its key in the first
+    /// pass.
     ignored_latest_value: bool,
 }
 
@@ -73,8 +74,8 @@ pub(super) fn load<M: Machine>(
     };
     let stretch = LogRange {
         log,
-        // Both passes must read the same range: a record may only be skipped if the second pass replays the later
-        // record that supersedes it.
+        // Both passes must read the same range: a record may only be skipped if the second pass
+        // replays the later record that supersedes it.
         start: log.start_offset(),
         end,
         read_bytes: options.load_buffer_bytes,
@@ -199,7 +200,11 @@ impl<M: Machine> Loader<M> {
         })
     }
 
-    fn replay_marker(&mut self, header: &BatchHeader, batch: &BatchToReplay<'_>) -> Result<(), LoadError> {
+    fn replay_marker(
+        &mut self,
+        header: &BatchHeader,
+        batch: &BatchToReplay<'_>,
+    ) -> Result<(), LoadError> {
         let marker = end_txn_of(header, batch.bytes).map_err(|error| batch.invalid_batch(error))?;
         if let Some((kind, _)) = marker {
             self.machine
@@ -208,7 +213,11 @@ impl<M: Machine> Loader<M> {
         Ok(())
     }
 
-    fn replay_record(&mut self, record: &RecordView<'_>, batch: &BatchToReplay<'_>) -> Result<(), LoadError> {
+    fn replay_record(
+        &mut self,
+        record: &RecordView<'_>,
+        batch: &BatchToReplay<'_>,
+    ) -> Result<(), LoadError> {
         let (offset, summary) = (record.offset, &mut self.summary);
         let key = record.key.ok_or(RecordError::NoKey);
         let error = match key.and_then(|key| M::decode(key, record.value)) {
@@ -223,7 +232,8 @@ impl<M: Machine> Loader<M> {
             return Err(batch.invalid_batch(BatchError::BadCrc));
         }
         let pair = record.key.zip(record.value);
-        summary.ignored_latest_value |= pair.is_some_and(|(key, value)| M::replaces_earlier(key, value));
+        summary.ignored_latest_value |=
+            pair.is_some_and(|(key, value)| M::replaces_earlier(key, value));
         if let RecordError::UnknownType(_) = error {
             summary.unknown += 1;
         } else {
@@ -234,8 +244,8 @@ impl<M: Machine> Loader<M> {
     }
 }
 
-/// A complete batch, and the offset of its first record to replay: the first batch may begin before the log start
-/// offset.
+/// A complete batch, and the offset of its first record to replay: the first batch may begin before
+/// the log start offset.
 struct BatchToReplay<'a> {
     header: AnyBatch,
     bytes: &'a [u8],
@@ -291,10 +301,14 @@ fn next_batch<'a>(
 ) -> Result<Option<BatchToReplay<'a>>, LoadError> {
     /// Base offset and length, from which the total size of the batch follows.
     const PREFIX_BYTES: usize = 12;
-    let Some(length) = bytes.get(8..PREFIX_BYTES).map(|mut length| length.get_i32()) else {
+    let Some(length) = bytes
+        .get(8..PREFIX_BYTES)
+        .map(|mut length| length.get_i32())
+    else {
         return Ok(None);
     };
-    let size = usize::try_from(length).map_or(usize::MAX, |length| length.saturating_add(PREFIX_BYTES));
+    let size =
+        usize::try_from(length).map_or(usize::MAX, |length| length.saturating_add(PREFIX_BYTES));
     let Some((batch, rest)) = bytes.split_at_checked(size) else {
         return Ok(None);
     };
@@ -332,8 +346,8 @@ mod tests {
 
     #[test]
     fn logs_without_their_last_records_are_loaded() {
-        // After a crash right after a segment roll, with all earlier records compacted away, the log has an end offset but
-        // no records.
+        // After a crash right after a segment roll, with all earlier records compacted away, the
+        // log has an end offset but no records.
         let log = Batches {
             lost: 10,
             ..Batches::default()
@@ -406,7 +420,12 @@ mod tests {
         }
 
         /// Returns whole batches, except that the last one may be incomplete.
-        fn read(&self, offset: i64, _: usize, into: &mut Vec<u8>) -> Result<(), CoordinatorLogError> {
+        fn read(
+            &self,
+            offset: i64,
+            _: usize,
+            into: &mut Vec<u8>,
+        ) -> Result<(), CoordinatorLogError> {
             const BYTES: usize = 5000;
             into.clear();
             if let Some(start) = self.starts.get(offset as usize) {
@@ -468,7 +487,9 @@ mod tests {
                     };
                     Record::OffsetCommit(key(group, partition), Some(value))
                 }
-                Self::NoOffset(group, partition) => Record::OffsetCommit(key(group, partition), None),
+                Self::NoOffset(group, partition) => {
+                    Record::OffsetCommit(key(group, partition), None)
+                }
                 Self::Group(group) => {
                     let value = GroupMetadataValue {
                         protocol_type: format!("of {offset}"),
@@ -532,7 +553,8 @@ mod tests {
         batch.build()
     }
 
-    /// The long log is loaded in two passes, in which an invalid value must not supersede the valid one of its key.
+    /// The long log is loaded in two passes, in which an invalid value must not supersede the valid
+    /// one of its key.
     #[test]
     fn records_that_cannot_be_decoded_do_not_change_the_state() {
         for length in [1, FEW_OFFSETS] {
@@ -553,7 +575,11 @@ mod tests {
             let (mut loaded, summary) = load(shard, &log, log.end_offset(), &options()).unwrap();
             assert_eq!(
                 state(&mut loaded),
-                state(&mut load(shard, &clean, clean.end_offset(), &options()).unwrap().0)
+                state(
+                    &mut load(shard, &clean, clean.end_offset(), &options())
+                        .unwrap()
+                        .0
+                )
             );
             assert_eq!(
                 (summary.invalid, summary.first_invalid),

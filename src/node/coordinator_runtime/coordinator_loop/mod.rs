@@ -1,4 +1,5 @@
-//! Common loop of all coordinators: runs a [`Machine`] of `ottla_coordinator` on a partition of its topic.
+//! Common loop of all coordinators: runs a [`Machine`] of `ottla_coordinator` on a partition of its
+//! topic.
 //!
 //! ```text
 //! commands ─┐                       ┌─► responses without records
@@ -6,18 +7,20 @@
 //! commits ──┘                       └─► records ─► batch ─► append ─► wait for high watermark ─► replay, responses
 //! ```
 //!
-//! Each loaded partition has its own task, so a partition that loads or writes slowly does not delay the members of
-//! others. Before it writes, the task yields to the other tasks of its thread, so that their commands go into the same
-//! batch. There is no polling: the task sleeps until a command arrives, the machine's next deadline is due, or the
-//! partition changes.
+//! Each loaded partition has its own task, so a partition that loads or writes slowly does not
+//! delay the members of others. Before it writes, the task yields to the other tasks of its thread,
+//! so that their commands go into the same batch. There is no polling: the task sleeps until a
+//! command arrives, the machine's next deadline is due, or the partition changes.
 //!
-//! Reading order: [`partition_log`] (the log interface), [`loader`] (replay), [`superseded_records`] (records that the
-//! replay can skip), [`batches`] (outcomes to batches), [`transaction`] (transactional records), [`task`] (the loop
-//! itself), [`pending_commands`] (commands that have to wait), [`shards`] (all partitions of a topic). Other modules
-//! use only [`ShardHandle`].
+//! Reading order: [`partition_log`] (the log interface), [`loader`] (replay),
+//! [`superseded_records`] (records that the replay can skip), [`batches`] (outcomes to batches),
+//! [`transaction`] (transactional records), [`task`] (the loop itself), [`pending_commands`]
+//! (commands that have to wait), [`shards`] (all partitions of a topic). Other modules use only
+//! [`ShardHandle`].
 //!
-//! Invariant: the state of a machine contains only committed records, plus the in-memory state that the machine manages
-//! itself. A failed append is reported to the waiting callers and has no other effect.
+//! Invariant: the state of a machine contains only committed records, plus the in-memory state that
+//! the machine manages itself. A failed append is reported to the waiting callers and has no other
+//! effect.
 
 mod batches;
 mod loader;
@@ -70,8 +73,9 @@ pub struct LoopOptions {
 pub struct ShardHandle<M: Machine> {
     commands: mpsc::UnboundedSender<Queued<M>>,
     phase: Arc<Phase>,
-    /// State loaded from the committed records only, while the shard waits for the high watermark to reach the log end.
-    /// It serves list requests, which would otherwise fail for all partitions of this node.
+    /// State loaded from the committed records only, while the shard waits for the high watermark
+    /// to reach the log end. It serves list requests, which would otherwise fail for all partitions
+    /// of this node.
     committed: Arc<Mutex<Option<CommittedState<M>>>>,
 }
 
@@ -85,8 +89,8 @@ impl<M: Machine> Clone for ShardHandle<M> {
     }
 }
 
-/// A command and the sender for its response. The queue needs no limit of its own, because the number of requests in
-/// flight is already limited for each connection.
+/// A command and the sender for its response. The queue needs no limit of its own, because the
+/// number of requests in flight is already limited for each connection.
 enum Queued<M: Machine> {
     Command {
         command: M::Command,
@@ -116,8 +120,8 @@ struct Phase {
 
 const LOADING: u8 = 0;
 const ACTIVE: u8 = 1;
-/// The log could not be read, or this node no longer leads the partition. Clients have to look up the coordinator
-/// again.
+/// The log could not be read, or this node no longer leads the partition. Clients have to look up
+/// the coordinator again.
 const CLOSED: u8 = 2;
 /// The task has panicked. A new shard replaces this one after [`RELOAD_DELAY`].
 const PANICKED: u8 = 3;
@@ -151,8 +155,9 @@ impl Phase {
 }
 
 impl<M: Machine> ShardHandle<M> {
-    /// Loads the partition and serves it until the handle is [closed](Self::close). `new_machine` returns an empty
-    /// machine for each attempt to load it. If the shard panics, it calls `reload`, which must replace it.
+    /// Loads the partition and serves it until the handle is [closed](Self::close). `new_machine`
+    /// returns an empty machine for each attempt to load it. If the shard panics, it calls
+    /// `reload`, which must replace it.
     pub fn open(
         new_machine: impl Fn() -> M + Send + Sync + 'static,
         log: impl CoordinatorLog,
@@ -171,8 +176,8 @@ impl<M: Machine> ShardHandle<M> {
         let log = Arc::new(log);
         let reload = reload_after_panic(phase.clone(), reload);
         if log.start_offset() == log.end_offset() && phase.activate() {
-            // An empty log does not need to be loaded. This is common, because the first request to a coordinator
-            // creates the topic and then waits for the coordinator.
+            // An empty log does not need to be loaded. This is common, because the first request to
+            // a coordinator creates the topic and then waits for the coordinator.
             let task = Task::new(new_machine(), log, options, commands, phase);
             runtime.spawn(critical("coordinator", task.run().then(|()| reload)));
             return handle;
@@ -193,7 +198,9 @@ impl<M: Machine> ShardHandle<M> {
             match loaded {
                 Ok(machine) if phase.activate() => {
                     phase.load.get_or_init(|| started..Instant::now());
-                    Task::new(machine, log, options, commands, phase).run().await
+                    Task::new(machine, log, options, commands, phase)
+                        .run()
+                        .await
                 }
                 Ok(_) => drain(&mut commands).await,
                 Err(_) if phase.get() == CLOSED => drain(&mut commands).await,
@@ -208,7 +215,8 @@ impl<M: Machine> ShardHandle<M> {
         handle
     }
 
-    /// Submits a command. It is in the queue when this returns; the returned future resolves with the response.
+    /// Submits a command. It is in the queue when this returns; the returned future resolves with
+    /// the response.
     pub fn submit(&self, command: M::Command) -> impl Future<Output = M::Response> + Send + use<M> {
         self.submit_in(None, command)
     }
@@ -232,7 +240,8 @@ impl<M: Machine> ShardHandle<M> {
         };
         async move {
             match queued {
-                // If the task ends without a response, this node no longer coordinates the partition.
+                // If the task ends without a response, this node no longer coordinates the
+                // partition.
                 Ok(response) => response
                     .await
                     .unwrap_or_else(|_| M::failure(ErrorCode::NotCoordinator)),
@@ -241,7 +250,8 @@ impl<M: Machine> ShardHandle<M> {
         }
     }
 
-    /// Ends a producer's transaction: writes the marker after the records of all commands submitted before.
+    /// Ends a producer's transaction: writes the marker after the records of all commands submitted
+    /// before.
     pub fn end_transaction(
         &self,
         marker: TxnMarker,
@@ -253,13 +263,15 @@ impl<M: Machine> ShardHandle<M> {
         async move { queued?.await.unwrap_or(Err(ErrorCode::NotCoordinator)) }
     }
 
-    /// Expires the timers that are due within `by` before any later command runs, and shortens the others. For tests.
+    /// Expires the timers that are due within `by` before any later command runs, and shortens the
+    /// others. For tests.
     pub fn advance_timers(&self, by: Duration) {
         // A shard whose task has ended has no timers.
         let _ = self.commands.send(Queued::AdvanceTimers(by));
     }
 
-    /// Like [`Self::submit`], but if the partition is loading, the command waits until it is loaded.
+    /// Like [`Self::submit`], but if the partition is loading, the command waits until it is
+    /// loaded.
     pub fn submit_after_load(
         &self,
         command: M::Command,
@@ -270,8 +282,8 @@ impl<M: Machine> ShardHandle<M> {
             transaction: None,
             sender: Some(sender),
         };
-        // If the task has ended, the command is dropped together with its response sender, and the caller gets an
-        // error.
+        // If the task has ended, the command is dropped together with its response sender, and the
+        // caller gets an error.
         let _ = self.commands.send(queued);
         async move {
             response
@@ -280,8 +292,9 @@ impl<M: Machine> ShardHandle<M> {
         }
     }
 
-    /// Submits a command without a response. If the partition is loading, the command waits until it is loaded, because
-    /// it may concern state that is just being loaded, such as that of a deleted topic.
+    /// Submits a command without a response. If the partition is loading, the command waits until
+    /// it is loaded, because it may concern state that is just being loaded, such as that of a
+    /// deleted topic.
     pub fn notify(&self, command: M::Command) {
         if self.phase.get() != CLOSED {
             // If the task has ended, its state is unloaded and the command is not needed.
@@ -298,7 +311,8 @@ impl<M: Machine> ShardHandle<M> {
         self.phase.get() == LOADING
     }
 
-    /// Returns whether the shard serves no more requests, because it was closed or could not be loaded.
+    /// Returns whether the shard serves no more requests, because it was closed or could not be
+    /// loaded.
     pub fn is_closed(&self) -> bool {
         self.phase.get() == CLOSED
     }
@@ -307,7 +321,8 @@ impl<M: Machine> ShardHandle<M> {
         self.phase.get() == PANICKED
     }
 
-    /// Closes the shard when this node no longer leads the partition: waiting callers get an error, and the task ends.
+    /// Closes the shard when this node no longer leads the partition: waiting callers get an error,
+    /// and the task ends.
     pub fn close(&self) {
         self.phase.close();
     }
@@ -336,16 +351,16 @@ async fn reload_after_panic(phase: Arc<Phase>, reload: impl FnOnce()) {
     }
 }
 
-/// Drops the remaining commands, so that their callers get an error. Dropping the queue is not enough: a command that
-/// is sent at that moment stays in the queue as long as there are handles.
+/// Drops the remaining commands, so that their callers get an error. Dropping the queue is not
+/// enough: a command that is sent at that moment stays in the queue as long as there are handles.
 async fn drain<M: Machine>(commands: &mut mpsc::UnboundedReceiver<Queued<M>>) {
     commands.close();
     while commands.recv().await.is_some() {}
 }
 
-/// Waits until all records before `end` are committed, or the shard is closed. The log of a new leader may end with
-/// records that its predecessor never acknowledged and that the next leader may not have. Clients must not see offsets
-/// or transaction results from such records.
+/// Waits until all records before `end` are committed, or the shard is closed. The log of a new
+/// leader may end with records that its predecessor never acknowledged and that the next leader may
+/// not have. Clients must not see offsets or transaction results from such records.
 async fn wait_committed(log: &impl CoordinatorLog, end: i64, phase: &Phase) {
     let moved = Arc::new(Notify::new());
     let _watch = log.watch(&moved);
@@ -365,7 +380,10 @@ struct CommittedState<M> {
 }
 
 impl<M: Machine> CommittedState<M> {
-    fn respond(&mut self, command: M::Command) -> Result<oneshot::Receiver<M::Response>, ErrorCode> {
+    fn respond(
+        &mut self,
+        command: M::Command,
+    ) -> Result<oneshot::Receiver<M::Response>, ErrorCode> {
         let now = Now {
             wall_ms: self.clock.now_ms(),
             uptime_ms: 0,
@@ -379,8 +397,8 @@ impl<M: Machine> CommittedState<M> {
     }
 }
 
-/// After the commit timeout, loads the committed records into `state`. The high watermark does not advance while the
-/// partition is below `min.insync.replicas`, which may last long. Never returns.
+/// After the commit timeout, loads the committed records into `state`. The high watermark does not
+/// advance while the partition is below `min.insync.replicas`, which may last long. Never returns.
 async fn offer_committed<M: Machine>(
     new_machine: Arc<impl Fn() -> M + Send + Sync + 'static>,
     log: &Arc<impl CoordinatorLog>,
@@ -398,8 +416,8 @@ async fn offer_committed<M: Machine>(
     std::future::pending().await
 }
 
-/// Repeats the loading while file descriptors or memory are exhausted, until the shard is closed. Meanwhile, clients get
-/// COORDINATOR_LOAD_IN_PROGRESS.
+/// Repeats the loading while file descriptors or memory are exhausted, until the shard is closed.
+/// Meanwhile, clients get COORDINATOR_LOAD_IN_PROGRESS.
 async fn load_with_retries<M: Machine>(
     new_machine: &Arc<impl Fn() -> M + Send + Sync + 'static>,
     log: &Arc<impl CoordinatorLog>,

@@ -17,15 +17,16 @@ pub trait CoordinatorLog: Send + Sync + 'static {
     /// Guard that keeps the notification registered.
     type Watch: Send;
 
-    /// Appends a batch and returns the offset of its first record. A new leader may still truncate the record until
-    /// [`CoordinatorLog::committed_end`] has passed it.
+    /// Appends a batch and returns the offset of its first record. A new leader may still truncate
+    /// the record until [`CoordinatorLog::committed_end`] has passed it.
     fn append(
         &self,
         batch: ValidBatch,
         origin: AppendOrigin,
     ) -> impl Future<Output = Result<i64, ErrorCode>> + Send;
 
-    /// Returns the offset before which all records are committed. Fails if this node no longer leads the partition.
+    /// Returns the offset before which all records are committed. Fails if this node no longer
+    /// leads the partition.
     fn committed_end(&self) -> Result<i64, ErrorCode>;
 
     /// Returns the maximum batch size.
@@ -37,9 +38,15 @@ pub trait CoordinatorLog: Send + Sync + 'static {
     fn start_offset(&self) -> i64;
     fn end_offset(&self) -> i64;
 
-    /// Replaces the contents of `into` with log data, beginning with the batch that contains `offset`: at least one
-    /// complete batch, and possibly a partial one at the end. Returns no data at the end of the log.
-    fn read(&self, offset: i64, max_bytes: usize, into: &mut Vec<u8>) -> Result<(), CoordinatorLogError>;
+    /// Replaces the contents of `into` with log data, beginning with the batch that contains
+    /// `offset`: at least one complete batch, and possibly a partial one at the end. Returns no
+    /// data at the end of the log.
+    fn read(
+        &self,
+        offset: i64,
+        max_bytes: usize,
+        into: &mut Vec<u8>,
+    ) -> Result<(), CoordinatorLogError>;
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -51,7 +58,8 @@ pub enum CoordinatorLogError {
 }
 
 impl CoordinatorLogError {
-    /// Returns whether a later read may succeed: file descriptors or memory are exhausted, or the log awaits a repair.
+    /// Returns whether a later read may succeed: file descriptors or memory are exhausted, or the
+    /// log awaits a repair.
     pub(super) fn is_transient(&self) -> bool {
         match self {
             Self::Read(ReadError::Storage(error)) => error.is_transient(),
@@ -69,7 +77,11 @@ pub struct PartitionLog {
 }
 
 impl PartitionLog {
-    pub fn new(partition: Arc<Partition>, clock: Arc<dyn Clock>, runtime: tokio::runtime::Handle) -> Self {
+    pub fn new(
+        partition: Arc<Partition>,
+        clock: Arc<dyn Clock>,
+        runtime: tokio::runtime::Handle,
+    ) -> Self {
         Self {
             partition,
             clock,
@@ -93,7 +105,8 @@ impl CoordinatorLog for PartitionLog {
             .unwrap_or(Err(ReplicaError::Offline))
             .map_err(|error| error.code())?;
         if info.flush_due {
-            // Sync in the background: the high watermark advances after the sync, which wakes the loop.
+            // Sync in the background: the high watermark advances after the sync, which wakes the
+            // loop.
             let partition = self.partition.clone();
             let first_offset = info.first_offset;
             self.runtime.spawn(critical("coordinator log sync", async move {
@@ -107,7 +120,8 @@ impl CoordinatorLog for PartitionLog {
     }
 
     fn committed_end(&self) -> Result<i64, ErrorCode> {
-        // Check the role afterwards: the high watermark of a follower may cover other records at the same offsets.
+        // Check the role afterwards: the high watermark of a follower may cover other records at
+        // the same offsets.
         let high_watermark = self.partition.log().high_watermark();
         self.partition
             .check_leader(NO_EPOCH)
@@ -117,7 +131,8 @@ impl CoordinatorLog for PartitionLog {
 
     fn batch_bytes_max(&self) -> usize {
         let log = self.partition.log();
-        usize::try_from(log.setting(|config| config.max_message_bytes.min(config.segment_bytes))).unwrap_or(0)
+        usize::try_from(log.setting(|config| config.max_message_bytes.min(config.segment_bytes)))
+            .unwrap_or(0)
     }
 
     fn watch(&self, waiter: &Arc<Notify>) -> Registration {
@@ -132,7 +147,12 @@ impl CoordinatorLog for PartitionLog {
         self.partition.log().log_end_offset()
     }
 
-    fn read(&self, offset: i64, max_bytes: usize, into: &mut Vec<u8>) -> Result<(), CoordinatorLogError> {
+    fn read(
+        &self,
+        offset: i64,
+        max_bytes: usize,
+        into: &mut Vec<u8>,
+    ) -> Result<(), CoordinatorLogError> {
         let log = self.partition.log();
         let result = log.read(&ReadOptions {
             verify: true,
@@ -163,7 +183,11 @@ mod tests {
                 .unwrap();
         }
         assert!(node.damage_log(1, 250));
-        let log = PartitionLog::new(partition, node.clock.clone(), tokio::runtime::Handle::current());
+        let log = PartitionLog::new(
+            partition,
+            node.clock.clone(),
+            tokio::runtime::Handle::current(),
+        );
         let mut bytes = Vec::new();
         log.read(0, 1 << 20, &mut bytes).unwrap();
         assert_eq!(bytes.len(), batch(1).size_bytes());

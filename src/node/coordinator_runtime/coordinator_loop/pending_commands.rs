@@ -8,15 +8,16 @@ use tokio::time::Instant;
 
 use super::Queued;
 
-/// Maximum number of queued commands whose callers have already received a timeout. Callers retry, and the log may be
-/// blocked for hours, so the queue needs a limit.
+/// Maximum number of queued commands whose callers have already received a timeout. Callers retry,
+/// and the log may be blocked for hours, so the queue needs a limit.
 const TIMED_OUT_MAX: usize = 10_000;
 
 pub(super) struct PendingCommands<M: Machine>(VecDeque<Waiting<M>>);
 
 struct Waiting<M: Machine> {
     queued: Queued<M>,
-    /// When the caller gets a timeout error. `None` if the command has no caller, or its caller waits without a limit.
+    /// When the caller gets a timeout error. `None` if the command has no caller, or its caller
+    /// waits without a limit.
     deadline: Option<Instant>,
     has_timed_out: bool,
 }
@@ -40,7 +41,9 @@ impl<M: Machine> PendingCommands<M> {
 
     pub fn push_back(&mut self, queued: Queued<M>, deadline: Instant) {
         let has_caller = match &queued {
-            Queued::Command { command, sender, .. } => sender.is_some() && !M::may_wait_indefinitely(command),
+            Queued::Command {
+                command, sender, ..
+            } => sender.is_some() && !M::may_wait_indefinitely(command),
             Queued::End { sender, .. } => sender.is_some(),
             Queued::AdvanceTimers(_) => false,
         };
@@ -64,9 +67,11 @@ impl<M: Machine> PendingCommands<M> {
         self.0.iter().find_map(|waiting| waiting.deadline)
     }
 
-    /// Sends the error to the callers whose deadline has passed. Their commands stay queued, up to a limit.
+    /// Sends the error to the callers whose deadline has passed. Their commands stay queued, up to
+    /// a limit.
     pub fn time_out(&mut self, now: Instant, error: ErrorCode) {
-        let is_late = |waiting: &&mut Waiting<M>| waiting.deadline.is_some_and(|deadline| deadline <= now);
+        let is_late =
+            |waiting: &&mut Waiting<M>| waiting.deadline.is_some_and(|deadline| deadline <= now);
         for late in self.0.iter_mut().filter(is_late) {
             late.deadline = None;
             late.has_timed_out = true;
@@ -119,7 +124,9 @@ mod tests {
             held.push_back(queued, deadline);
             response
         };
-        let mut late: Vec<_> = (0..TIMED_OUT_MAX).map(|_| ask(&mut held, started)).collect();
+        let mut late: Vec<_> = (0..TIMED_OUT_MAX)
+            .map(|_| ask(&mut held, started))
+            .collect();
         held.time_out(started, ErrorCode::RequestTimedOut);
         assert!(late.iter_mut().all(|response| response.try_recv().is_ok()));
         assert_eq!(held.len(), TIMED_OUT_MAX, "they are still carried out");

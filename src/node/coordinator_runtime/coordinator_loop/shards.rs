@@ -1,4 +1,5 @@
-//! The shards of one coordinator: one per partition of its topic that this node leads. Maps each key to its shard.
+//! The shards of one coordinator: one per partition of its topic that this node leads. Maps each
+//! key to its shard.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,9 +19,9 @@ use crate::group_coordinator::internal_topics::{partition_for, partition_for_has
 pub struct Shards<M: Machine> {
     topic: &'static str,
     node_id: i32,
-    /// Number of partitions to which keys are mapped: the partition count of the topic when this node first saw it, or
-    /// the configured count until then. As in Apache Kafka, partitions that are added later are used only after a
-    /// restart, because existing state does not move to them.
+    /// Number of partitions to which keys are mapped: the partition count of the topic when this
+    /// node first saw it, or the configured count until then. As in Apache Kafka, partitions that
+    /// are added later are used only after a restart, because existing state does not move to them.
     partitions: AtomicI32,
     /// Whether `partitions` is the count of an existing topic.
     is_count_fixed: AtomicBool,
@@ -35,7 +36,8 @@ struct Led<M: Machine> {
 }
 
 impl<M: Machine> Shards<M> {
-    /// `partitions` is the count with which the topic will be created; it is used until the topic exists.
+    /// `partitions` is the count with which the topic will be created; it is used until the topic
+    /// exists.
     pub fn new(topic: &'static str, node_id: i32, partitions: i32) -> Self {
         Self {
             topic,
@@ -62,8 +64,8 @@ impl<M: Machine> Shards<M> {
         shards.get(&partition).map(|shard| shard.handle.clone())
     }
 
-    /// Submits a command to a shard. It is in the queue when this returns; the returned future resolves with the
-    /// response.
+    /// Submits a command to a shard. It is in the queue when this returns; the returned future
+    /// resolves with the response.
     pub fn submit(
         &self,
         partition: i32,
@@ -78,7 +80,8 @@ impl<M: Machine> Shards<M> {
         }
     }
 
-    /// Returns the partitions that this node coordinates, including partitions that are still loading.
+    /// Returns the partitions that this node coordinates, including partitions that are still
+    /// loading.
     pub fn led(&self) -> Vec<i32> {
         self.shards.read().keys().copied().collect()
     }
@@ -86,7 +89,9 @@ impl<M: Machine> Shards<M> {
     /// Returns the durations of the loads that have ended within `window`.
     pub fn load_times(&self, window: Duration) -> Vec<Duration> {
         let shards = self.shards.read();
-        let loads = shards.values().filter_map(|shard| shard.handle.phase.load.get());
+        let loads = shards
+            .values()
+            .filter_map(|shard| shard.handle.phase.load.get());
         loads
             .filter(|load| load.end.elapsed() < window)
             .map(|load| load.end - load.start)
@@ -94,11 +99,14 @@ impl<M: Machine> Shards<M> {
     }
 
     pub fn for_each(&self, act: impl Fn(&ShardHandle<M>)) {
-        self.shards.read().values().for_each(|shard| act(&shard.handle));
+        self.shards
+            .read()
+            .values()
+            .for_each(|shard| act(&shard.handle));
     }
 
-    /// Opens the shards of partitions that this node now leads, with their leader epoch, and closes the shards that it no
-    /// longer leads.
+    /// Opens the shards of partitions that this node now leads, with their leader epoch, and closes
+    /// the shards that it no longer leads.
     pub fn apply(
         &self,
         image: &Image,
@@ -127,7 +135,8 @@ impl<M: Machine> Shards<M> {
                 topic = self.topic,
                 used,
                 count,
-                "partitions were added to an internal topic; after a restart, this broker does not find the state of most groups or transactional ids"
+                "partitions were added to an internal topic; after a restart, this broker does \
+                 not find the state of most groups or transactional ids"
             );
         }
         for index in &changed.partitions {
@@ -145,7 +154,8 @@ impl<M: Machine> Shards<M> {
         }
     }
 
-    /// Replaces a shard that has panicked with a new one, unless the leadership has changed meanwhile.
+    /// Replaces a shard that has panicked with a new one, unless the leadership has changed
+    /// meanwhile.
     pub fn reload(&self, index: i32, open: impl FnOnce(Arc<Partition>, i32) -> ShardHandle<M>) {
         if let Some(shard) = self.shards.write().get_mut(&index)
             && shard.handle.has_panicked()
@@ -175,7 +185,8 @@ impl<M: Machine> Shards<M> {
             // If an epoch was skipped, another node may have led the partition in it.
             let is_next = leader_epoch <= shard.leader_epoch + 1;
             if shard.topic_id == topic_id && (is_stale || (is_next && !shard.handle.is_closed())) {
-                // No other node has led the partition since then, so the loaded state is still valid.
+                // No other node has led the partition since then, so the loaded state is still
+                // valid.
                 shard.leader_epoch = shard.leader_epoch.max(leader_epoch);
                 return;
             }

@@ -1,20 +1,21 @@
-//! Finds the records of a log that need not be replayed, because a later record with the same key replaces them.
+//! Finds the records of a log that need not be replayed, because a later record with the same key
+//! replaces them.
 //!
-//! The map from keys to the offsets of their latest values is only needed during the first pass. Whenever a later
-//! offset replaces an earlier one in the map, a bit is set for the earlier one. Only this bitmap, with one bit per
-//! offset, remains.
+//! The map from keys to the offsets of their latest values is only needed during the first pass.
+//! Whenever a later offset replaces an earlier one in the map, a bit is set for the earlier one.
+//! Only this bitmap, with one bit per offset, remains.
 
 #![deny(clippy::indexing_slicing)]
 
 use ottla_storage::offset_map::{KeyHash, OffsetMap};
 
-/// Maximum memory for the map from keys to latest offsets, enough for three million keys. All records of further keys
-/// are replayed.
+/// Maximum memory for the map from keys to latest offsets, enough for three million keys. All
+/// records of further keys are replayed.
 const LATEST_BYTES_MAX: usize = 128 << 20;
 /// Maximum number of offsets in the bitmap. Records with later offsets are all replayed.
 const OFFSETS_MAX: u64 = 1 << 30;
-/// Number of keys that are looked up together. The map is larger than the CPU caches, and overlapping cache misses take
-/// less time.
+/// Number of keys that are looked up together. The map is larger than the CPU caches, and
+/// overlapping cache misses take less time.
 const KEYS_TOGETHER: usize = 64;
 
 pub(super) struct SupersededRecords {
@@ -92,7 +93,8 @@ impl Notes {
     }
 
     fn match_notes(&mut self) {
-        self.latest.touch(self.collected.iter().map(|(hash, _)| *hash));
+        self.latest
+            .touch(self.collected.iter().map(|(hash, _)| *hash));
         for (hash, offset) in self.collected.drain(..) {
             // If the map is full, all records of the key are replayed.
             if let Ok(Some(before)) = self.latest.replace(hash, offset) {

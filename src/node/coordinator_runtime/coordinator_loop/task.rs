@@ -1,5 +1,5 @@
-//! Loop of one coordinator partition: processes commands, writes their records, and sends the responses when they are
-//! committed.
+//! Loop of one coordinator partition: processes commands, writes their records, and sends the
+//! responses when they are committed.
 
 use std::collections::{HashMap, VecDeque};
 use std::panic::AssertUnwindSafe;
@@ -45,14 +45,16 @@ pub(super) struct Task<M: Machine, J: CoordinatorLog> {
     units: Vec<Unit<M>>,
     /// Appended but uncommitted records, in log order.
     uncommitted: VecDeque<UncommittedWrite<M>>,
-    /// Commands to process next. The first one has woken the task, or is an exclusive command that waits until all
-    /// appended records are committed.
+    /// Commands to process next. The first one has woken the task, or is an exclusive command that
+    /// waits until all appended records are committed.
     held: PendingCommands<M>,
-    /// Whether the uncommitted records include those of an exclusive command, which blocks all later commands.
+    /// Whether the uncommitted records include those of an exclusive command, which blocks all
+    /// later commands.
     is_blocked: bool,
     /// Whether a response was sent since the task last yielded to the other tasks of this thread.
     has_responded: bool,
-    /// Number of queued commands to process before the expired timers, because they arrived earlier.
+    /// Number of queued commands to process before the expired timers, because they arrived
+    /// earlier.
     commands_before_timers: Option<usize>,
 }
 
@@ -153,7 +155,8 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             return;
         }
         let deadline = self.next_deadline();
-        // A new or an earlier timer takes a lock that all threads share. If this one fires early, the round finds nothing due.
+        // A new or an earlier timer takes a lock that all threads share. If this one fires early,
+        // the round finds nothing due.
         if deadline < timer.deadline() || timer.is_elapsed() {
             timer.as_mut().reset(deadline);
         }
@@ -172,8 +175,8 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
     async fn round(&mut self) {
         self.process_commands().await;
         if !self.units.is_empty() {
-            // Lets other tasks submit the requests that they have already received, so that their records go into the
-            // same batch.
+            // Lets other tasks submit the requests that they have already received, so that their
+            // records go into the same batch.
             yield_now().await;
             self.has_responded = false;
             self.process_commands().await;
@@ -202,9 +205,10 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         }
     }
 
-    /// Returns whether all commands that arrived before the timers were due have been processed. Timers expire the
-    /// sessions of members without heartbeats. If the log has blocked the commands, the missing heartbeats may be among
-    /// them, so the queued commands are processed first.
+    /// Returns whether all commands that arrived before the timers were due have been processed.
+    /// Timers expire the sessions of members without heartbeats. If the log has blocked the
+    /// commands, the missing heartbeats may be among them, so the queued commands are processed
+    /// first.
     fn has_processed_earlier_commands(&mut self) -> bool {
         if self.is_blocked() {
             self.commands_before_timers = None;
@@ -228,13 +232,15 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
 
     async fn process_commands(&mut self) {
         for _ in 0..COMMANDS_PER_ROUND_MAX {
-            let Some(queued) = self.next_command() else { break };
+            let Some(queued) = self.next_command() else {
+                break;
+            };
             self.handle(queued).await;
         }
     }
 
-    /// A command that deletes state must see the complete state. So it waits until all earlier records are committed,
-    /// and all later commands wait for it.
+    /// A command that deletes state must see the complete state. So it waits until all earlier
+    /// records are committed, and all later commands wait for it.
     fn next_command(&mut self) -> Option<Queued<M>> {
         if self.is_blocked() {
             return None;
@@ -247,7 +253,9 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             self.queue_command(next);
             return None;
         }
-        self.commands_before_timers = self.commands_before_timers.map(|left| left.saturating_sub(1));
+        self.commands_before_timers = self
+            .commands_before_timers
+            .map(|left| left.saturating_sub(1));
         Some(next)
     }
 
@@ -369,7 +377,8 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         }
     }
 
-    /// Lets another thread run the task that the last response has woken, because an append may block this thread.
+    /// Lets another thread run the task that the last response has woken, because an append may
+    /// block this thread.
     fn release_woken_task(&mut self) {
         if std::mem::take(&mut self.has_responded) {
             release_lifo_slot();
@@ -390,9 +399,9 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
     }
 
     fn complete_committed(&mut self) {
-        // If this node is no longer the leader, it cannot know whether the appended records will be committed. The next
-        // metadata update closes the shard.
-        // Since the shard was closed, this node may have truncated the records and become the leader again.
+        // If this node is no longer the leader, it cannot know whether the appended records will be
+        // committed. The next metadata update closes the shard. Since the shard was closed, this
+        // node may have truncated the records and become the leader again.
         let (Ok(committed_end), ACTIVE) = (self.log.committed_end(), self.phase.get()) else {
             return;
         };
@@ -439,7 +448,12 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         }
     }
 
-    fn fail(&mut self, delayed_responses: Vec<(Token, M::Response)>, then: AfterCommit<M>, error: ErrorCode) {
+    fn fail(
+        &mut self,
+        delayed_responses: Vec<(Token, M::Response)>,
+        then: AfterCommit<M>,
+        error: ErrorCode,
+    ) {
         for (token, _) in delayed_responses {
             self.respond(token, M::failure(error));
         }
@@ -449,8 +463,9 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         }
     }
 
-    /// Sends a timeout error to the callers whose records are not committed in time. The records may still be committed
-    /// later, so the machine replays them then; otherwise its state would differ from the log.
+    /// Sends a timeout error to the callers whose records are not committed in time. The records
+    /// may still be committed later, so the machine replays them then; otherwise its state would
+    /// differ from the log.
     fn time_out_uncommitted(&mut self) {
         let now = Instant::now();
         let mut late = Vec::new();
@@ -476,22 +491,31 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             late.push((std::mem::take(&mut unit.delayed_responses), then));
         }
         for (delayed_responses, then) in late {
-            self.fail(delayed_responses, then, client_error(ErrorCode::RequestTimedOut));
+            self.fail(
+                delayed_responses,
+                then,
+                client_error(ErrorCode::RequestTimedOut),
+            );
         }
     }
 
-    /// Sends a timeout error to callers whose commands wait behind uncommitted records. The commands are still
-    /// executed, as in Kafka: a member that has sent LeaveGroup leaves the group.
+    /// Sends a timeout error to callers whose commands wait behind uncommitted records. The
+    /// commands are still executed, as in Kafka: a member that has sent LeaveGroup leaves the
+    /// group.
     fn time_out_queued(&mut self) {
         let now = Instant::now();
-        self.held.time_out(now, client_error(ErrorCode::RequestTimedOut));
+        self.held
+            .time_out(now, client_error(ErrorCode::RequestTimedOut));
         if self
             .uncommitted
             .front()
             .is_some_and(|oldest| oldest.deadline <= now)
         {
-            let limit_ms = i64::try_from(self.options.commit_timeout.as_millis()).unwrap_or(i64::MAX);
-            let late = self.machine.deferred_before(self.now().uptime_ms - limit_ms);
+            let limit_ms =
+                i64::try_from(self.options.commit_timeout.as_millis()).unwrap_or(i64::MAX);
+            let late = self
+                .machine
+                .deferred_before(self.now().uptime_ms - limit_ms);
             for token in late {
                 self.respond(token, M::failure(client_error(ErrorCode::RequestTimedOut)));
             }
@@ -515,16 +539,19 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
     }
 
     fn next_deadline(&self) -> Instant {
-        let timer = self.machine.next_deadline_ms().filter(|_| !self.is_blocked());
-        let timer =
-            timer.map(|at_ms| self.started + Duration::from_millis(u64::try_from(at_ms).unwrap_or(0)));
+        let timer = self
+            .machine
+            .next_deadline_ms()
+            .filter(|_| !self.is_blocked());
+        let timer = timer
+            .map(|at_ms| self.started + Duration::from_millis(u64::try_from(at_ms).unwrap_or(0)));
         let late = self
             .uncommitted
             .iter()
             .find(|write| write.has_waiting_callers())
             .map(|write| write.deadline);
-        // Commands that wait behind an overdue record arrived later and so time out later. It is enough to check them
-        // periodically.
+        // Commands that wait behind an overdue record arrived later and so time out later. It is
+        // enough to check them periodically.
         let behind = self
             .uncommitted
             .front()
@@ -546,16 +573,17 @@ fn is_exclusive<M: Machine>(queued: &Queued<M>) -> bool {
     matches!(queued, Queued::Command { command, .. } if M::is_exclusive(command))
 }
 
-/// Converts the error of a failed append to one that makes clients look up the coordinator again or retry.
+/// Converts the error of a failed append to one that makes clients look up the coordinator again or
+/// retry.
 fn client_error(error: ErrorCode) -> ErrorCode {
     match error {
-        ErrorCode::UnknownTopicOrPartition | ErrorCode::NotEnoughReplicas | ErrorCode::RequestTimedOut => {
-            ErrorCode::CoordinatorNotAvailable
-        }
+        ErrorCode::UnknownTopicOrPartition
+        | ErrorCode::NotEnoughReplicas
+        | ErrorCode::RequestTimedOut => ErrorCode::CoordinatorNotAvailable,
         ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => ErrorCode::NotCoordinator,
-        ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge | ErrorCode::InvalidFetchSize => {
-            ErrorCode::UnknownServerError
-        }
+        ErrorCode::MessageTooLarge
+        | ErrorCode::RecordListTooLarge
+        | ErrorCode::InvalidFetchSize => ErrorCode::UnknownServerError,
         other => other,
     }
 }

@@ -1,8 +1,9 @@
-//! Transactional records in a coordinator's log: offsets that take effect when the producer's transaction commits.
+//! Transactional records in a coordinator's log: offsets that take effect when the producer's
+//! transaction commits.
 //!
-//! Transactional records are written in separate batches with the producer's id and epoch. The machine replays them as
-//! pending offsets. The marker from the transaction coordinator is written after the records of all commands that were
-//! processed before it.
+//! Transactional records are written in separate batches with the producer's id and epoch. The
+//! machine replays them as pending offsets. The marker from the transaction coordinator is written
+//! after the records of all commands that were processed before it.
 
 use ottla_storage::batch::BatchOptions;
 use ottla_storage::{AppendOrigin, VerificationGuard};
@@ -22,7 +23,8 @@ pub(super) fn origin(transaction: Option<InTransaction>) -> AppendOrigin {
     guard.map_or(AppendOrigin::Coordinator, AppendOrigin::VerifiedCoordinator)
 }
 
-/// Only transactional batches have a producer id and epoch. The sequence number is always 0, as in Kafka.
+/// Only transactional batches have a producer id and epoch. The sequence number is always 0, as in
+/// Kafka.
 pub(super) fn batch_options(transaction: Option<InTransaction>) -> BatchOptions {
     let own = BatchOptions {
         base_sequence: 0,
@@ -39,7 +41,8 @@ pub(super) fn batch_options(transaction: Option<InTransaction>) -> BatchOptions 
     }
 }
 
-/// Returns the `producer_id` that the machine gets for records; a fixed value outside a transaction.
+/// Returns the `producer_id` that the machine gets for records; a fixed value outside a
+/// transaction.
 pub(super) fn producer_id(transaction: Option<InTransaction>) -> i64 {
     const NO_PRODUCER: i64 = -1;
     transaction.map_or(NO_PRODUCER, |transaction| transaction.producer_id)

@@ -1,4 +1,5 @@
-//! Builds the batches of a dead-letter queue: one record for each offset, with headers that name its source.
+//! Builds the batches of a dead-letter queue: one record for each offset, with headers that name
+//! its source.
 
 use bytes::Bytes;
 use ottla_base::TopicPartition;
@@ -29,8 +30,8 @@ pub(super) struct Batch {
 }
 
 impl BatchSpec {
-    /// Builds a batch of the first records; it contains at least one. `original` returns the record whose key and value
-    /// are copied, and is called with increasing offsets.
+    /// Builds a batch of the first records; it contains at least one. `original` returns the record
+    /// whose key and value are copied, and is called with increasing offsets.
     pub fn build(&self, mut original: impl FnMut(i64) -> Option<Record>) -> Batch {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         let mut remaining = Vec::new();
@@ -78,11 +79,14 @@ impl BatchSpec {
             ("__dlq.errors.message", message),
         ];
         let headers = headers.map(|(key, value)| (key.as_bytes(), Some(value.as_bytes())));
-        // As in Kafka, a record that is too large for the queue is not copied. The headers still identify the original record.
+        // As in Kafka, a record that is too large for the queue is not copied. The headers still
+        // identify the original record.
         let (key, value) = original
             .iter()
             .map(|record| (record.key.as_deref(), record.value.as_deref()))
-            .find(|(key, value)| HEADER_BYTES + record_bytes(0, *key, *value, &headers) <= self.bytes_max)
+            .find(|(key, value)| {
+                HEADER_BYTES + record_bytes(0, *key, *value, &headers) <= self.bytes_max
+            })
             .unwrap_or_default();
         let index = usize::try_from(builder.record_count()).unwrap_or(0);
         let size_bytes = builder.size_bytes() + record_bytes(index, key, value, &headers);
@@ -94,10 +98,17 @@ impl BatchSpec {
     }
 }
 
-/// Returns the encoded size of the record at `index` of a batch in which all records have the same timestamp.
-fn record_bytes(index: usize, key: Option<&[u8]>, value: Option<&[u8]>, headers: &[Header<'_>]) -> usize {
+/// Returns the encoded size of the record at `index` of a batch in which all records have the same
+/// timestamp.
+fn record_bytes(
+    index: usize,
+    key: Option<&[u8]>,
+    value: Option<&[u8]>,
+    headers: &[Header<'_>],
+) -> usize {
     const ATTRIBUTES_AND_TIMESTAMP_BYTES: usize = 2;
-    let field = |bytes: Option<&[u8]>| bytes.map_or(1, |bytes| varint_bytes(bytes.len()) + bytes.len());
+    let field =
+        |bytes: Option<&[u8]>| bytes.map_or(1, |bytes| varint_bytes(bytes.len()) + bytes.len());
     let header_bytes = headers
         .iter()
         .map(|(key, value)| field(Some(key)) + field(*value));

@@ -1,12 +1,14 @@
-//! Writer for the dead-letter queues of share groups (KIP-1191). `ottla_replica::share::dead_letters` selects the
-//! records.
+//! Writer for the dead-letter queues of share groups (KIP-1191).
+//! `ottla_replica::share::dead_letters` selects the records.
 //!
-//! `topic` checks the group's queue, `batch` builds the records, and `originals` reads their keys and values from the
-//! source partition. Every attempt repeats all three, so a write that waits for a retry holds no records in memory.
+//! `topic` checks the group's queue, `batch` builds the records, and `originals` reads their keys
+//! and values from the source partition. Every attempt repeats all three, so a write that waits for
+//! a retry holds no records in memory.
 //!
-//! The permissions of the group's members do not matter. With an authorizer, the writer sends Produce and CreateTopics
-//! requests to the inter-broker listener, also to that of this broker, so the ACLs of the broker's principal apply as in
-//! Kafka. Without one, this broker needs no connection to itself, which the advertised address of a container may not allow.
+//! The permissions of the group's members do not matter. With an authorizer, the writer sends
+//! Produce and CreateTopics requests to the inter-broker listener, also to that of this broker, so
+//! the ACLs of the broker's principal apply as in Kafka. Without one, this broker needs no
+//! connection to itself, which the advertised address of a container may not allow.
 
 mod batch;
 mod originals;
@@ -51,8 +53,8 @@ use crate::other_brokers::OtherBroker;
 const ATTEMPTS_MAX: u32 = 5;
 /// Delay before the second attempt. It doubles for each further one.
 const FIRST_BACKOFF: Duration = Duration::from_secs(1);
-/// Maximum number of batches in memory for each group. The limit is not shared, so that a queue with a hanging disk or
-/// slow replicas does not delay other groups.
+/// Maximum number of batches in memory for each group. The limit is not shared, so that a queue
+/// with a hanging disk or slow replicas does not delay other groups.
 const BATCHES_IN_FLIGHT_MAX: usize = 4;
 
 pub struct DeadLetterWriter {
@@ -110,8 +112,11 @@ enum WriteError {
 impl WriteError {
     fn is_retriable(&self) -> bool {
         match self {
-            Self::Queue(error) => matches!(error, QueueError::NoLeader(_) | QueueError::NotCreated(_)),
-            // Kafka retries fewer errors, and loses the records if the leader does not know a new topic yet.
+            Self::Queue(error) => {
+                matches!(error, QueueError::NoLeader(_) | QueueError::NotCreated(_))
+            }
+            // Kafka retries fewer errors, and loses the records if the leader does not know a new
+            // topic yet.
             Self::Create(code) | Self::Produce(code) => matches!(
                 code,
                 ErrorCode::NotLeaderOrFollower
@@ -177,7 +182,8 @@ impl DeadLetterWriter {
             .collect()
     }
 
-    /// Makes one attempt to write the first records. Returns the records that did not fit into the batch.
+    /// Makes one attempt to write the first records. Returns the records that did not fit into the
+    /// batch.
     async fn write_batch(&self, letters: &DeadLetters) -> Result<Vec<DeadLetterRange>, WriteError> {
         check_source(letters)?;
         let queue = self.queue(letters).await?;
@@ -213,8 +219,8 @@ impl DeadLetterWriter {
             let own = self.broker(self.node_id)?;
             own.peer.create_topics(&topics, own.limit).await?
         } else if let Some(controllers) = self.controller.remote_controllers() {
-            // Use the long timeout. With the short one for client requests, a controller outage would exhaust the
-            // retries.
+            // Use the long timeout. With the short one for client requests, a controller outage
+            // would exhaust the retries.
             let created = controllers
                 .requests()
                 .create_topics(&topics, None, RESPONSE_WAIT_MAX);
@@ -225,7 +231,11 @@ impl DeadLetterWriter {
         };
         for (topic, result) in created {
             match result {
-                Ok(_) => info!(topic, group_id = letters.group_id, "created dead-letter queue"),
+                Ok(_) => info!(
+                    topic,
+                    group_id = letters.group_id,
+                    "created dead-letter queue"
+                ),
                 Err(problem) if problem.code == ErrorCode::TopicAlreadyExists => {}
                 Err(problem) => return Err(WriteError::Create(problem.code)),
             }
@@ -250,13 +260,15 @@ impl DeadLetterWriter {
         };
         let copies_records = queue.copies_records;
         let batch = letters.source.cold_read(move |log| {
-            let mut originals = copies_records.then(|| Originals::new(log, downloaded, spec.bytes_max));
+            let mut originals =
+                copies_records.then(|| Originals::new(log, downloaded, spec.bytes_max));
             spec.build(|offset| originals.as_mut()?.get(offset))
         });
         batch.await.ok_or(WriteError::ReadCancelled)
     }
 
-    /// Appends a batch to a partition of this broker, under the same rules as the batch of a producer.
+    /// Appends a batch to a partition of this broker, under the same rules as the batch of a
+    /// producer.
     async fn append(&self, queue: &Queue, batch: Bytes) -> Result<(), WriteError> {
         let partition = self
             .replicas
@@ -264,7 +276,8 @@ impl DeadLetterWriter {
             .ok_or(WriteError::Produce(ErrorCode::NotLeaderOrFollower))?;
         let (rules, now_ms) = (partition.client_rules(), self.clock.now_ms());
         // The validation compresses the batch if the topic has a `compression.type`.
-        let validated = spawn_blocking(move || validate(batch, &rules, now_ms, &mut WorkBudget::unlimited()));
+        let validated =
+            spawn_blocking(move || validate(batch, &rules, now_ms, &mut WorkBudget::unlimited()));
         let cancelled = |_| WriteError::Produce(ErrorCode::RequestTimedOut);
         let batch = validated.await.map_err(cancelled)??;
         let deadline = Instant::now() + self.timeout;
@@ -281,7 +294,10 @@ impl DeadLetterWriter {
     async fn produce(&self, queue: &Queue, batch: Bytes) -> Result<(), WriteError> {
         let leader = self.broker(queue.leader)?;
         let request = leader.peer.produce(&queue.partition, batch, leader.limit);
-        leader.unless_fenced(request).await?.map_err(WriteError::Produce)
+        leader
+            .unless_fenced(request)
+            .await?
+            .map_err(WriteError::Produce)
     }
 
     fn broker(&self, id: i32) -> Result<OtherBroker, WriteError> {
@@ -328,7 +344,8 @@ impl DeadLetterWriter {
         let image = self.image();
         let mut groups = self.groups.lock();
         if !groups.contains_key(group_id) {
-            // Groups without a queue are removed here, so the map is bounded by the group configurations.
+            // Groups without a queue are removed here, so the map is bounded by the group
+            // configurations.
             groups.retain(|group_id, _| topic::is_configured(&image, group_id));
         }
         f(groups.entry(group_id.to_owned()).or_insert_with(|| Group {

@@ -1,5 +1,5 @@
-//! Reads the records whose keys and values are copied to a dead-letter queue. One local batch or one download is in
-//! memory at a time.
+//! Reads the records whose keys and values are copied to a dead-letter queue. One local batch or
+//! one download is in memory at a time.
 
 use std::error::Error;
 use std::iter::Peekable;
@@ -19,16 +19,16 @@ use tracing::warn;
 
 static LOG_LIMIT: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
 
-/// Decompressed size up to which the records of a batch are copied, unless the queue accepts larger batches. Kafka's
-/// limit is the `max.message.bytes` of the queue.
+/// Decompressed size up to which the records of a batch are copied, unless the queue accepts larger
+/// batches. Kafka's limit is the `max.message.bytes` of the queue.
 pub(super) const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 
 const DOWNLOAD_BYTES: usize = 1 << 20;
 /// Interval between reads. The tier can postpone a download, and then does not wake the reader.
 const DOWNLOAD_RETRY: Duration = Duration::from_millis(500);
 
-/// Returns the batches from the first record that still exists, if it is only in remote storage. The result is empty if it is
-/// local, or if no download succeeds within `wait_max`.
+/// Returns the batches from the first record that still exists, if it is only in remote storage.
+/// The result is empty if it is local, or if no download succeeds within `wait_max`.
 pub(super) async fn download(letters: &DeadLetters, wait_max: Duration) -> Bytes {
     let (source, deadline) = (&letters.source, tokio::time::Instant::now() + wait_max);
     let reader = WaitingReader::new(ReadBound::HighWatermark);
@@ -57,7 +57,10 @@ pub(super) async fn download(letters: &DeadLetters, wait_max: Duration) -> Bytes
 fn first_remote_offset(letters: &DeadLetters) -> Option<i64> {
     let log = letters.source.log();
     let start = log.log_start_offset();
-    let range = letters.ranges.iter().find(|range| range.last_offset >= start)?;
+    let range = letters
+        .ranges
+        .iter()
+        .find(|range| range.last_offset >= start)?;
     Some(range.first_offset.max(start)).filter(|offset| *offset < log.local_start_offset())
 }
 
@@ -91,8 +94,8 @@ impl<'a> Originals<'a> {
         }
     }
 
-    /// Returns the record at `offset`, or `None` if it was deleted or cannot be read. Offsets must increase from call
-    /// to call. Blocks on disk I/O.
+    /// Returns the record at `offset`, or `None` if it was deleted or cannot be read. Offsets must
+    /// increase from call to call. Blocks on disk I/O.
     pub fn get(&mut self, offset: i64) -> Option<Record> {
         if offset >= self.next_offset
             && let Err(error) = self.read_batch(offset)
@@ -101,8 +104,8 @@ impl<'a> Originals<'a> {
         }
         let records = self.records.as_mut()?;
         loop {
-            let record =
-                records.next_if(|record| record.as_ref().is_ok_and(|record| record.offset <= offset));
+            let record = records
+                .next_if(|record| record.as_ref().is_ok_and(|record| record.offset <= offset));
             let record = record?.ok()?;
             if record.offset == offset {
                 return Some(record);
@@ -121,7 +124,9 @@ impl<'a> Originals<'a> {
                 return self.open(first, &bytes);
             }
         }
-        let read = self.log.read(&ReadOptions::new(offset, 1, ReadBound::LogEnd));
+        let read = self
+            .log
+            .read(&ReadOptions::new(offset, 1, ReadBound::LogEnd));
         // The records after a damaged or a remote range are readable.
         match read {
             Err(ReadError::Corrupt { next_offset, .. }) => self.next_offset = next_offset,
@@ -131,7 +136,11 @@ impl<'a> Originals<'a> {
         let Some(slice) = read?.slice else {
             return Ok(());
         };
-        let mut batches = BatchIter::batches(&slice.file, slice.position, slice.position + slice.len as u64);
+        let mut batches = BatchIter::batches(
+            &slice.file,
+            slice.position,
+            slice.position + slice.len as u64,
+        );
         let Some((positioned, bytes)) = batches.next_complete().transpose()? else {
             return Ok(());
         };

@@ -88,11 +88,17 @@ fn decoded(batch: &Batch) -> Vec<Record> {
 #[test]
 fn batches_are_filled_up_to_the_limit_of_the_topic() {
     // More than 64 records, so that the offset delta needs two bytes.
-    let exact = spec(&[(0, 69)], usize::MAX).build(|_| original(64)).bytes.len();
+    let exact = spec(&[(0, 69)], usize::MAX)
+        .build(|_| original(64))
+        .bytes
+        .len();
     for (bytes_max, count) in [(exact, 70), (exact - 1, 69)] {
         let batch = spec(&[(0, 9), (10, 99), (200, 200)], bytes_max).build(|_| original(64));
         assert_eq!(batch.record_count, count);
-        assert_eq!(batch.remaining, spec(&[(count as i64, 99), (200, 200)], 0).ranges);
+        assert_eq!(
+            batch.remaining,
+            spec(&[(count as i64, 99), (200, 200)], 0).ranges
+        );
     }
     let large = spec(&[(0, 99)], usize::MAX).build(|_| original(400_000));
     assert_eq!(large.record_count, 2);
@@ -100,9 +106,15 @@ fn batches_are_filled_up_to_the_limit_of_the_topic() {
 
 #[test]
 fn a_record_that_is_too_large_is_written_without_key_and_value() {
-    let exact = spec(&[(3, 3)], usize::MAX).build(|_| original(5000)).bytes.len();
-    for (bytes_max, has_key, has_value) in [(exact, true, true), (exact - 1, false, false), (1, false, false)]
-    {
+    let exact = spec(&[(3, 3)], usize::MAX)
+        .build(|_| original(5000))
+        .bytes
+        .len();
+    for (bytes_max, has_key, has_value) in [
+        (exact, true, true),
+        (exact - 1, false, false),
+        (1, false, false),
+    ] {
         let batch = spec(&[(3, 3)], bytes_max).build(|_| original(5000));
         let record = &decoded(&batch)[0];
         assert_eq!(
@@ -129,14 +141,28 @@ fn append(partition: &Arc<Partition>, codec: Codec, values: &[&[u8]]) {
 #[test]
 fn originals_are_read_from_batches_of_every_codec() {
     let (_node, source) = TestNode::with_leader();
-    for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
-        append(&source, codec, &[b"first", b"skipped", codec.name().as_bytes()]);
+    for codec in [
+        Codec::None,
+        Codec::Gzip,
+        Codec::Snappy,
+        Codec::Lz4,
+        Codec::Zstd,
+    ] {
+        append(
+            &source,
+            codec,
+            &[b"first", b"skipped", codec.name().as_bytes()],
+        );
     }
     let log = source.log();
     let mut originals = Originals::new(&log, Bytes::new(), 1000);
-    let values = [0, 2, 5, 8, 9, 11, 14].map(|offset| originals.get(offset).unwrap().value.unwrap());
+    let values =
+        [0, 2, 5, 8, 9, 11, 14].map(|offset| originals.get(offset).unwrap().value.unwrap());
     let none = Codec::None.name();
-    assert_eq!(values, ["first", none, "gzip", "snappy", "first", "lz4", "zstd"]);
+    assert_eq!(
+        values,
+        ["first", none, "gzip", "snappy", "first", "lz4", "zstd"]
+    );
 }
 
 #[test]
@@ -152,7 +178,9 @@ fn deleted_records_markers_and_huge_batches_are_not_copied() {
     let origin = AppendOrigin::TxnMarker {
         transaction_version: 1,
     };
-    source.append_blocking(marker, origin, Acks::All, 0).unwrap();
+    source
+        .append_blocking(marker, origin, Acks::All, 0)
+        .unwrap();
     append(&source, Codec::None, &[b"last"]);
     source.delete_records_before(1).unwrap();
     let log = source.log();

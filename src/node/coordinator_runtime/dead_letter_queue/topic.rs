@@ -1,5 +1,5 @@
-//! Finds and checks the topic that a share group uses as its dead-letter queue. As in Kafka, the checks run before
-//! every write and not when the group is configured.
+//! Finds and checks the topic that a share group uses as its dead-letter queue. As in Kafka, the
+//! checks run before every write and not when the group is configured.
 
 use ottla_base::TopicPartition;
 use ottla_config::{EffectiveConfig, Key, Settings, keys};
@@ -52,7 +52,10 @@ impl Queue {
         let own = image
             .configs
             .get(&ConfigResource::new(ConfigKind::Group, group_id));
-        let group = broker.group(own.iter().map(|(key, value)| (key.as_str(), value.as_str())));
+        let group = broker.group(
+            own.iter()
+                .map(|(key, value)| (key.as_str(), value.as_str())),
+        );
         let name = group.get(TOPIC_NAME);
         if name.is_empty() {
             return Err(QueueError::NotConfigured);
@@ -71,8 +74,13 @@ impl Queue {
                 QueueError::Missing(name)
             });
         };
-        let own = image.configs.get(&ConfigResource::new(ConfigKind::Topic, &name));
-        let settings = broker.topic(own.iter().map(|(key, value)| (key.as_str(), value.as_str())));
+        let own = image
+            .configs
+            .get(&ConfigResource::new(ConfigKind::Topic, &name));
+        let settings = broker.topic(
+            own.iter()
+                .map(|(key, value)| (key.as_str(), value.as_str())),
+        );
         if !settings.get(GROUP_ENABLE) {
             return Err(QueueError::NotEnabled(name));
         }
@@ -88,7 +96,8 @@ impl Queue {
         Ok(Self {
             partition,
             leader: state.leader,
-            batch_bytes_max: usize::try_from(settings.get(keys::topic::MAX_MESSAGE_BYTES)).unwrap_or(0),
+            batch_bytes_max: usize::try_from(settings.get(keys::topic::MAX_MESSAGE_BYTES))
+                .unwrap_or(0),
             copies_records: group.get(COPY_RECORD),
         })
     }

@@ -6,13 +6,16 @@ use std::time::Duration;
 
 use ottla_config::{EffectiveConfig, GroupSettings, Key, Settings, keys};
 use ottla_coordinator::GroupConfig;
-use ottla_coordinator::config::{ConsumerGroupConfig, ManagedConfig, ShareGroupConfig, StreamsGroupConfig};
+use ottla_coordinator::config::{
+    ConsumerGroupConfig, ManagedConfig, ShareGroupConfig, StreamsGroupConfig,
+};
 use ottla_coordinator::consumer::{Assignor, MigrationPolicy};
 use ottla_coordinator::modern_group::AssignorExecutor;
 use ottla_storage::batch::Codec;
 use ottla_tasks::run_blocking;
 
-/// Settings of the broker. Only the assignment intervals can change at runtime; see `managed_config`.
+/// Settings of the broker. Only the assignment intervals can change at runtime; see
+/// `managed_config`.
 #[derive(Clone)]
 pub struct GroupOptions {
     pub node_id: i32,
@@ -21,7 +24,8 @@ pub struct GroupOptions {
     pub allows_consumer_protocol: bool,
     /// Whether groups of Kafka Streams are allowed.
     pub allows_streams_protocol: bool,
-    /// Assignors that members of groups with the consumer protocol can select; the first one is the default.
+    /// Assignors that members of groups with the consumer protocol can select; the first one is the
+    /// default.
     pub assignors: Vec<Assignor>,
     /// Partition count of `__consumer_offsets` until the topic exists.
     pub partitions: i32,
@@ -47,7 +51,8 @@ impl GroupOptions {
                 initial_rebalance_delay_ms: config.get(keys::GROUP_INITIAL_REBALANCE_DELAY_MS),
                 max_size: size(config, keys::GROUP_MAX_SIZE),
                 offset_metadata_max_chars: size(config, keys::OFFSET_METADATA_MAX_BYTES),
-                offsets_retention_ms: i64::from(config.get(keys::OFFSETS_RETENTION_MINUTES)) * MINUTE_MS,
+                offsets_retention_ms: i64::from(config.get(keys::OFFSETS_RETENTION_MINUTES))
+                    * MINUTE_MS,
                 consumer_migration: MigrationPolicy::by_name(
                     &config.get(keys::GROUP_CONSUMER_MIGRATION_POLICY),
                 )
@@ -84,7 +89,10 @@ pub(super) fn managed_config(config: &impl Settings) -> ManagedConfig {
             session_timeout_ms: config.get(keys::GROUP_CONSUMER_SESSION_TIMEOUT_MS),
             heartbeat_interval_ms: config.get(keys::GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS),
             assignment_interval_ms: config.get(keys::GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS),
-            default_assignor: assignors(config).first().copied().unwrap_or(Assignor::Uniform),
+            default_assignor: assignors(config)
+                .first()
+                .copied()
+                .unwrap_or(Assignor::Uniform),
             regex_refresh_interval_ms: config.get(keys::GROUP_CONSUMER_REGEX_REFRESH_INTERVAL_MS),
             max_size: size(config, keys::GROUP_CONSUMER_MAX_SIZE),
         },
@@ -103,15 +111,19 @@ pub(super) fn managed_config(config: &impl Settings) -> ManagedConfig {
             session_timeout_ms: config.get(keys::GROUP_SHARE_SESSION_TIMEOUT_MS),
             heartbeat_interval_ms: config.get(keys::GROUP_SHARE_HEARTBEAT_INTERVAL_MS),
             assignment_interval_ms: config.get(keys::GROUP_SHARE_ASSIGNMENT_INTERVAL_MS),
-            initialize_retry_interval_ms: config.get(keys::GROUP_SHARE_INITIALIZE_RETRY_INTERVAL_MS),
+            initialize_retry_interval_ms: config
+                .get(keys::GROUP_SHARE_INITIALIZE_RETRY_INTERVAL_MS),
             max_size: size(config, keys::GROUP_SHARE_MAX_SIZE),
         },
     }
 }
 
-/// Returns the effective settings for a group with these overrides. The broker's bounds may have become narrower since
-/// the overrides were set; the bounds take precedence.
-pub(super) fn group_managed_config(broker: &EffectiveConfig, own: &BTreeMap<&str, &str>) -> ManagedConfig {
+/// Returns the effective settings for a group with these overrides. The broker's bounds may have
+/// become narrower since the overrides were set; the bounds take precedence.
+pub(super) fn group_managed_config(
+    broker: &EffectiveConfig,
+    own: &BTreeMap<&str, &str>,
+) -> ManagedConfig {
     let bounded = Bounded {
         broker,
         own,
@@ -190,15 +202,22 @@ impl Bounded<'_> {
                 keys::GROUP_STREAMS_MIN_ASSIGNMENT_INTERVAL_MS,
                 keys::GROUP_STREAMS_MAX_ASSIGNMENT_INTERVAL_MS,
             ),
-            initial_rebalance_delay_ms: self.group.get(keys::group::STREAMS_INITIAL_REBALANCE_DELAY_MS),
+            initial_rebalance_delay_ms: self
+                .group
+                .get(keys::group::STREAMS_INITIAL_REBALANCE_DELAY_MS),
             num_standby_replicas: self.at_most(
                 keys::group::STREAMS_NUM_STANDBY_REPLICAS,
                 keys::GROUP_STREAMS_MAX_STANDBY_REPLICAS,
             ),
             task_offset_interval_ms: (self.group.get(keys::group::STREAMS_TASK_OFFSET_INTERVAL_MS))
-                .max(self.broker.get(keys::GROUP_STREAMS_MIN_TASK_OFFSET_INTERVAL_MS)),
+                .max(
+                    self.broker
+                        .get(keys::GROUP_STREAMS_MIN_TASK_OFFSET_INTERVAL_MS),
+                ),
             acceptable_recovery_lag: self.group.get(keys::group::STREAMS_ACCEPTABLE_RECOVERY_LAG),
-            rack_aware_tags: self.group.get(keys::group::STREAMS_RACK_AWARE_ASSIGNMENT_TAGS),
+            rack_aware_tags: self
+                .group
+                .get(keys::group::STREAMS_RACK_AWARE_ASSIGNMENT_TAGS),
             ..broker
         }
     }

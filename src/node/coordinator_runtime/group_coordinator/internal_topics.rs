@@ -1,5 +1,5 @@
-//! Internal topics that store the records of the coordinators: the partition of a key, and the creation of a topic when
-//! it is first needed.
+//! Internal topics that store the records of the coordinators: the partition of a key, and the
+//! creation of a topic when it is first needed.
 
 use ottla_base::ErrorCode;
 use ottla_base::key_hash::java_hash_code;
@@ -78,12 +78,15 @@ impl InternalTopic {
                 ),
                 setting(
                     "segment.bytes",
-                    config.get(keys::TRANSACTION_STATE_LOG_SEGMENT_BYTES).to_string(),
+                    config
+                        .get(keys::TRANSACTION_STATE_LOG_SEGMENT_BYTES)
+                        .to_string(),
                 ),
                 setting("unclean.leader.election.enable", "false".to_owned()),
             ],
             Self::ShareGroupState => vec![
-                // The share coordinator deletes obsolete records itself, so the topic is not compacted.
+                // The share coordinator deletes obsolete records itself, so the topic is not
+                // compacted.
                 setting("cleanup.policy", "delete".to_owned()),
                 setting("compression.type", "producer".to_owned()),
                 setting(
@@ -110,11 +113,18 @@ impl InternalTopic {
         }
     }
 
-    /// Creates the topic unless it exists. When this returns, the metadata of this node contains the topic and its
-    /// leaders.
-    pub async fn ensure(self, config: &impl Settings, controller: &ControllerLink) -> Result<(), ErrorCode> {
+    /// Creates the topic unless it exists. When this returns, the metadata of this node contains
+    /// the topic and its leaders.
+    pub async fn ensure(
+        self,
+        config: &impl Settings,
+        controller: &ControllerLink,
+    ) -> Result<(), ErrorCode> {
         let topic = self.create(config);
-        for (name, result) in controller.create_topics(vec![topic], None, unlimited).await? {
+        for (name, result) in controller
+            .create_topics(vec![topic], None, unlimited)
+            .await?
+        {
             match result {
                 Ok(topic) => info!(
                     topic = name,
@@ -134,7 +144,8 @@ impl InternalTopic {
     }
 }
 
-/// Returns the partition of a key: the absolute value of its Java hash code, modulo the number of partitions.
+/// Returns the partition of a key: the absolute value of its Java hash code, modulo the number of
+/// partitions.
 pub fn partition_for(key: &str, partitions: i32) -> i32 {
     partition_for_hash(java_hash_code(key), partitions)
 }

@@ -1,7 +1,8 @@
 //! Cluster metadata that the shards of the group coordinator need: topics, and settings of groups.
 //!
-//! A shard receives the complete state when this node becomes leader of its partition, and afterwards only the changes
-//! that affect groups. Leader changes do not, so frequent leader elections cause no updates.
+//! A shard receives the complete state when this node becomes leader of its partition, and
+//! afterwards only the changes that affect groups. Leader changes do not, so frequent leader
+//! elections cause no updates.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,7 +41,12 @@ pub(super) struct MetadataChanges {
 }
 
 impl MetadataView {
-    pub fn apply(&mut self, image: &Image, delta: &Delta, broker: &EffectiveConfig) -> MetadataChanges {
+    pub fn apply(
+        &mut self,
+        image: &Image,
+        delta: &Delta,
+        broker: &EffectiveConfig,
+    ) -> MetadataChanges {
         let mut all = Vec::new();
         let is_first = self.topics.version() == NO_VERSION;
         if self.update_topics(image, delta, is_first) {
@@ -48,8 +54,12 @@ impl MetadataView {
         }
         let affected: Vec<String> = if self.update_managed(delta, broker, is_first) {
             all.push(Command::SetManagedConfig(self.managed.clone()));
-            // Update all groups with their own settings, because they inherit the other settings from the broker.
-            let own = image.configs.of_kind(ConfigKind::Group).map(|(name, _)| name);
+            // Update all groups with their own settings, because they inherit the other settings
+            // from the broker.
+            let own = image
+                .configs
+                .of_kind(ConfigKind::Group)
+                .map(|(name, _)| name);
             let had_own = self.groups.keys().map(String::as_str);
             own.chain(had_own).map(str::to_owned).collect()
         } else {
@@ -68,9 +78,12 @@ impl MetadataView {
 
     /// Returns the complete state for a new shard that coordinates these groups.
     pub fn full_state(&self, is_of_shard: impl Fn(&str) -> bool) -> impl Iterator<Item = Command> {
-        let groups = self.groups.iter().filter(move |(group, _)| is_of_shard(group));
-        let groups =
-            groups.map(|(group, config)| Command::SetGroupConfig(group.clone(), Some(config.clone())));
+        let groups = self
+            .groups
+            .iter()
+            .filter(move |(group, _)| is_of_shard(group));
+        let groups = groups
+            .map(|(group, config)| Command::SetGroupConfig(group.clone(), Some(config.clone())));
         [Command::SetTopics(self.topics.clone())]
             .into_iter()
             .chain(groups)
@@ -86,7 +99,12 @@ impl MetadataView {
             return true;
         }
         let is_known = |id: &Uuid| self.topics.by_id(*id).is_some();
-        let gone: Vec<Uuid> = delta.deleted_topics.keys().copied().filter(is_known).collect();
+        let gone: Vec<Uuid> = delta
+            .deleted_topics
+            .keys()
+            .copied()
+            .filter(is_known)
+            .collect();
         let named = delta.topics.keys().filter_map(|id| image.topics.by_id(*id));
         let changed: Vec<Topic> = named
             .map(|topic| self.topic(topic))
@@ -122,7 +140,10 @@ impl MetadataView {
 
     fn topic(&self, topic: &image::Topic) -> Topic {
         let racks = |partition: &Arc<Partition>| {
-            let racks = partition.replicas.iter().filter_map(|id| self.racks.get(id));
+            let racks = partition
+                .replicas
+                .iter()
+                .filter_map(|id| self.racks.get(id));
             racks.cloned().collect()
         };
         Topic {
@@ -142,7 +163,9 @@ impl MetadataView {
         let own = image
             .configs
             .get(&ConfigResource::new(ConfigKind::Group, group.as_str()));
-        let own = own.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+        let own = own
+            .iter()
+            .map(|(key, value)| (key.as_str(), value.as_str()));
         let config = group_managed_config(broker, &own.collect());
         let differs = config != self.managed;
         let config = differs.then_some(config);
@@ -160,8 +183,8 @@ mod tests {
     use ottla_config::broker::Source;
     use ottla_metadata::Record;
     use ottla_metadata::records::{
-        ConfigRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, RemoveTopicRecord,
-        TopicRecord,
+        ConfigRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord,
+        RemoveTopicRecord, TopicRecord,
     };
 
     use super::*;
@@ -189,10 +212,14 @@ mod tests {
             };
             let file = Arc::new(BrokerConfig::load(&source).unwrap());
             let dynamic = self.image.configs.get(&ConfigResource::cluster_default());
-            let dynamic = dynamic.iter().map(|(key, value)| (key.as_str(), value.as_str()));
-            let changes = self
-                .known
-                .apply(&self.image, &delta, &EffectiveConfig::new(file, dynamic, []));
+            let dynamic = dynamic
+                .iter()
+                .map(|(key, value)| (key.as_str(), value.as_str()));
+            let changes = self.known.apply(
+                &self.image,
+                &delta,
+                &EffectiveConfig::new(file, dynamic, []),
+            );
             let groups = changes.groups.into_iter().map(|(_, command)| command);
             changes
                 .all
@@ -214,7 +241,10 @@ mod tests {
                 format!("topics of {}:{all}", topics.version())
             }
             Command::SetManagedConfig(config) => {
-                format!("assignments every {} ms", config.consumer.assignment_interval_ms)
+                format!(
+                    "assignments every {} ms",
+                    config.consumer.assignment_interval_ms
+                )
             }
             Command::SetGroupConfig(group, Some(config)) => format!(
                 "{group}: session {} heartbeat {} assignment {}",

@@ -1,8 +1,10 @@
-//! Group coordinator of this node: one shard per partition of `__consumer_offsets` that the node leads.
+//! Group coordinator of this node: one shard per partition of `__consumer_offsets` that the node
+//! leads.
 //!
-//! A request is routed to its shard by the hash of the group id. Metadata updates start and stop shards and inform them
-//! of changed topics. `group_settings` contains the group configuration, `metadata_view` the topics that consumer
-//! groups subscribe to, and `regexes` resolves their regular expressions.
+//! A request is routed to its shard by the hash of the group id. Metadata updates start and stop
+//! shards and inform them of changed topics. `group_settings` contains the group configuration,
+//! `metadata_view` the topics that consumer groups subscribe to, and `regexes` resolves their
+//! regular expressions.
 
 mod group_settings;
 pub mod internal_topics;
@@ -72,8 +74,8 @@ impl GroupCoordinator {
         self.shards.partition_for(group_id)
     }
 
-    /// Submits a command to the group's shard. It is in the queue when this returns; the returned future resolves with
-    /// the response.
+    /// Submits a command to the group's shard. It is in the queue when this returns; the returned
+    /// future resolves with the response.
     pub fn submit<R: Request<Command, Response>>(
         &self,
         group_id: &str,
@@ -101,11 +103,13 @@ impl GroupCoordinator {
         request: R,
     ) -> impl Future<Output = Result<R::Response, ErrorCode>> + Send + use<R> {
         let shard = self.shards.get(self.partition_for(group_id));
-        let response = shard.map(|shard| shard.submit_in(Some(transaction), request.into_command()));
+        let response =
+            shard.map(|shard| shard.submit_in(Some(transaction), request.into_command()));
         async move { R::response(response.ok_or(ErrorCode::NotCoordinator)?.await) }
     }
 
-    /// Ends a producer's transaction in a partition: its pending offsets are committed or discarded.
+    /// Ends a producer's transaction in a partition: its pending offsets are committed or
+    /// discarded.
     pub fn end_transaction(
         &self,
         partition: i32,
@@ -116,7 +120,8 @@ impl GroupCoordinator {
         async move { ended.ok_or(ErrorCode::NotCoordinator)?.await }
     }
 
-    /// Returns the partitions that this node coordinates, including partitions that are still loading.
+    /// Returns the partitions that this node coordinates, including partitions that are still
+    /// loading.
     pub fn led_partitions(&self) -> Vec<i32> {
         self.shards.led()
     }
@@ -127,8 +132,8 @@ impl GroupCoordinator {
     }
 
     /// Loads the partitions that this node now leads, unloads the others, deletes the offsets of
-    /// deleted topics, and sends topic and setting changes to the groups. Runs after the replica manager has applied
-    /// the same change.
+    /// deleted topics, and sends topic and setting changes to the groups. Runs after the replica
+    /// manager has applied the same change.
     pub fn apply(self: &Arc<Self>, image: &Image, delta: &Delta, replicas: &ReplicaManager) {
         let deleted: Vec<(Uuid, String)> = delta
             .deleted_topics
@@ -161,7 +166,11 @@ impl GroupCoordinator {
             .reload(index, |partition, _| self.open(partition, &known));
     }
 
-    fn open(self: &Arc<Self>, partition: Arc<Partition>, known: &MetadataView) -> ShardHandle<GroupShard> {
+    fn open(
+        self: &Arc<Self>,
+        partition: Arc<Partition>,
+        known: &MetadataView,
+    ) -> ShardHandle<GroupShard> {
         let index = partition.name().partition;
         let options = LoopOptions {
             name: partition.name().to_string().into(),
@@ -184,7 +193,8 @@ impl GroupCoordinator {
         let config = Arc::new(config);
         let new_machine = move || GroupShard::new(config.clone());
         let handle = ShardHandle::open(new_machine, log, options, &self.runtime, reload);
-        // No other caller can access the shard yet, so the metadata comes before all other commands.
+        // No other caller can access the shard yet, so the metadata comes before all other
+        // commands.
         for command in known.full_state(|group| self.partition_for(group) == index) {
             handle.notify(command);
         }

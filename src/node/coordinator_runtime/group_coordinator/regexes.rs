@@ -1,5 +1,5 @@
-//! Resolves the regular expressions of consumer groups on blocking threads. One worker per shard fetches them from the state
-//! machine and submits the results as commands.
+//! Resolves the regular expressions of consumer groups on blocking threads. One worker per shard
+//! fetches them from the state machine and submits the results as commands.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,7 +11,8 @@ use tokio::sync::Semaphore;
 
 use crate::coordinator_loop::ShardHandle;
 
-/// Maximum time for the expressions of one group. Typical expressions need microseconds for thousands of topics.
+/// Maximum time for the expressions of one group. Typical expressions need microseconds for
+/// thousands of topics.
 const RESOLUTION_TIME_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
@@ -28,7 +29,10 @@ impl RegexWorker {
             self.shard.submit_after_load(Command::NextResolutions).await
         {
             for resolution in resolutions {
-                tokio::spawn(critical("regex resolution", self.clone().resolve(resolution)));
+                tokio::spawn(critical(
+                    "regex resolution",
+                    self.clone().resolve(resolution),
+                ));
             }
         }
     }

@@ -26,7 +26,10 @@ struct TestClock {
 
 impl Clock for TestClock {
     fn now_ms(&self) -> i64 {
-        assert!(!self.panics_once.swap(false, Ordering::SeqCst), "on purpose");
+        assert!(
+            !self.panics_once.swap(false, Ordering::SeqCst),
+            "on purpose"
+        );
         1_000
     }
 
@@ -59,7 +62,11 @@ impl Fixture {
         };
         let clock = Arc::new(TestClock::default());
         let groups = GroupCoordinator::new(options, clock.clone(), Handle::current());
-        Self { node, clock, groups }
+        Self {
+            node,
+            clock,
+            groups,
+        }
     }
 
     fn with_topic(partitions: usize) -> Self {
@@ -71,7 +78,8 @@ impl Fixture {
     }
 
     fn publish(&self, delta: &Delta) {
-        self.groups.apply(&self.node.image, delta, &self.node.manager);
+        self.groups
+            .apply(&self.node.image, delta, &self.node.manager);
     }
 
     /// Applies records as a node does, and passes the change to the coordinator.
@@ -138,7 +146,9 @@ impl Fixture {
                 member_epoch: -1,
             };
             match self.submit(group, Command::FetchOffsets(fetch)).await {
-                Response::Failed(ErrorCode::CoordinatorLoadInProgress) => tokio::task::yield_now().await,
+                Response::Failed(ErrorCode::CoordinatorLoadInProgress) => {
+                    tokio::task::yield_now().await
+                }
                 response => return response,
             }
         }

@@ -1,9 +1,9 @@
-//! Share coordinator of this node: one shard per partition of `__share_group_state` that the node leads. It stores the
-//! progress of share groups in their partitions.
+//! Share coordinator of this node: one shard per partition of `__share_group_state` that the node
+//! leads. It stores the progress of share groups in their partitions.
 //!
-//! [`persister`] sends requests to the coordinator of a share partition, on this node or on another one
-//! (`remote_coordinator`). Requests to other nodes are batched by [`request_batcher`]. [`end_offsets`] returns the
-//! end offsets of the partitions.
+//! [`persister`] sends requests to the coordinator of a share partition, on this node or on another
+//! one (`remote_coordinator`). Requests to other nodes are batched by [`request_batcher`].
+//! [`end_offsets`] returns the end offsets of the partitions.
 
 pub mod end_offsets;
 pub mod persister;
@@ -20,7 +20,9 @@ use ottla_base::key_hash::{extend_java_hash_code, java_hash_code};
 use ottla_base::{Clock, Uuid};
 use ottla_config::{Key, Settings, keys};
 use ottla_coordinator::records::share_state::ShareStateKey;
-use ottla_coordinator::share_state::command::{Command, PartitionCommand, Response, StateOperation};
+use ottla_coordinator::share_state::command::{
+    Command, PartitionCommand, Response, StateOperation,
+};
 use ottla_coordinator::{ShareStateConfig, ShareStateShard};
 use ottla_metadata::{Delta, Image};
 use ottla_replica::{Partition, ReplicaManager};
@@ -51,9 +53,11 @@ pub struct ShareOptions {
 
 impl ShareOptions {
     pub fn new(node_id: i32, config: &impl Settings) -> Self {
-        let millis = |key: Key<i32>| Duration::from_millis(u64::try_from(config.get(key)).unwrap_or(0));
+        let millis =
+            |key: Key<i32>| Duration::from_millis(u64::try_from(config.get(key)).unwrap_or(0));
         let refresh_interval = keys::SHARE_COORDINATOR_COLD_PARTITION_SNAPSHOT_INTERVAL_MS;
-        let codec = i16::try_from(config.get(keys::SHARE_COORDINATOR_STATE_TOPIC_COMPRESSION_CODEC));
+        let codec =
+            i16::try_from(config.get(keys::SHARE_COORDINATOR_STATE_TOPIC_COMPRESSION_CODEC));
         Self {
             node_id,
             states: ShareStateConfig {
@@ -67,8 +71,10 @@ impl ShareOptions {
                 .and_then(|codec| Codec::from_attributes(codec).ok())
                 .unwrap_or(Codec::None),
             commit_timeout: millis(keys::SHARE_COORDINATOR_WRITE_TIMEOUT_MS),
-            load_buffer_bytes: usize::try_from(config.get(keys::SHARE_COORDINATOR_LOAD_BUFFER_SIZE))
-                .unwrap_or(0),
+            load_buffer_bytes: usize::try_from(
+                config.get(keys::SHARE_COORDINATOR_LOAD_BUFFER_SIZE),
+            )
+            .unwrap_or(0),
             prune_interval: millis(keys::SHARE_COORDINATOR_STATE_TOPIC_PRUNE_INTERVAL_MS),
         }
     }
@@ -100,17 +106,19 @@ impl ShareCoordinator {
             replicas,
         });
         let (refreshed, pruned) = (Arc::downgrade(&coordinator), Arc::downgrade(&coordinator));
-        coordinator
-            .runtime
-            .spawn(critical("share state snapshots", refresh_regularly(refreshed)));
+        coordinator.runtime.spawn(critical(
+            "share state snapshots",
+            refresh_regularly(refreshed),
+        ));
         coordinator
             .runtime
             .spawn(critical("share state pruning", prune_regularly(pruned)));
         coordinator
     }
 
-    /// Submits a command to the shard of a share partition. It is in the queue when this returns. `group_hash` is the
-    /// Java hash code of the group id, which a request computes once for all its partitions.
+    /// Submits a command to the shard of a share partition. It is in the queue when this returns.
+    /// `group_hash` is the Java hash code of the group id, which a request computes once for all
+    /// its partitions.
     pub fn submit(
         &self,
         key: ShareStateKey,
@@ -143,13 +151,14 @@ impl ShareCoordinator {
             .partition_for_hash(extend_java_hash_code(group_hash, &suffix))
     }
 
-    /// Returns the partition of `__share_group_state` for a key in the format `group:topic id:partition`.
+    /// Returns the partition of `__share_group_state` for a key in the format
+    /// `group:topic id:partition`.
     pub fn partition_for_text(&self, key: &str) -> i32 {
         self.shards.partition_for(key)
     }
 
-    /// Applies metadata changes: changed leaders and deleted topics. Runs after the replica manager has applied the
-    /// same change.
+    /// Applies metadata changes: changed leaders and deleted topics. Runs after the replica manager
+    /// has applied the same change.
     pub fn apply(self: &Arc<Self>, image: &Arc<Image>, delta: &Delta, replicas: &ReplicaManager) {
         self.image.store(image.clone());
         let deleted: BTreeSet<Uuid> = delta.deleted_topics.keys().copied().collect();
@@ -167,7 +176,8 @@ impl ShareCoordinator {
     }
 
     fn reload(self: &Arc<Self>, index: i32) {
-        self.shards.reload(index, |partition, _| self.open(partition));
+        self.shards
+            .reload(index, |partition, _| self.open(partition));
     }
 
     fn open(self: &Arc<Self>, partition: Arc<Partition>) -> ShardHandle<ShareStateShard> {
@@ -202,7 +212,10 @@ impl ShareCoordinator {
             // Runs on a blocking thread, because the log may be rolling or syncing.
             let deleted = spawn_blocking(move || partition.delete_records_before(offset));
             match deleted.await {
-                Ok(Ok(start)) => debug!(index, start, "log start of share group state partition advanced"),
+                Ok(Ok(start)) => debug!(
+                    index,
+                    start, "log start of share group state partition advanced"
+                ),
                 Ok(Err(error)) => {
                     warn!(index, offset, %error, "failed to delete old share group state records")
                 }
@@ -218,7 +231,10 @@ async fn refresh_regularly(coordinator: Weak<ShareCoordinator>) {
         .upgrade()
         .map(|coordinator| coordinator.options.states.refresh_interval_ms)
     {
-        tokio::time::sleep(Duration::from_millis(u64::try_from(interval_ms).unwrap_or(0))).await;
+        tokio::time::sleep(Duration::from_millis(
+            u64::try_from(interval_ms).unwrap_or(0),
+        ))
+        .await;
         if let Some(coordinator) = coordinator.upgrade() {
             coordinator
                 .shards

@@ -1,9 +1,9 @@
-//! Client of the coordinator of a share partition: the shard of this node, or the broker that leads the partition of
-//! `__share_group_state`. Partition leaders store their share state through it, and group coordinators initialize and
-//! delete it.
+//! Client of the coordinator of a share partition: the shard of this node, or the broker that leads
+//! the partition of `__share_group_state`. Partition leaders store their share state through it,
+//! and group coordinators initialize and delete it.
 //!
-//! Requests are retried while there is no coordinator or the topic does not exist yet; the topic is created when it is
-//! first needed.
+//! Requests are retried while there is no coordinator or the topic does not exist yet; the topic is
+//! created when it is first needed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,9 @@ use ottla_base::{ErrorCode, TopicIdPartition};
 use ottla_config::BrokerConfig;
 use ottla_coordinator::records::share_state::ShareStateKey;
 use ottla_coordinator::request::{ReadState, Request, SummarizeState};
-use ottla_coordinator::share_state::command::{Response, StateChange, StateOperation, StateSummary};
+use ottla_coordinator::share_state::command::{
+    Response, StateChange, StateOperation, StateSummary,
+};
 use ottla_kraft::ControllerLink;
 use ottla_replica::share::states::{SharePartitionKey, ShareState, ShareStateChange, ShareStates};
 use tokio::time::timeout;
@@ -32,7 +34,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(15);
 
 /// Maximum time that a read-only query waits for a response.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
-/// Limit for the number of concurrent operations times the length of the group id, which each record contains.
+/// Limit for the number of concurrent operations times the length of the group id, which each
+/// record contains.
 const GROUP_ID_BYTES_MAX: usize = 1 << 20;
 
 pub struct SharePersister {
@@ -45,7 +48,8 @@ pub struct SharePersister {
 }
 
 impl SharePersister {
-    /// Runs operations on several partitions of one group concurrently. The results are in the order of `operations`.
+    /// Runs operations on several partitions of one group concurrently. The results are in the
+    /// order of `operations`.
     pub async fn submit_all<R: Request<StateOperation, Response>>(
         &self,
         group_id: &str,
@@ -75,8 +79,8 @@ impl SharePersister {
         results
     }
 
-    /// Returns the progress of a group for read-only queries. Requests are not retried, and partitions whose
-    /// coordinator does not respond soon are omitted.
+    /// Returns the progress of a group for read-only queries. Requests are not retried, and
+    /// partitions whose coordinator does not respond soon are omitted.
     pub async fn summaries(
         &self,
         group_id: &str,
@@ -89,10 +93,18 @@ impl SharePersister {
                 topic_id: partition.topic_id,
                 partition: partition.partition,
             };
-            // Skip partitions without a coordinator: a read-only query must not create the topic `__share_group_state`.
+            // Skip partitions without a coordinator: a read-only query must not create the topic
+            // `__share_group_state`.
             self.local.broker_for(&key)?;
-            let response = timeout(QUERY_TIMEOUT, self.try_submit(&key, &StateOperation::Summarize)).await;
-            Some((partition, response.ok()?.and_then(SummarizeState::response).ok()?))
+            let response = timeout(
+                QUERY_TIMEOUT,
+                self.try_submit(&key, &StateOperation::Summarize),
+            )
+            .await;
+            Some((
+                partition,
+                response.ok()?.and_then(SummarizeState::response).ok()?,
+            ))
         };
         let summaries = join_all(partitions.into_iter().map(ask)).await;
         summaries.into_iter().flatten().collect()
@@ -139,7 +151,8 @@ impl SharePersister {
             topic_id: key.topic_id,
             partition: key.partition,
         };
-        let (local, others, group_id) = (self.local.clone(), others.clone(), key.group_id.to_string());
+        let (local, others, group_id) =
+            (self.local.clone(), others.clone(), key.group_id.to_string());
         let send = move |operations| {
             send(
                 local.clone(),
@@ -156,7 +169,8 @@ impl SharePersister {
             .await)
     }
 
-    /// Returns the coordinator of a share partition, and creates the topic `__share_group_state` if it does not exist.
+    /// Returns the coordinator of a share partition, and creates the topic `__share_group_state` if
+    /// it does not exist.
     async fn find_coordinator(&self, key: &ShareStateKey) -> Result<i32, ErrorCode> {
         let exists = self
             .local
@@ -176,7 +190,8 @@ impl SharePersister {
     }
 }
 
-/// Sends one request to another node. If the node cannot be reached, all operations of the request fail.
+/// Sends one request to another node. If the node cannot be reached, all operations of the request
+/// fail.
 async fn send(
     local: Arc<ShareCoordinator>,
     others: Arc<OtherBrokers>,
@@ -184,7 +199,8 @@ async fn send(
     group_id: String,
     operations: BatchedPartitions,
 ) -> Responses {
-    let partitions: Vec<TopicIdPartition> = operations.iter().map(|(partition, _)| *partition).collect();
+    let partitions: Vec<TopicIdPartition> =
+        operations.iter().map(|(partition, _)| *partition).collect();
     let coordinator = others.get(&local.image.load_full(), coordinator);
     let responses = match coordinator {
         Some(coordinator) => coordinator
@@ -199,7 +215,12 @@ async fn send(
         None => None,
     };
     responses.unwrap_or_else(|| {
-        let unavailable = |partition| (partition, Response::Failed(ErrorCode::CoordinatorNotAvailable));
+        let unavailable = |partition| {
+            (
+                partition,
+                Response::Failed(ErrorCode::CoordinatorNotAvailable),
+            )
+        };
         partitions.into_iter().map(unavailable).collect()
     })
 }
@@ -225,7 +246,9 @@ impl ShareStates for SharePersister {
         leader_epoch: i32,
     ) -> BoxFuture<'static, Result<ShareState, ErrorCode>> {
         async move {
-            let state = self.submit(state_key(key), ReadState { leader_epoch }).await?;
+            let state = self
+                .submit(state_key(key), ReadState { leader_epoch })
+                .await?;
             Ok(ShareState {
                 state_epoch: state.state_epoch,
                 start_offset: state.start_offset,

@@ -22,10 +22,14 @@ pub async fn send_operations(
         StateOperation::Initialize { .. } => {
             call::<initialize::Request>(peer, group_id, operations, limit).await
         }
-        StateOperation::Read { .. } => call::<read::Request>(peer, group_id, operations, limit).await,
+        StateOperation::Read { .. } => {
+            call::<read::Request>(peer, group_id, operations, limit).await
+        }
         StateOperation::Write(_) => call::<write::Request>(peer, group_id, operations, limit).await,
         StateOperation::Delete => call::<delete::Request>(peer, group_id, operations, limit).await,
-        StateOperation::Summarize => call::<summary::Request>(peer, group_id, operations, limit).await,
+        StateOperation::Summarize => {
+            call::<summary::Request>(peer, group_id, operations, limit).await
+        }
     }
 }
 
@@ -35,9 +39,9 @@ async fn call<C: OperationCall>(
     operations: BatchedPartitions,
     limit: Duration,
 ) -> Result<Responses, PeerError> {
-    let partitions = operations
-        .into_iter()
-        .filter_map(|(id, operation)| Some((id.topic_id, C::request_partition(id.partition, operation)?)));
+    let partitions = operations.into_iter().filter_map(|(id, operation)| {
+        Some((id.topic_id, C::request_partition(id.partition, operation)?))
+    });
     let results = share_group_state::ask::<C>(peer, group_id, partitions.collect(), limit).await?;
     let results = results.into_iter();
     Ok(results
@@ -48,12 +52,18 @@ async fn call<C: OperationCall>(
 /// Request type of one kind of share state operation.
 trait OperationCall: StateCall {
     /// Returns `None` for an operation of another kind.
-    fn request_partition(partition: i32, operation: StateOperation) -> Option<Self::RequestPartition>;
+    fn request_partition(
+        partition: i32,
+        operation: StateOperation,
+    ) -> Option<Self::RequestPartition>;
     fn response(result: Self::ResponsePartition) -> Response;
 }
 
 impl OperationCall for initialize::Request {
-    fn request_partition(partition: i32, operation: StateOperation) -> Option<initialize::Partition> {
+    fn request_partition(
+        partition: i32,
+        operation: StateOperation,
+    ) -> Option<initialize::Partition> {
         let StateOperation::Initialize {
             state_epoch,
             start_offset,

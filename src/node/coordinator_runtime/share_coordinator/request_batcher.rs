@@ -1,5 +1,6 @@
-//! Batches requests to share coordinators on other nodes. For each node, group and kind of operation, one request is in
-//! flight at a time. Operations that arrive meanwhile are sent together in the next one.
+//! Batches requests to share coordinators on other nodes. For each node, group and kind of
+//! operation, one request is in flight at a time. Operations that arrive meanwhile are sent
+//! together in the next one.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
@@ -33,15 +34,17 @@ struct BatchedOperation {
     sender: oneshot::Sender<Response>,
 }
 
-/// Operations that wait for the request in flight. A key has an entry as long as a task sends its requests.
+/// Operations that wait for the request in flight. A key has an entry as long as a task sends its
+/// requests.
 #[derive(Default)]
 pub struct RequestBatcher {
     pending: Mutex<HashMap<BatchKey, Vec<BatchedOperation>>>,
 }
 
 impl RequestBatcher {
-    /// Queues an operation and returns its result. `send` sends one request. If no request with the same key is in
-    /// flight, this call starts a task that uses its `send` for all queued operations until none are left.
+    /// Queues an operation and returns its result. `send` sends one request. If no request with the
+    /// same key is in flight, this call starts a task that uses its `send` for all queued
+    /// operations until none are left.
     pub async fn submit<F>(
         self: &Arc<Self>,
         (node_id, group_id): (i32, String),
@@ -66,7 +69,10 @@ impl RequestBatcher {
             Entry::Occupied(mut waiting) => waiting.get_mut().push(batched),
             Entry::Vacant(entry) => {
                 entry.insert(vec![batched]);
-                tokio::spawn(critical("share state requests", self.clone().serve(line, send)));
+                tokio::spawn(critical(
+                    "share state requests",
+                    self.clone().serve(line, send),
+                ));
             }
         }
         // Operations are dropped only when the node is being stopped.
@@ -75,8 +81,11 @@ impl RequestBatcher {
             .unwrap_or(Response::Failed(ErrorCode::CoordinatorNotAvailable))
     }
 
-    async fn serve<F>(self: Arc<Self>, line: BatchKey, send: impl Fn(BatchedPartitions) -> F + Send + 'static)
-    where
+    async fn serve<F>(
+        self: Arc<Self>,
+        line: BatchKey,
+        send: impl Fn(BatchedPartitions) -> F + Send + 'static,
+    ) where
         F: Future<Output = Responses> + Send,
     {
         while let Some(batch) = self.next(&line) {
@@ -98,7 +107,8 @@ impl RequestBatcher {
         }
     }
 
-    /// Includes each partition only once, because a response identifies an operation only by its partition.
+    /// Includes each partition only once, because a response identifies an operation only by its
+    /// partition.
     fn next(&self, line: &BatchKey) -> Option<Vec<BatchedOperation>> {
         let mut lines = self.pending.lock();
         let waiting = lines.get_mut(line)?;
@@ -168,7 +178,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn operations_during_a_request_are_batched() {
-        // All operations are submitted before the first request is sent, so there is only one request.
+        // All operations are submitted before the first request is sent, so there is only one
+        // request.
         assert_eq!(requests(&[0, 1, 2, 4]).await, [[0, 1, 2, 4]]);
         // A response identifies only the partition, so a request contains each partition once.
         assert_eq!(

@@ -1,5 +1,6 @@
-//! Transactions across several brokers: sends markers to the partition leaders, and verification requests to the
-//! coordinator of the transactional id. With a single broker, both are handled locally.
+//! Transactions across several brokers: sends markers to the partition leaders, and verification
+//! requests to the coordinator of the transactional id. With a single broker, both are handled
+//! locally.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,10 +58,13 @@ impl ClusterMarkers {
         };
         let broker = self.others.get(image, leader);
         Box::pin(async move {
-            // Result if the leader cannot be reached. The coordinator sends the markers again after this error.
+            // Result if the leader cannot be reached. The coordinator sends the markers again after
+            // this error.
             let mut codes = vec![ErrorCode::NotLeaderOrFollower; partitions.len()];
             if let Some(broker) = broker {
-                let written = broker.peer.write_txn_markers(&ended, &partitions, broker.limit);
+                let written = broker
+                    .peer
+                    .write_txn_markers(&ended, &partitions, broker.limit);
                 match broker.unless_fenced(written).await {
                     Ok(responses) => codes = responses,
                     Err(error) => {
@@ -76,8 +80,8 @@ impl ClusterMarkers {
     }
 }
 
-/// Groups the partitions by leader. Deleted partitions are assigned to this node, which reports success for them
-/// without writing a marker.
+/// Groups the partitions by leader. Deleted partitions are assigned to this node, which reports
+/// success for them without writing a marker.
 fn by_leader(image: &Image, markers: &Markers, node_id: i32) -> BTreeMap<i32, Partitions> {
     let mut leaders: BTreeMap<i32, Partitions> = BTreeMap::new();
     for (topic, indexes) in markers.partitions.iter() {
@@ -120,7 +124,9 @@ impl TransactionVerifier for ClusterVerifier {
         let broker = self.others.get(&image, coordinator);
         Box::pin(async move {
             let unavailable = vec![ErrorCode::CoordinatorNotAvailable; request.partitions.len()];
-            let Some(broker) = broker else { return unavailable };
+            let Some(broker) = broker else {
+                return unavailable;
+            };
             let open = OpenTransaction {
                 transactional_id: request.transactional_id,
                 producer_id: request.producer_id,

@@ -13,7 +13,8 @@ use crate::{MarkerWriter, TxnMarker};
 /// One result for each partition of the markers, in any order.
 pub type Sending = Pin<Box<dyn Future<Output = Vec<(Arc<str>, i32, ErrorCode)>> + Send>>;
 
-/// Writes markers to partitions on any node. It tries only once, because the coordinator sends failed markers again.
+/// Writes markers to partitions on any node. It tries only once, because the coordinator sends
+/// failed markers again.
 pub trait MarkerSender: Send + Sync {
     fn send(&self, image: Arc<Image>, markers: Markers) -> Sending;
 }

@@ -1,11 +1,12 @@
-//! Transaction coordinator of this node: one shard per partition of `__transaction_state` that the node leads, and the
-//! I/O that the state machines cannot do themselves.
+//! Transaction coordinator of this node: one shard per partition of `__transaction_state` that the
+//! node leads, and the I/O that the state machines cannot do themselves.
 //!
-//! Each shard has a `worker`, which waits for work from the machine: markers to write to the partitions of a
-//! committed or aborted transaction ([`markers`]), or a producer id to allocate. The result is returned to the machine
-//! as a command. Workers keep no state: a newly loaded shard requests all unfinished work again. `verifier` handles
-//! requests of partition leaders that verify a transaction before they append to it. If there are other brokers,
-//! [`cluster`] sends markers and verification requests to them.
+//! Each shard has a `worker`, which waits for work from the machine: markers to write to the
+//! partitions of a committed or aborted transaction ([`markers`]), or a producer id to allocate.
+//! The result is returned to the machine as a command. Workers keep no state: a newly loaded shard
+//! requests all unfinished work again. `verifier` handles requests of partition leaders that verify
+//! a transaction before they append to it. If there are other brokers, [`cluster`] sends markers
+//! and verification requests to them.
 
 pub mod cluster;
 pub mod markers;
@@ -59,7 +60,8 @@ pub struct TransactionOptions {
 
 impl TransactionOptions {
     pub fn new(node_id: i32, config: &impl Settings) -> Self {
-        let millis = |key: Key<i32>| Duration::from_millis(u64::try_from(config.get(key)).unwrap_or(0));
+        let millis =
+            |key: Key<i32>| Duration::from_millis(u64::try_from(config.get(key)).unwrap_or(0));
         let abort_interval = keys::TRANSACTION_ABORT_TIMED_OUT_TRANSACTION_CLEANUP_INTERVAL_MS;
         Self {
             node_id,
@@ -75,9 +77,13 @@ impl TransactionOptions {
             }),
             partitions: config.get(keys::TRANSACTION_STATE_LOG_NUM_PARTITIONS),
             commit_timeout: millis(keys::REQUEST_TIMEOUT_MS),
-            load_buffer_bytes: usize::try_from(config.get(keys::TRANSACTION_STATE_LOG_LOAD_BUFFER_SIZE))
-                .unwrap_or(0),
-            expiry_interval: millis(keys::TRANSACTION_REMOVE_EXPIRED_TRANSACTION_CLEANUP_INTERVAL_MS),
+            load_buffer_bytes: usize::try_from(
+                config.get(keys::TRANSACTION_STATE_LOG_LOAD_BUFFER_SIZE),
+            )
+            .unwrap_or(0),
+            expiry_interval: millis(
+                keys::TRANSACTION_REMOVE_EXPIRED_TRANSACTION_CLEANUP_INTERVAL_MS,
+            ),
         }
     }
 }
@@ -96,7 +102,8 @@ pub struct TransactionCoordinator {
 }
 
 impl TransactionCoordinator {
-    /// Creates a coordinator without partitions; the first [`TransactionCoordinator::apply`] adds them.
+    /// Creates a coordinator without partitions; the first [`TransactionCoordinator::apply`] adds
+    /// them.
     pub fn new(
         options: TransactionOptions,
         clock: Arc<dyn Clock>,
@@ -134,7 +141,8 @@ impl TransactionCoordinator {
         self.submit_with_producer_id(partition, with_id).await
     }
 
-    /// Returns the producer id and epoch for the next transaction; -1 if the producer keeps its current ones.
+    /// Returns the producer id and epoch for the next transaction; -1 if the producer keeps its
+    /// current ones.
     pub async fn end_transaction(&self, request: EndTransaction) -> Result<(i64, i16), ErrorCode> {
         if request.transactional_id.is_empty() {
             return Err(ErrorCode::InvalidRequest);
@@ -147,14 +155,18 @@ impl TransactionCoordinator {
         self.submit_with_producer_id(partition, with_id).await
     }
 
-    /// First submits the command without a new producer id, so that no ids are wasted. In the rare case that the
-    /// command needs one, submits it again with a new id.
+    /// First submits the command without a new producer id, so that no ids are wasted. In the rare
+    /// case that the command needs one, submits it again with a new id.
     async fn submit_with_producer_id<R: Request<Command, Response>>(
         &self,
         partition: i32,
         with_id: impl Fn(Option<i64>) -> R,
     ) -> Result<R::Response, ErrorCode> {
-        match self.shards.submit(partition, with_id(None).into_command()).await {
+        match self
+            .shards
+            .submit(partition, with_id(None).into_command())
+            .await
+        {
             Response::NeedsProducerId => {}
             response => return R::response(response),
         }
@@ -184,15 +196,18 @@ impl TransactionCoordinator {
             .map(R::response)
     }
 
-    /// Describes the transactional ids of these producers. Fails unless this node has loaded all partitions of
-    /// `__transaction_state`.
+    /// Describes the transactional ids of these producers. Fails unless this node has loaded all
+    /// partitions of `__transaction_state`.
     pub async fn describe_producers(
         &self,
         producer_ids: BTreeSet<i64>,
     ) -> Result<Vec<Description>, ErrorCode> {
         let image = self.image.load_full();
         let topic = image.topics.by_name(TRANSACTION_STATE);
-        let partitions = topic.ok_or(ErrorCode::CoordinatorNotAvailable)?.partitions.len();
+        let partitions = topic
+            .ok_or(ErrorCode::CoordinatorNotAvailable)?
+            .partitions
+            .len();
         let filters = Arc::new(ListTransactions {
             states: BTreeSet::new(),
             producer_ids,
@@ -209,10 +224,13 @@ impl TransactionCoordinator {
         Ok(described)
     }
 
-    /// Fences each producer that has used a later epoch than its coordinator has stored, and skips the epochs up to that one.
-    /// `used` has these epochs by producer id.
+    /// Fences each producer that has used a later epoch than its coordinator has stored, and skips
+    /// the epochs up to that one. `used` has these epochs by producer id.
     pub async fn skip_epochs(&self, used: &BTreeMap<i64, i16>) -> Result<(), ErrorCode> {
-        for stored in self.describe_producers(used.keys().copied().collect()).await? {
+        for stored in self
+            .describe_producers(used.keys().copied().collect())
+            .await?
+        {
             let Some(&used_epoch) = used
                 .get(&stored.producer_id)
                 .filter(|used| **used > stored.producer_epoch)
@@ -232,8 +250,8 @@ impl TransactionCoordinator {
         Ok(())
     }
 
-    /// Fences the producer of a transactional id, and returns the new producer id and epoch. If a transaction is open, it starts
-    /// the abort and fails with CONCURRENT_TRANSACTIONS.
+    /// Fences the producer of a transactional id, and returns the new producer id and epoch. If a
+    /// transaction is open, it starts the abort and fails with CONCURRENT_TRANSACTIONS.
     pub async fn fence(&self, transactional_id: &str) -> Result<(i64, i16), ErrorCode> {
         // The next producer sets its own timeout.
         let request = InitProducerId {
@@ -257,7 +275,8 @@ impl TransactionCoordinator {
         state.has_leader().then_some(state.leader)
     }
 
-    /// Returns the partitions that this node coordinates, including partitions that are still loading.
+    /// Returns the partitions that this node coordinates, including partitions that are still
+    /// loading.
     pub fn led_partitions(&self) -> Vec<i32> {
         self.shards.led()
     }
@@ -267,8 +286,8 @@ impl TransactionCoordinator {
         self.shards.load_times(window)
     }
 
-    /// Applies metadata changes: changed leaders and the finalized transaction version. Runs after the replica
-    /// manager has applied the same change.
+    /// Applies metadata changes: changed leaders and the finalized transaction version. Runs after
+    /// the replica manager has applied the same change.
     pub fn apply(self: &Arc<Self>, image: &Arc<Image>, delta: &Delta, replicas: &ReplicaManager) {
         self.image.store(image.clone());
         let version = image.features.level(TRANSACTION_VERSION);
@@ -294,7 +313,11 @@ impl TransactionCoordinator {
 
     fn reload(self: &Arc<Self>, index: i32) {
         self.shards.reload(index, |partition, leader_epoch| {
-            self.open(partition, leader_epoch, self.version.load(Ordering::Relaxed))
+            self.open(
+                partition,
+                leader_epoch,
+                self.version.load(Ordering::Relaxed),
+            )
         });
     }
 
@@ -315,8 +338,9 @@ impl TransactionCoordinator {
         let state = state.partition(TRANSACTION_STATE, partition.name().partition);
         let is_replicated = state.is_some_and(|state| state.replicas.len() > 1);
         let config = self.options.transactions.clone();
-        let new_machine =
-            move || TransactionShard::new(config.clone(), leader_epoch, version).replicated(is_replicated);
+        let new_machine = move || {
+            TransactionShard::new(config.clone(), leader_epoch, version).replicated(is_replicated)
+        };
         let index = partition.name().partition;
         let coordinator = Arc::downgrade(self);
         let reload = move || {
@@ -332,7 +356,8 @@ impl TransactionCoordinator {
             markers: self.markers.clone(),
             image: self.image.clone(),
         };
-        self.runtime.spawn(critical("transaction worker", worker.run()));
+        self.runtime
+            .spawn(critical("transaction worker", worker.run()));
         handle
     }
 }

@@ -1,6 +1,6 @@
 //! Tests with a `__transaction_state` partition that Apache Kafka 4.3.1 wrote, created by
-//! `compat/protocol/test_transaction_coordinator.py`: every record is decoded, and encoding it again must give
-//! identical bytes.
+//! `compat/protocol/test_transaction_coordinator.py`: every record is decoded, and encoding it
+//! again must give identical bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -42,8 +42,8 @@ fn kafkas_records_would_be_written_again_byte_for_byte() {
         let written = written.unwrap();
         let again = TransactionShard::decode(&written.key, written.value.as_deref()).unwrap();
         assert_eq!((&written.key, again), (&key, read.clone()));
-        // The bytes can only be compared if there is at most one partition, because Kafka writes the partitions in the
-        // order of its hash table.
+        // The bytes can only be compared if there is at most one partition, because Kafka writes
+        // the partitions in the order of its hash table.
         let partitions = &read.transaction.unwrap().partitions;
         let written = written.value.unwrap();
         if partitions.values().map(BTreeSet::len).sum::<usize>() <= 1 {

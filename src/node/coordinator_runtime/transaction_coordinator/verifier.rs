@@ -1,4 +1,5 @@
-//! Verification of transactions: partitions check the state of a transaction before they append its first batch.
+//! Verification of transactions: partitions check the state of a transaction before they append its
+//! first batch.
 
 use std::sync::Arc;
 
@@ -14,9 +15,15 @@ use crate::group_coordinator::internal_topics::TRANSACTION_STATE;
 
 impl TransactionVerifier for TransactionCoordinator {
     fn verify(&self, verification: VerifyTransaction) -> Verifying {
-        if self.image.load().topics.by_name(TRANSACTION_STATE).is_none() {
-            // No client has requested a transaction coordinator yet; the first FindCoordinator request creates the
-            // topic.
+        if self
+            .image
+            .load()
+            .topics
+            .by_name(TRANSACTION_STATE)
+            .is_none()
+        {
+            // No client has requested a transaction coordinator yet; the first FindCoordinator
+            // request creates the topic.
             let responses = vec![ErrorCode::CoordinatorNotAvailable; verification.partitions.len()];
             return Box::pin(std::future::ready(responses));
         }
@@ -32,15 +39,18 @@ impl TransactionVerifier for TransactionCoordinator {
 fn request(verification: &VerifyTransaction) -> AddPartitions {
     let mut partitions = Partitions::new();
     for TopicPartition { topic, partition } in &verification.partitions {
-        partitions.entry(topic.clone()).or_default().insert(*partition);
+        partitions
+            .entry(topic.clone())
+            .or_default()
+            .insert(*partition);
     }
     AddPartitions {
         transactional_id: verification.transactional_id.clone(),
         producer_id: verification.producer_id,
         producer_epoch: verification.producer_epoch,
         partitions,
-        // Only clients from this version on rely on the partition leaders to add partitions to the transaction
-        // (KIP-890).
+        // Only clients from this version on rely on the partition leaders to add partitions to the
+        // transaction (KIP-890).
         client_version: EPOCH_BUMP_VERSION,
     }
 }
@@ -54,9 +64,9 @@ fn errors(partitions: &[TopicPartition], response: Result<Verified, ErrorCode>) 
         Err(error) => vec![error; partitions.len()],
         Ok(Some(results)) => {
             let of = |partition: &TopicPartition| {
-                let result = results
-                    .iter()
-                    .find(|(topic, index, _)| (topic, *index) == (&partition.topic, partition.partition));
+                let result = results.iter().find(|(topic, index, _)| {
+                    (topic, *index) == (&partition.topic, partition.partition)
+                });
                 result.map_or(ErrorCode::UnknownServerError, |(_, _, error)| *error)
             };
             partitions.iter().map(of).collect()

@@ -1,4 +1,5 @@
-//! Executes the work that a transaction state machine requests: one worker per shard, and one task per work item.
+//! Executes the work that a transaction state machine requests: one worker per shard, and one task
+//! per work item.
 
 use std::sync::Arc;
 
@@ -25,7 +26,8 @@ impl Worker {
     pub async fn run(self) {
         while let Response::Work(work) = self.shard.submit_after_load(Command::NextWork).await {
             for work in work {
-                // Work items run concurrently, so a partition that does not respond delays only its own transactions.
+                // Work items run concurrently, so a partition that does not respond delays only its
+                // own transactions.
                 tokio::spawn(critical("transaction work", self.clone().execute(work)));
             }
         }
@@ -34,7 +36,9 @@ impl Worker {
     async fn execute(self, work: Work) {
         let done = match work {
             Work::WriteMarkers(markers) => Command::MarkersWritten(self.write(markers).await),
-            Work::FetchProducerId(id) => Command::ProducerIdFetched(id, self.producer_ids.next().await),
+            Work::FetchProducerId(id) => {
+                Command::ProducerIdFetched(id, self.producer_ids.next().await)
+            }
         };
         self.shard.notify(done);
     }

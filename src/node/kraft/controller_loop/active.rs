@@ -1,6 +1,6 @@
-//! The active controller: turns queued commands and its own periodic tasks into records. The records of several
-//! commands are proposed together. They take effect, and the callers get their responses, once the quorum has committed
-//! them.
+//! The active controller: turns queued commands and its own periodic tasks into records. The
+//! records of several commands are proposed together. They take effect, and the callers get their
+//! responses, once the quorum has committed them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,8 +25,8 @@ use crate::metadata_publisher::thread::PendingResponses;
 
 /// Maximum number of commands that share one fsync.
 const COMMANDS_PER_ROUND_MAX: usize = 256;
-/// Time after which a round starts no further command. This thread also runs the consensus module, and the voters elect a new leader
-/// if a round takes too long.
+/// Time after which a round starts no further command. This thread also runs the consensus module,
+/// and the voters elect a new leader if a round takes too long.
 const ROUND_MS_MAX: i64 = 50;
 /// Number of checks for expired sessions within `broker.session.timeout.ms`, as in Kafka.
 const FENCING_CHECKS_PER_SESSION: i64 = 8;
@@ -45,7 +45,8 @@ pub(super) struct Active {
     replay: Replay,
     /// Proposals that are not committed yet, oldest first.
     proposed: VecDeque<Proposed>,
-    /// Operations of clients that were taken from the command queue and have not run yet, oldest first.
+    /// Operations of clients that were taken from the command queue and have not run yet, oldest
+    /// first.
     admin_jobs: VecDeque<Job>,
     controller: Controller,
     epoch: i32,
@@ -98,7 +99,8 @@ enum PeriodicTaskKind {
 }
 
 impl Active {
-    /// `replay` must include the whole log. The last `uncommitted_bytes` of the log become part of the first proposal.
+    /// `replay` must include the whole log. The last `uncommitted_bytes` of the log become part of
+    /// the first proposal.
     pub(super) fn new(
         log: MetadataLog,
         served: Arc<LeaderLog>,
@@ -116,8 +118,12 @@ impl Active {
             replay,
             proposed: VecDeque::new(),
             admin_jobs: VecDeque::new(),
-            // Use a different random seed in each leader epoch: a repeated id would overwrite an existing ACL.
-            controller: Controller::new(Arc::clone(config), options.seed ^ u64::from(epoch.unsigned_abs())),
+            // Use a different random seed in each leader epoch: a repeated id would overwrite an
+            // existing ACL.
+            controller: Controller::new(
+                Arc::clone(config),
+                options.seed ^ u64::from(epoch.unsigned_abs()),
+            ),
             epoch,
             clock: Arc::clone(&options.clock),
             clock_jumps: ClockJumps::watch(&*options.clock),
@@ -137,15 +143,19 @@ impl Active {
         self.replay.in_transaction()
     }
 
-    /// Starts the session timeouts of the brokers. They start only now, because brokers cannot send heartbeats during
-    /// the election and the recovery of the logs.
+    /// Starts the session timeouts of the brokers. They start only now, because brokers cannot send
+    /// heartbeats during the election and the recovery of the logs.
     pub(super) fn activate(&mut self) {
         let now_ms = self.read_clock();
         self.controller.activate(self.replay.image(), now_ms);
     }
 
     /// Appends the bootstrap records that the log lacks.
-    pub(super) fn bootstrap(&mut self, bootstrap: Vec<Record>, now_ms: i64) -> Result<(), OpenError> {
+    pub(super) fn bootstrap(
+        &mut self,
+        bootstrap: Vec<Record>,
+        now_ms: i64,
+    ) -> Result<(), OpenError> {
         if bootstrap.is_empty() {
             return Ok(());
         }
@@ -170,8 +180,8 @@ impl Active {
             .hold_unchecked_requests(self.replay.image(), predecessors);
         if !outcome.records.is_empty() {
             tracing::warn!(
-                "the previous controller may have been Apache Kafka; ended any maintenance, and requests to the balancer need \
-                 `ottla balance confirm`"
+                "the previous controller may have been Apache Kafka; ended any maintenance, and \
+                 requests to the balancer need `ottla balance confirm`"
             );
         }
         Ok(self.append(&outcome.records, now_ms)?)
@@ -190,7 +200,11 @@ impl Active {
     }
 
     /// Appends one batch and applies it to the image that the next operation sees.
-    pub(super) fn append(&mut self, records: &[Record], now_ms: i64) -> Result<(), MetadataLogError> {
+    pub(super) fn append(
+        &mut self,
+        records: &[Record],
+        now_ms: i64,
+    ) -> Result<(), MetadataLogError> {
         if records.is_empty() {
             return Ok(());
         }
@@ -219,8 +233,8 @@ impl Active {
         Ok(appended.first_offset)
     }
 
-    /// Runs the queued commands and the periodic tasks that are due, up to the limit for one fsync. Returns the sender
-    /// to notify if a stop was requested.
+    /// Runs the queued commands and the periodic tasks that are due, up to the limit for one fsync.
+    /// Returns the sender to notify if a stop was requested.
     pub(super) fn round(
         &mut self,
         first: Option<Command>,
@@ -229,8 +243,8 @@ impl Active {
         let (mut responses, mut early_responses) = (Vec::new(), Vec::new());
         let (mut stop, mut last_submitted) = (None, None);
         let deadline_ms = self.clock.monotonic_ms() + ROUND_MS_MAX;
-        // Process queued heartbeats first, so that brokers whose heartbeats arrived while this thread was blocked are
-        // not fenced.
+        // Process queued heartbeats first, so that brokers whose heartbeats arrived while this
+        // thread was blocked are not fenced.
         let mut next = first.or_else(|| commands.try_recv().ok());
         while let Some(command) = next {
             match command {
@@ -261,11 +275,12 @@ impl Active {
             .filter(|_| !commands.is_empty())
             .map(|at| at.elapsed());
         self.run_periodic_tasks(queue_time.unwrap_or_default())?;
-        // Admin operations run after the check for expired sessions, which would miss the heartbeats that arrive during them.
-        // Each round runs at least one.
+        // Admin operations run after the check for expired sessions, which would miss the
+        // heartbeats that arrive during them. Each round runs at least one.
         while let Some(job) = self.admin_jobs.pop_front() {
             responses.push(self.write(job)?);
-            if responses.len() >= COMMANDS_PER_ROUND_MAX || self.clock.monotonic_ms() >= deadline_ms {
+            if responses.len() >= COMMANDS_PER_ROUND_MAX || self.clock.monotonic_ms() >= deadline_ms
+            {
                 break;
             }
         }
@@ -274,9 +289,13 @@ impl Active {
         Ok(stop)
     }
 
-    /// Proposes all records written since the last call. Read-only operations also get their responses only after the
-    /// commit, because they may have read uncommitted records.
-    pub(super) fn propose(&mut self, early_responses: PendingResponses, responses: PendingResponses) {
+    /// Proposes all records written since the last call. Read-only operations also get their
+    /// responses only after the commit, because they may have read uncommitted records.
+    pub(super) fn propose(
+        &mut self,
+        early_responses: PendingResponses,
+        responses: PendingResponses,
+    ) {
         let size_bytes = std::mem::take(&mut self.appended_bytes);
         if size_bytes == 0 && early_responses.is_empty() && responses.is_empty() {
             return;
@@ -302,8 +321,8 @@ impl Active {
         }
     }
 
-    /// Syncs the written records and returns the end offset of the durable log. Blocks. A NoOpRecord that no other node
-    /// fetches is committed without a sync.
+    /// Syncs the written records and returns the end offset of the durable log. Blocks. A
+    /// NoOpRecord that no other node fetches is committed without a sync.
     pub(super) fn sync(&mut self, is_only_voter: bool) -> Result<Option<i64>, MetadataLogError> {
         match std::mem::replace(&mut self.unsynced, Unsynced::Nothing) {
             Unsynced::Nothing => Ok(None),
@@ -323,8 +342,9 @@ impl Active {
         self.served.advance(self.durable_end, high_watermark);
     }
 
-    /// Returns the current time, and shifts broker sessions and periodic tasks if the system clock has jumped. Sessions
-    /// must be compared with this value: after a later jump, a new reading would make them appear expired.
+    /// Returns the current time, and shifts broker sessions and periodic tasks if the system clock
+    /// has jumped. Sessions must be compared with this value: after a later jump, a new reading
+    /// would make them appear expired.
     fn read_clock(&mut self) -> i64 {
         let (now_ms, set_by_ms) = self.clock_jumps.read(&*self.clock);
         self.controller.shift_sessions(set_by_ms);
@@ -335,8 +355,8 @@ impl Active {
         now_ms
     }
 
-    /// Runs one operation. Records that cannot be encoded or applied are never appended; then only the operation fails,
-    /// not the log.
+    /// Runs one operation. Records that cannot be encoded or applied are never appended; then only
+    /// the operation fails, not the log.
     fn write(&mut self, job: Job) -> Result<(Responder, Result<(), ErrorCode>), MetadataLogError> {
         let now_ms = self.read_clock();
         let (records, respond) = job(&mut self.controller, self.replay.image(), now_ms);
@@ -361,13 +381,17 @@ impl Active {
     }
 
     /// Appends the records of a periodic task.
-    fn append_in_batches(&mut self, records: &[Record], now_ms: i64) -> Result<(), MetadataLogError> {
+    fn append_in_batches(
+        &mut self,
+        records: &[Record],
+        now_ms: i64,
+    ) -> Result<(), MetadataLogError> {
         let batches = cut(records, self.replay.image().features.metadata_version())?;
         self.append_all(&batches, now_ms)
     }
 
-    /// Records that do not fit into one batch are written as a metadata transaction, so that they are applied
-    /// completely or not at all.
+    /// Records that do not fit into one batch are written as a metadata transaction, so that they
+    /// are applied completely or not at all.
     fn append_all(&mut self, batches: &[&[Record]], now_ms: i64) -> Result<(), MetadataLogError> {
         let version = self.replay.image().features.metadata_version();
         let in_transaction = batches.len() > 1 && version.has_transactions();
@@ -383,12 +407,14 @@ impl Active {
         Ok(())
     }
 
-    /// Runs one step of each task that is due. An unfinished task continues in the next round, so that heartbeats and the consensus
-    /// module do not wait for all its steps. Commands that were submitted within `queue_time` may still be queued.
+    /// Runs one step of each task that is due. An unfinished task continues in the next round, so
+    /// that heartbeats and the consensus module do not wait for all its steps. Commands that were
+    /// submitted within `queue_time` may still be queued.
     fn run_periodic_tasks(&mut self, queue_time: Duration) -> Result<(), MetadataLogError> {
         let now_ms = self.read_clock();
         // A session has expired only if it had expired before the queued heartbeats were submitted.
-        let processed_ms = now_ms.saturating_sub(i64::try_from(queue_time.as_millis()).unwrap_or(i64::MAX));
+        let processed_ms =
+            now_ms.saturating_sub(i64::try_from(queue_time.as_millis()).unwrap_or(i64::MAX));
         let mut tasks = std::mem::take(&mut self.periodic_tasks);
         let result = tasks
             .iter_mut()
@@ -408,33 +434,45 @@ impl Active {
     }
 
     /// The response is true if the task may have more steps.
-    fn run_step(&mut self, kind: PeriodicTaskKind, now_ms: i64, processed_ms: i64) -> Outcome<bool> {
+    fn run_step(
+        &mut self,
+        kind: PeriodicTaskKind,
+        now_ms: i64,
+        processed_ms: i64,
+    ) -> Outcome<bool> {
         let (controller, image) = (&mut self.controller, self.replay.image());
         match kind {
-            PeriodicTaskKind::FenceStaleBrokers => match controller.fence_stale(image, processed_ms) {
-                Ok(outcome) => outcome.map(|fenced| {
-                    fenced
-                        .inspect(|broker_id| warn!(broker_id, "broker session expired; fencing broker"))
-                        .is_some()
-                }),
-                Err(Problem { message, .. }) => {
-                    warn!(message, "failed to fence broker after session expiry");
-                    Outcome::nothing(false)
+            PeriodicTaskKind::FenceStaleBrokers => {
+                match controller.fence_stale(image, processed_ms) {
+                    Ok(outcome) => outcome.map(|fenced| {
+                        fenced
+                            .inspect(|broker_id| {
+                                warn!(broker_id, "broker session expired; fencing broker")
+                            })
+                            .is_some()
+                    }),
+                    Err(Problem { message, .. }) => {
+                        warn!(message, "failed to fence broker after session expiry");
+                        Outcome::nothing(false)
+                    }
                 }
-            },
-            PeriodicTaskKind::Maintenance => controller.run_maintenance(image, now_ms).map(|expired| {
-                for node_id in expired {
-                    info!(node_id, "maintenance of node expired");
-                }
-                false
-            }),
+            }
+            PeriodicTaskKind::Maintenance => {
+                controller.run_maintenance(image, now_ms).map(|expired| {
+                    for node_id in expired {
+                        info!(node_id, "maintenance of node expired");
+                    }
+                    false
+                })
+            }
             PeriodicTaskKind::BalanceLeaders => controller.balance_leaders(image),
             PeriodicTaskKind::ElectUncleanLeaders => controller.elect_unclean_where_allowed(image),
             PeriodicTaskKind::RemoveOldTokens => controller.remove_old_tokens(image, now_ms),
         }
     }
 
-    /// Appends a NoOpRecord if the log is idle, so that every node can detect that its metadata is up to date.
+    /// Appends a NoOpRecord if the log is idle, so that every node can detect that its metadata is
+    /// up to date.
     fn write_no_op_if_idle(&mut self) -> Result<(), MetadataLogError> {
         let now_ms = self.clock.now_ms();
         if self.idle_ms <= 0 || now_ms - self.last_append_ms < self.idle_ms {
@@ -466,30 +504,37 @@ impl Active {
         }
         let now_ms = self.clock.now_ms();
         let idle_due = (self.idle_ms > 0).then_some(self.last_append_ms + self.idle_ms);
-        let due = self.periodic_tasks.iter().map(|task| task.due_ms).chain(idle_due);
+        let due = self
+            .periodic_tasks
+            .iter()
+            .map(|task| task.due_ms)
+            .chain(idle_due);
         let wait_ms = due.min().map_or(FENCING_INTERVAL_MS, |due| due - now_ms);
         u64::try_from(wait_ms.clamp(0, FENCING_INTERVAL_MS)).unwrap_or(0)
     }
 }
 
-/// Stops serving the log however the leadership ends, including errors and panics. Followers that still got responses
-/// would not elect another leader.
+/// Stops serving the log however the leadership ends, including errors and panics. Followers that
+/// still got responses would not elect another leader.
 impl Drop for Active {
     fn drop(&mut self) {
         self.served.end();
     }
 }
 
-/// Returns the metadata version with which the records are encoded: the current one or, if the log has none yet, the
-/// one that the records set.
+/// Returns the metadata version with which the records are encoded: the current one or, if the log
+/// has none yet, the one that the records set.
 fn version_for(image: &Image, records: &[Record]) -> ottla_metadata::MetadataVersion {
     let now = image.features.metadata_version();
     if !image.features.is_empty() {
         return now;
     }
-    // The log has no metadata version yet. Its first records set the version and are already encoded with it.
+    // The log has no metadata version yet. Its first records set the version and are already
+    // encoded with it.
     let named = records.iter().find_map(|record| match record {
-        Record::FeatureLevel(feature) if feature.name == ottla_metadata::features::METADATA_VERSION => {
+        Record::FeatureLevel(feature)
+            if feature.name == ottla_metadata::features::METADATA_VERSION =>
+        {
             Some(ottla_metadata::MetadataVersion(feature.feature_level))
         }
         _ => None,
@@ -503,7 +548,8 @@ fn periodic_tasks(config: &BrokerConfig, now_ms: i64) -> Vec<PeriodicTask> {
         interval_ms,
         due_ms: now_ms.saturating_add(interval_ms),
     };
-    let fencing_ms = i64::from(config.get(keys::BROKER_SESSION_TIMEOUT_MS)) / FENCING_CHECKS_PER_SESSION;
+    let fencing_ms =
+        i64::from(config.get(keys::BROKER_SESSION_TIMEOUT_MS)) / FENCING_CHECKS_PER_SESSION;
     let balance_ms = config
         .get(keys::LEADER_IMBALANCE_CHECK_INTERVAL_SECONDS)
         .saturating_mul(1000);
@@ -544,6 +590,9 @@ mod tests {
             environment: &|_| None,
         };
         let tasks = periodic_tasks(&BrokerConfig::load(&source).unwrap(), 1000);
-        assert_eq!(tasks.iter().filter(|task| task.due_ms == i64::MAX).count(), 3);
+        assert_eq!(
+            tasks.iter().filter(|task| task.due_ms == i64::MAX).count(),
+            3
+        );
     }
 }

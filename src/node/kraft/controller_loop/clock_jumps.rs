@@ -1,5 +1,5 @@
-//! Detects changes of the system clock. The controller must not count them as elapsed time: a forward change must not
-//! expire broker sessions, and a backward change must not extend them.
+//! Detects changes of the system clock. The controller must not count them as elapsed time: a
+//! forward change must not expire broker sessions, and a backward change must not extend them.
 
 use std::time::Instant;
 
@@ -21,13 +21,17 @@ impl ClockJumps {
         this
     }
 
-    /// Returns the time, and by how much the system clock was changed since the last call; negative if it was set back.
+    /// Returns the time, and by how much the system clock was changed since the last call; negative
+    /// if it was set back.
     pub fn read(&mut self, clock: &dyn Clock) -> (i64, i64) {
-        // Read the monotonic clock first: if the thread is delayed between the two readings, broker sessions last
-        // slightly longer, never shorter.
+        // Read the monotonic clock first: if the thread is delayed between the two readings, broker
+        // sessions last slightly longer, never shorter.
         let passed_ms = i64::try_from(self.since.elapsed().as_millis()).unwrap_or(i64::MAX);
         let now_ms = clock.now_ms();
         let ahead_ms = now_ms - passed_ms;
-        (now_ms, ahead_ms - std::mem::replace(&mut self.ahead_ms, ahead_ms))
+        (
+            now_ms,
+            ahead_ms - std::mem::replace(&mut self.ahead_ms, ahead_ms),
+        )
     }
 }

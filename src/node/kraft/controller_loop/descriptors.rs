@@ -1,8 +1,9 @@
-//! Hands over the leadership of the quorum if this node has no file descriptors, and therefore cannot accept the
-//! connections of brokers (decision 25).
+//! Hands over the leadership of the quorum if this node has no file descriptors, and therefore
+//! cannot accept the connections of brokers (decision 25).
 //!
-//! The leader does not resign, because a voter without file descriptors cannot store a vote: if the other voters lack
-//! them too, the quorum would have no leader at all. It offers the leadership, and only healthy voters act on that.
+//! The leader does not resign, because a voter without file descriptors cannot store a vote: if the
+//! other voters lack them too, the quorum would have no leader at all. It offers the leadership,
+//! and only healthy voters act on that.
 
 use std::time::{Duration, Instant};
 
@@ -12,8 +13,9 @@ use tracing::warn;
 use super::OpenError;
 use super::quorum_member::QuorumMember;
 
-/// Interval between checks. It is longer than a failed pre-vote, during which a voter does not fetch. The first offer
-/// follows the second failed check, so that the broker of this node can hand over its partitions first.
+/// Interval between checks. It is longer than a failed pre-vote, during which a voter does not
+/// fetch. The first offer follows the second failed check, so that the broker of this node can hand
+/// over its partitions first.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -47,7 +49,11 @@ impl QuorumMember {
         }
         // The offer needs connections to the voters, which cannot be opened when it is due.
         let own_id = self.options.config.node_id;
-        let others = self.quorum.voters().iter().filter(|voter| voter.id != own_id);
+        let others = self
+            .quorum
+            .voters()
+            .iter()
+            .filter(|voter| voter.id != own_id);
         for address in others.filter_map(|voter| self.quorum.address_of(voter.id)) {
             self.connections.keep_open(&self.options, &address);
         }

@@ -1,5 +1,5 @@
-//! Conditions for taking part in an election, and the first records of a new leader: the leader change, the voters, and
-//! the bootstrap records that the log still lacks.
+//! Conditions for taking part in an election, and the first records of a new leader: the leader
+//! change, the voters, and the bootstrap records that the log still lacks.
 
 use std::sync::Arc;
 
@@ -24,8 +24,8 @@ use crate::observer::bootstrap;
 
 const NOBODY: i32 = -1;
 
-/// Creates the state of a new leader with its first records, which are not durable yet. Also returns the offset of the
-/// first one.
+/// Creates the state of a new leader with its first records, which are not durable yet. Also
+/// returns the offset of the first one.
 pub(super) fn become_active(
     options: &Options,
     metadata: &CommittedMetadata,
@@ -52,18 +52,20 @@ pub(super) fn become_active(
         let reason = Some("the controller stopped".to_owned());
         active.append(&[Record::from(AbortTransactionRecord { reason })], now_ms)?;
     }
-    let missing = if was_empty {
-        metadata
-            .log
-            .bootstrap_records(&options.bootstrap)
-            .map_err(OpenError::Bootstrap)?
-    } else {
-        // Damage in old records or in the first snapshot must not stop a leader, which has them in its image.
-        metadata.log.missing_bootstrap_records().unwrap_or_else(|error| {
+    let missing =
+        if was_empty {
+            metadata
+                .log
+                .bootstrap_records(&options.bootstrap)
+                .map_err(OpenError::Bootstrap)?
+        } else {
+            // Damage in old records or in the first snapshot must not stop a leader, which has them
+            // in its image.
+            metadata.log.missing_bootstrap_records().unwrap_or_else(|error| {
             tracing::warn!(%error, "failed to check the bootstrap records of the metadata log");
             Vec::new()
         })
-    };
+        };
     active.bootstrap(missing, now_ms)?;
     if metadata.log.is_restored() {
         active.skip_used_ids(now_ms)?;
@@ -82,8 +84,8 @@ pub(super) fn become_active(
     Ok((active, first))
 }
 
-/// Returns the LeaderChange record, followed by the KRaftVersion and KRaftVoters records if the log lacks them or they
-/// are outdated.
+/// Returns the LeaderChange record, followed by the KRaftVersion and KRaftVoters records if the log
+/// lacks them or they are outdated.
 fn first_batch(options: &Options, start: &EpochStart) -> Vec<ControlRecord> {
     let ids = |keys: &[ReplicaKey]| keys.iter().map(|key| (key.id, Uuid::nil())).collect();
     let mut records = vec![ControlRecord::LeaderChange(LeaderChange {
@@ -99,7 +101,8 @@ fn first_batch(options: &Options, start: &EpochStart) -> Vec<ControlRecord> {
     records
 }
 
-/// Returns the voter sets by offset, in log order. `at_snapshot` is the state at the end of the newest snapshot.
+/// Returns the voter sets by offset, in log order. `at_snapshot` is the state at the end of the
+/// newest snapshot.
 pub(super) fn history(
     options: &Options,
     at_snapshot: &Image,
@@ -134,10 +137,16 @@ fn static_voters(options: &Options) -> Vec<Voter> {
 /// Rejects a configuration with which this controller could never find or elect a leader.
 pub(super) fn check_voters(options: &Options, voters: &[Voter]) -> Result<(), OpenError> {
     let voters: Vec<ReplicaKey> = voters.iter().map(ReplicaKey::of).collect();
-    check_membership(own_key(options), &voters, &others(options), &options.controllers)
+    check_membership(
+        own_key(options),
+        &voters,
+        &others(options),
+        &options.controllers,
+    )
 }
 
-/// Runs the controller's startup check of the voters on metadata that was read without opening the log.
+/// Runs the controller's startup check of the voters on metadata that was read without opening the
+/// log.
 pub fn check_stored_voters(
     config: &BrokerConfig,
     directory_id: Uuid,
@@ -174,14 +183,16 @@ fn check_membership(
             uuid_to_string(own.directory_id)
         )),
         [] if others.is_empty() => refuse(
-            "no voters: set controller.quorum.voters, or format the log directory with --standalone"
+            "no voters: set controller.quorum.voters, or format the log directory with \
+             --standalone"
                 .to_owned(),
         ),
         _ => match controllers {
             Ok(_) if is_voter => Ok(()),
             Ok(_) => {
                 tracing::warn!(
-                    "this controller is not a voter; it remains an observer until kafka-metadata-quorum add-controller adds it"
+                    "this controller is not a voter; it remains an observer until \
+                     kafka-metadata-quorum add-controller adds it"
                 );
                 Ok(())
             }
@@ -231,7 +242,9 @@ pub(super) fn settings(options: &Options, log: &MetadataLog) -> Settings {
         request_timeout_ms: ms(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS),
         retry_backoff_ms: ms(keys::CONTROLLER_QUORUM_RETRY_BACKOFF_MS),
         auto_join: options.config.get(keys::CONTROLLER_QUORUM_AUTO_JOIN_ENABLE),
-        first_election_requires_all: options.config.get(keys::OTTLA_FIRST_ELECTION_REQUIRES_ALL_VOTERS),
+        first_election_requires_all: options
+            .config
+            .get(keys::OTTLA_FIRST_ELECTION_REQUIRES_ALL_VOTERS),
         is_restored: log.is_restored(),
         lost_end: log.lost_end(),
         may_give_up_lost: log.may_give_up_lost(),
@@ -263,7 +276,9 @@ pub(super) fn endpoints(options: &Options) -> Vec<(String, String, u16)> {
 }
 
 fn kraft_versions() -> (i16, i16) {
-    let kraft = SUPPORTED.iter().find(|feature| feature.name == KRAFT_VERSION);
+    let kraft = SUPPORTED
+        .iter()
+        .find(|feature| feature.name == KRAFT_VERSION);
     kraft.map_or((0, 0), |feature| (feature.min, feature.max))
 }
 
@@ -290,13 +305,16 @@ pub(super) fn saved(state: &QuorumState) -> PersistedState {
     }
 }
 
-/// Converts the quorum state to its file format. `static_voters` are the voters of the settings, if those are used.
+/// Converts the quorum state to its file format. `static_voters` are the voters of the settings, if
+/// those are used.
 pub(super) fn quorum_state(saved: &PersistedState, static_voters: Option<Vec<i32>>) -> QuorumState {
     QuorumState {
         leader_id: saved.leader_id.unwrap_or(NOBODY),
         leader_epoch: saved.epoch,
         voted_id: saved.voted.map_or(NOBODY, |voted| voted.id),
-        voted_directory_id: saved.voted.map_or_else(Uuid::nil, |voted| voted.directory_id),
+        voted_directory_id: saved
+            .voted
+            .map_or_else(Uuid::nil, |voted| voted.directory_id),
         static_voters,
     }
 }

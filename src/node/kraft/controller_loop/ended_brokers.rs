@@ -1,16 +1,19 @@
-//! Detects brokers whose process has probably ended, without waiting for `broker.session.timeout.ms` (decision 13).
+//! Detects brokers whose process has probably ended, without waiting for
+//! `broker.session.timeout.ms` (decision 13).
 //!
-//! When a process ends, the kernel closes its connections and refuses new ones. The active controller therefore checks a
-//! broker when the connection of its heartbeats ends, and all brokers after an election, because the process of the
-//! previous active controller may have been a broker, too. A broker whose machine fails or whose network is interrupted
-//! refuses no connections; it is fenced when its session expires.
+//! When a process ends, the kernel closes its connections and refuses new ones. The active
+//! controller therefore checks a broker when the connection of its heartbeats ends, and all brokers
+//! after an election, because the process of the previous active controller may have been a broker,
+//! too. A broker whose machine fails or whose network is interrupted refuses no connections; it is
+//! fenced when its session expires.
 //!
-//! A refused connection shows that a process has ended only if the same process accepted one before: a broker opens its
-//! port after it was unfenced, and a firewall may reject all connections of the controllers. Each controller therefore
-//! connects to each broker once it is unfenced.
+//! A refused connection shows that a process has ended only if the same process accepted one
+//! before: a broker opens its port after it was unfenced, and a firewall may reject all connections
+//! of the controllers. Each controller therefore connects to each broker once it is unfenced.
 //!
-//! The check can still be wrong, for example if a proxy restarts, so [`ottla_metadata::Controller::suspect_broker`] only
-//! makes harmless changes. The next refused connection counts only after the broker has accepted one again.
+//! The check can still be wrong, for example if a proxy restarts, so
+//! [`ottla_metadata::Controller::suspect_broker`] only makes harmless changes. The next refused
+//! connection counts only after the broker has accepted one again.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -28,11 +31,12 @@ use tracing::{debug, warn};
 
 use super::ControllerHandle;
 
-/// Delays before each attempt to connect. A process that is ending may accept connections a moment longer. When it closes
-/// one of them, another attempt follows at once.
+/// Delays before each attempt to connect. A process that is ending may accept connections a moment
+/// longer. When it closes one of them, another attempt follows at once.
 const DELAYS_MS: [u64; 5] = [0, 5, 20, 100, 500];
 const CONNECT_MAX: Duration = Duration::from_secs(1);
-/// Delay after the first failed attempt to reach a broker that was unfenced. It doubles with each attempt.
+/// Delay after the first failed attempt to reach a broker that was unfenced. It doubles with each
+/// attempt.
 const REACH_DELAY_MIN: Duration = Duration::from_millis(10);
 /// When the delay reaches this value, the attempts end until the broker is unfenced again.
 const REACH_DELAY_MAX: Duration = Duration::from_secs(60);
@@ -47,7 +51,8 @@ pub(super) struct BrokerConnections {
 }
 
 impl BrokerConnections {
-    /// Returns whether a refused connection would be a sign that the process of the broker has ended.
+    /// Returns whether a refused connection would be a sign that the process of the broker has
+    /// ended.
     fn may_have_ended(&self, broker_id: i32, broker_epoch: i64) -> bool {
         let latest = self.heartbeats.lock().get(&broker_id).cloned();
         let sends_heartbeats = latest.is_some_and(|latest| latest.strong_count() > 0);
@@ -55,7 +60,8 @@ impl BrokerConnections {
     }
 }
 
-/// State of a connection on which a broker sends heartbeats. The broker is checked when the connection ends.
+/// State of a connection on which a broker sends heartbeats. The broker is checked when the
+/// connection ends.
 #[derive(Default)]
 pub struct HeartbeatConnection(Option<Arc<Sender>>);
 
@@ -72,7 +78,10 @@ impl HeartbeatConnection {
         let Ok(runtime) = Handle::try_current() else {
             return;
         };
-        let known = self.0.take().filter(|known| known.broker_epoch == broker_epoch);
+        let known = self
+            .0
+            .take()
+            .filter(|known| known.broker_epoch == broker_epoch);
         let sender = known.unwrap_or_else(|| {
             Arc::new(Sender {
                 controller: controller.clone(),
@@ -103,10 +112,21 @@ pub(super) async fn reach_new_brokers(controller: ControllerHandle, own_id: i32)
         let image = published.borrow_and_update().clone();
         // A broker that was fenced may not have been reached.
         known.retain(|id, _| image.brokers.get(id).is_some_and(|broker| !broker.fenced));
-        let BrokerConnections { reached, heartbeats } = &*controller.broker_connections;
-        reached.lock().retain(|id, _| image.brokers.contains_key(id));
-        heartbeats.lock().retain(|id, _| image.brokers.contains_key(id));
-        for broker in image.brokers.values().filter(|b| !b.fenced && b.id != own_id) {
+        let BrokerConnections {
+            reached,
+            heartbeats,
+        } = &*controller.broker_connections;
+        reached
+            .lock()
+            .retain(|id, _| image.brokers.contains_key(id));
+        heartbeats
+            .lock()
+            .retain(|id, _| image.brokers.contains_key(id));
+        for broker in image
+            .brokers
+            .values()
+            .filter(|b| !b.fenced && b.id != own_id)
+        {
             if known.insert(broker.id, broker.epoch) != Some(broker.epoch) {
                 let (controller, id, epoch) = (controller.clone(), broker.id, broker.epoch);
                 tokio::spawn(async move { controller.reach(id, epoch).await });
@@ -124,7 +144,8 @@ fn unfenced(image: &Image, id: i32, epoch: i64) -> Option<&Broker> {
     (broker.epoch == epoch && !broker.fenced).then_some(broker)
 }
 
-/// Checks the brokers each time this controller becomes the active one, except for the broker `own_id` in this process.
+/// Checks the brokers each time this controller becomes the active one, except for the broker
+/// `own_id` in this process.
 pub(super) async fn check_after_elections(controller: ControllerHandle, own_id: i32) {
     let mut leadership = controller.known_leader.clone();
     let mut checked_epoch = None;
@@ -137,7 +158,11 @@ pub(super) async fn check_after_elections(controller: ControllerHandle, own_id: 
             continue;
         }
         let image = controller.published.borrow().clone();
-        for broker in image.brokers.values().filter(|b| !b.fenced && b.id != own_id) {
+        for broker in image
+            .brokers
+            .values()
+            .filter(|b| !b.fenced && b.id != own_id)
+        {
             let (controller, id, epoch) = (controller.clone(), broker.id, broker.epoch);
             tokio::spawn(async move { controller.fail_over_if_ended(id, epoch).await });
         }
@@ -172,12 +197,18 @@ impl ControllerHandle {
         let mut delays_ms = DELAYS_MS.into_iter().peekable();
         while let Some(delay_ms) = delays_ms.peek() {
             let closed = closed(accepted.take());
-            if timeout(Duration::from_millis(*delay_ms), closed).await.is_ok() {
+            if timeout(Duration::from_millis(*delay_ms), closed)
+                .await
+                .is_ok()
+            {
                 has_closed = true;
             } else {
                 delays_ms.next();
             }
-            if !self.broker_connections.may_have_ended(broker_id, broker_epoch) {
+            if !self
+                .broker_connections
+                .may_have_ended(broker_id, broker_epoch)
+            {
                 return;
             }
             let image = self.published.borrow().clone();
@@ -205,9 +236,12 @@ impl ControllerHandle {
             Ok(Failover::Complete) => warn!(broker_id, "fenced broker: it refuses connections"),
             Ok(Failover::Partial) => warn!(
                 broker_id,
-                "broker refuses connections; partitions that need it keep it until its session expires"
+                "broker refuses connections; partitions that need it keep it until its session \
+                 expires"
             ),
-            Err(problem) => return debug!(broker_id, %problem, "failed to move the partitions of a broker"),
+            Err(problem) => {
+                return debug!(broker_id, %problem, "failed to move the partitions of a broker");
+            }
         }
         self.broker_connections.reached.lock().remove(&broker_id);
         self.reach(broker_id, broker_epoch).await;
@@ -222,8 +256,8 @@ enum Connection {
     Failed,
 }
 
-/// Waits until the other side closes the connection; forever if there is none. Brokers send nothing before the first
-/// request.
+/// Waits until the other side closes the connection; forever if there is none. Brokers send nothing
+/// before the first request.
 async fn closed(connection: Option<TcpStream>) {
     match connection {
         Some(connection) => drop(connection.readable().await),
@@ -231,8 +265,8 @@ async fn closed(connection: Option<TcpStream>) {
     }
 }
 
-/// Connects to the listener for connections between brokers. If it is unknown, all listeners are tried, because the
-/// addresses of some may be valid for clients only.
+/// Connects to the listener for connections between brokers. If it is unknown, all listeners are
+/// tried, because the addresses of some may be valid for clients only.
 async fn connect(broker: &Broker, inter_broker_listener: Option<&str>) -> Connection {
     let known = inter_broker_listener.and_then(|name| broker.endpoint(name));
     let endpoints = known.map_or(&broker.endpoints[..], std::slice::from_ref);
@@ -274,7 +308,9 @@ mod tests {
     #[tokio::test]
     async fn the_end_of_a_process_closes_its_connections() {
         let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let connection = TcpStream::connect(port.local_addr().unwrap()).await.unwrap();
+        let connection = TcpStream::connect(port.local_addr().unwrap())
+            .await
+            .unwrap();
         drop(port);
         closed(Some(connection)).await;
     }
@@ -301,7 +337,8 @@ mod tests {
             directories: Vec::new(),
             cordoned_directories: None,
         };
-        let accepts = async |listener| matches!(connect(&broker, listener).await, Connection::Accepted(_));
+        let accepts =
+            async |listener| matches!(connect(&broker, listener).await, Connection::Accepted(_));
         assert!(accepts(Some("BROKERS")).await);
         assert!(accepts(None).await);
         broker.endpoints.truncate(1);

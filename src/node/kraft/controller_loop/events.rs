@@ -1,4 +1,5 @@
-//! Events that other threads send to the controller thread, except for commands to the active controller.
+//! Events that other threads send to the controller thread, except for commands to the active
+//! controller.
 
 use ottla_base::ErrorCode;
 use ottla_base::retry::has_spare_descriptors;
@@ -33,8 +34,8 @@ pub(super) enum Event {
     /// Response of the prospective voter with its supported `kraft.version` levels.
     Levels(ReplicaKey, Levels),
     Response(Call, Response),
-    /// A follower has confirmed, in this leader epoch, that it has all records before this offset; `None` if it has no
-    /// log yet.
+    /// A follower has confirmed, in this leader epoch, that it has all records before this offset;
+    /// `None` if it has no log yet.
     Confirmed(i32, ReplicaKey, Option<i64>),
     Followed(FetchOutcome),
     Publish(Publisher),
@@ -45,12 +46,16 @@ pub(super) enum Event {
 impl QuorumMember {
     pub(super) fn handle_event(&mut self, event: Event) -> Result<(), OpenError> {
         let now = self.now();
-        // Responses are sent only after the new quorum state is durable. A failure to send is ignored, because the
-        // requester may have disconnected.
+        // Responses are sent only after the new quorum state is durable. A failure to send is
+        // ignored, because the requester may have disconnected.
         match event {
             Event::Vote(request, response_sender) => {
                 let (response, actions) = self.quorum.vote(now, &request);
-                info!(?request, granted = response.vote_granted, "answered vote request");
+                info!(
+                    ?request,
+                    granted = response.vote_granted,
+                    "answered vote request"
+                );
                 self.perform(actions)?;
                 let _ = response_sender.send(response);
             }
@@ -104,8 +109,8 @@ impl QuorumMember {
         preferred: &[ReplicaKey],
     ) -> Result<PartitionResponse, OpenError> {
         if !has_spare_descriptors() && preferred.is_empty() {
-            // The leader may only be offering its leadership. This node may be unable to store a vote, so it keeps
-            // rejecting pre-votes until its fetch timeout.
+            // The leader may only be offering its leadership. This node may be unable to store a
+            // vote, so it keeps rejecting pre-votes until its fetch timeout.
             return Ok(self.quorum.partition_response(ErrorCode::None));
         }
         let (response, actions) = self.quorum.end_quorum_epoch(self.now(), claim, preferred);

@@ -1,7 +1,7 @@
 //! Follower side of a controller: fetches the leader's log and registers this controller.
 //!
-//! The offset of a Fetch request confirms that everything before it is durable on this node. So the next
-//! request is sent only after the records of the last response have been synced.
+//! The offset of a Fetch request confirms that everything before it is durable on this node. So the
+//! next request is sent only after the records of the last response have been synced.
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
@@ -29,7 +29,8 @@ use crate::metadata_log::store::{MetadataLogError, QuorumChange, quorum_changes}
 
 /// Delay before the next request after a failed one, to the same or another controller.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Delay before a retry after an authentication failure, a rejected registration, or a snapshot that could not be stored.
+/// Delay before a retry after an authentication failure, a rejected registration, or a snapshot
+/// that could not be stored.
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 /// Maximum time to find a leader that accepts the registration.
 const REGISTRATION_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -37,8 +38,8 @@ const REGISTRATION_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Interval of the warning that this node waits for other voters.
 const WAIT_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Result of a request. Fetch results contain the `generation` in which the request was sent; results of earlier
-/// generations are ignored.
+/// Result of a request. Fetch results contain the `generation` in which the request was sent;
+/// results of earlier generations are ignored.
 pub(super) enum FetchOutcome {
     Fetched(u64, Address, Result<Fetched, PeerError>),
     /// A part of a snapshot or of a large response has arrived, so the leader is alive.
@@ -56,7 +57,8 @@ pub(super) struct Following {
     not_before: Option<Instant>,
     /// Index of the controller that receives the next request to find the leader.
     next: usize,
-    /// Whether the leader did not respond. A node that cannot start an election then looks for a new leader.
+    /// Whether the leader did not respond. A node that cannot start an election then looks for a
+    /// new leader.
     is_silent: bool,
     /// Address to which the last request was sent.
     target: Option<Address>,
@@ -68,13 +70,14 @@ pub(super) struct Following {
 }
 
 impl Following {
-    /// Starts a new generation, so that the results of requests sent under the previous leader are ignored.
+    /// Starts a new generation, so that the results of requests sent under the previous leader are
+    /// ignored.
     pub fn restart(&mut self) {
         self.generation += 1;
         self.leader_check = LeaderCheck::Due;
         self.is_pending = false;
-        // Without this reset, the deadline would expire if this node becomes leader, because a leader sends no fetches,
-        // and would wake this thread again and again.
+        // Without this reset, the deadline would expire if this node becomes leader, because a
+        // leader sends no fetches, and would wake this thread again and again.
         self.not_before = None;
         self.is_silent = false;
     }
@@ -129,15 +132,18 @@ impl QuorumMember {
         let request = fetcher.next_request(&self.metadata, epoch, &mut self.following.leader_check);
         let (generation, events) = (self.following.generation, self.events.clone());
         self.following.is_pending = true;
-        self.options.runtime.spawn(critical("metadata fetch", async move {
-            let on_progress = || drop(events.try_send(Event::Followed(FetchOutcome::Progress(generation))));
-            let response = peer
-                .reporting_progress(peer.fetch(&request, fetcher.limit()), on_progress)
-                .await;
-            let followed = FetchOutcome::Fetched(generation, address, response);
-            // If the controller has stopped, the result is not needed.
-            let _ = events.send(Event::Followed(followed)).await;
-        }));
+        self.options
+            .runtime
+            .spawn(critical("metadata fetch", async move {
+                let on_progress =
+                    || drop(events.try_send(Event::Followed(FetchOutcome::Progress(generation))));
+                let response = peer
+                    .reporting_progress(peer.fetch(&request, fetcher.limit()), on_progress)
+                    .await;
+                let followed = FetchOutcome::Fetched(generation, address, response);
+                // If the controller has stopped, the result is not needed.
+                let _ = events.send(Event::Followed(followed)).await;
+            }));
     }
 
     /// Explains at intervals why this node cannot be elected.
@@ -155,19 +161,21 @@ impl QuorumMember {
             Some(lost_end) => warn!(
                 end_offset = self.now().end_offset,
                 lost_end_offset = lost_end.end_offset,
-                "metadata log was damaged; waiting for a quorum leader that has the removed records. Start all controllers. If they \
-                 elect no leader, stop those that log this message and give up the records: {}",
+                "metadata log was damaged; waiting for a quorum leader that has the removed \
+                 records. Start all controllers. If they elect no leader, stop those that log \
+                 this message and give up the records: {}",
                 repair::command(&self.options.config, "--accept-loss")
             ),
             None if self.quorum.is_restoring() => warn!(
                 voters = ?self.quorum.voters().iter().map(|voter| voter.id).collect::<Vec<_>>(),
-                "metadata log was restored; waiting until all voters are running, because one of them may have a later backup. To \
-                 continue without one, delete the file __cluster_metadata-0/{RESTORED} on the others, and restart them"
+                "metadata log was restored; waiting until all voters are running, because one of \
+                 them may have a later backup. To continue without one, delete the file \
+                 __cluster_metadata-0/{RESTORED} on the others, and restart them"
             ),
             None => warn!(
                 voters = ?self.quorum.voters().iter().map(|voter| voter.id).collect::<Vec<_>>(),
-                "metadata log is empty; waiting until all voters are running, because one of them may have the data of \
-                 this cluster (ottla.first.election.requires.all.voters)"
+                "metadata log is empty; waiting until all voters are running, because one of them \
+                 may have the data of this cluster (ottla.first.election.requires.all.voters)"
             ),
         }
     }
@@ -183,7 +191,11 @@ impl QuorumMember {
         }
         let mut others = election::others(&self.options);
         let own_id = self.options.config.node_id;
-        let voters = self.quorum.voters().iter().filter(|voter| voter.id != own_id);
+        let voters = self
+            .quorum
+            .voters()
+            .iter()
+            .filter(|voter| voter.id != own_id);
         let voters = voters.filter_map(|voter| self.quorum.address_of(voter.id));
         others.extend(voters);
         let next = self.following.next % others.len().max(1);
@@ -240,8 +252,7 @@ impl QuorumMember {
             // Connect again immediately, to find out whether the process has ended.
             self.following.pause(Duration::ZERO);
         }
-        let is_leader =
-            matches!(self.quorum.fetch_from(), FetchFrom::Leader { address, .. } if address == *sender);
+        let is_leader = matches!(self.quorum.fetch_from(), FetchFrom::Leader { address, .. } if address == *sender);
         if error.is_connection_refused() && is_leader {
             let actions = self.quorum.leader_refused(self.now());
             self.perform(actions)?;
@@ -249,7 +260,11 @@ impl QuorumMember {
         Ok(())
     }
 
-    pub(super) fn handle_fetched(&mut self, sender: &Address, fetched: Fetched) -> Result<(), OpenError> {
+    pub(super) fn handle_fetched(
+        &mut self,
+        sender: &Address,
+        fetched: Fetched,
+    ) -> Result<(), OpenError> {
         if fetched.error == ErrorCode::InconsistentClusterId && self.metadata.is_new() {
             return Err(OpenError::OtherCluster(self.options.cluster_id.clone()));
         }
@@ -261,7 +276,10 @@ impl QuorumMember {
             self.following.switch_controller(&partition.error);
             return Ok(());
         };
-        let at = fetched.endpoints.into_iter().find(|(id, _)| *id == leader_id);
+        let at = fetched
+            .endpoints
+            .into_iter()
+            .find(|(id, _)| *id == leader_id);
         let response = PartitionResponse {
             error: partition.error,
             epoch,
@@ -288,9 +306,17 @@ impl QuorumMember {
         }
     }
 
-    fn append_fetched(&mut self, sender: &Address, partition: FetchedPartition) -> Result<(), OpenError> {
+    fn append_fetched(
+        &mut self,
+        sender: &Address,
+        partition: FetchedPartition,
+    ) -> Result<(), OpenError> {
         self.following.is_silent = false;
-        if !self.following.leader_check.admits(&self.metadata, &partition)? {
+        if !self
+            .following
+            .leader_check
+            .admits(&self.metadata, &partition)?
+        {
             return Ok(());
         }
         if let Some((end_offset, epoch)) = partition.snapshot {
@@ -317,8 +343,8 @@ impl QuorumMember {
         Ok(())
     }
 
-    /// Appends the fetched records to the log and syncs it. Returns `false` if they are damaged and must be fetched
-    /// again.
+    /// Appends the fetched records to the log and syncs it. Returns `false` if they are damaged and
+    /// must be fetched again.
     fn append(&mut self, records: &[u8]) -> Result<bool, OpenError> {
         let (epoch, now_ms) = (self.quorum.leader().0, self.options.clock.now_ms());
         let before = self.metadata.log.log().log_end_offset();
@@ -338,7 +364,9 @@ impl QuorumMember {
         let (changes, _) = quorum_changes(records)?;
         for (offset, change) in changes.into_iter().filter(|(offset, _)| *offset < end) {
             match change {
-                QuorumChange::KRaftVersion(version) => self.quorum.kraft_version_appended(offset, version),
+                QuorumChange::KRaftVersion(version) => {
+                    self.quorum.kraft_version_appended(offset, version)
+                }
                 QuorumChange::Voters(voters) => {
                     info!(offset, voters = ?voters.iter().map(|voter| voter.id).collect::<Vec<_>>(), "voter set changed");
                     let actions = self.quorum.voters_appended(self.now(), offset, voters);
@@ -349,7 +377,8 @@ impl QuorumMember {
         Ok(true)
     }
 
-    /// Fetches a snapshot, because the leader has deleted the log segments that this node needs next.
+    /// Fetches a snapshot, because the leader has deleted the log segments that this node needs
+    /// next.
     fn fetch_snapshot(&mut self, sender: &Address, id: SnapshotId) {
         let Some(peer) = self.connections.log(&self.options, sender) else {
             return;
@@ -364,7 +393,8 @@ impl QuorumMember {
         let _runtime = self.options.runtime.enter();
         spawn_blocking(critical_blocking("metadata snapshot fetch", move || {
             runtime.block_on(async {
-                let on_piece = || drop(events.try_send(Event::Followed(FetchOutcome::Progress(generation))));
+                let on_piece =
+                    || drop(events.try_send(Event::Followed(FetchOutcome::Progress(generation))));
                 let fetched = fetcher.fetch_snapshot(&peer, epoch, id, &path, on_piece);
                 let followed = FetchOutcome::Snapshot(generation, id, fetched.await);
                 let _ = events.send(Event::Followed(followed)).await;
@@ -409,7 +439,8 @@ impl QuorumMember {
         self.perform(actions)
     }
 
-    /// Registers this controller with the active one, unless the log already contains its current registration.
+    /// Registers this controller with the active one, unless the log already contains its current
+    /// registration.
     fn register(&mut self) {
         let is_early = |after: Instant| Instant::now() < after;
         let following = &self.following;
@@ -424,7 +455,12 @@ impl QuorumMember {
         let is_known = image.has_registration(&self.registration);
         // Check the registration again only after a delay, not on every event.
         self.following.register_after = Some(Instant::now() + REFUSED_PAUSE);
-        if is_known || !image.features.metadata_version().has_controller_registration() {
+        if is_known
+            || !image
+                .features
+                .metadata_version()
+                .has_controller_registration()
+        {
             return;
         }
         let Ok(settings) = &self.options.controllers else {
@@ -436,7 +472,8 @@ impl QuorumMember {
         self.options
             .runtime
             .spawn(critical("controller registration", async move {
-                let registered = controller.register_controller(&registration, REGISTRATION_WAIT_MAX);
+                let registered =
+                    controller.register_controller(&registration, REGISTRATION_WAIT_MAX);
                 let followed = FetchOutcome::Registered(registered.await);
                 let _ = events.send(Event::Followed(followed)).await;
             }));

@@ -5,16 +5,18 @@
 //! handlers -> ControllerHandle::write(closure) -> queue -> closure(&mut Controller, &Image, now) -> records, response
 //!          -> append -> (other queued commands) -> one fsync -> replicated to a majority = commit -> [publish thread: new image -> responses]
 //! ```
-//! All commands that are queued when a round starts share one fsync. Each closure sees an image that includes all
-//! earlier records, also the uncommitted ones, so that operations cannot conflict. A response is sent only when its
-//! records are committed and, where the caller requires it, this node's subscribers have applied them.
+//! All commands that are queued when a round starts share one fsync. Each closure sees an image
+//! that includes all earlier records, also the uncommitted ones, so that operations cannot
+//! conflict. A response is sent only when its records are committed and, where the caller requires
+//! it, this node's subscribers have applied them.
 //!
-//! If there is only one voter, it is elected before [`ControllerLoop::open`] returns, and its own fsync commits
-//! records. If there are several, this node follows the leader, and may be elected when the leader fails. When a leader
-//! loses its leadership, its uncommitted proposals are discarded, and their callers get NOT_CONTROLLER at once.
+//! If there is only one voter, it is elected before [`ControllerLoop::open`] returns, and its own
+//! fsync commits records. If there are several, this node follows the leader, and may be elected
+//! when the leader fails. When a leader loses its leadership, its uncommitted proposals are
+//! discarded, and their callers get NOT_CONTROLLER at once.
 //!
-//! Reading order: `quorum_member` (the thread), `events`, `active` (as leader), `ended_brokers`, `following` (as
-//! follower), `election`, `voters`, `descriptors`.
+//! Reading order: `quorum_member` (the thread), `events`, `active` (as leader), `ended_brokers`,
+//! `following` (as follower), `election`, `voters`, `descriptors`.
 
 mod active;
 mod clock_jumps;
@@ -74,14 +76,16 @@ pub struct Options {
     pub log: Arc<Log>,
     /// `directory.id` of the directory that contains the log.
     pub directory_id: Uuid,
-    /// Advertised endpoints of the controller listeners, as used in the voter set and in RegisterController.
+    /// Advertised endpoints of the controller listeners, as used in the voter set and in
+    /// RegisterController.
     pub endpoints: Vec<Endpoint>,
     /// Path of the `bootstrap.checkpoint` that formatting has written.
     pub bootstrap: PathBuf,
     pub clock: Arc<dyn Clock>,
     /// Random seed. It determines the ids and the replica placements that the controller chooses.
     pub seed: u64,
-    /// Connection settings for the other controllers, or the reason why there are none. The only voter needs none.
+    /// Connection settings for the other controllers, or the reason why there are none. The only
+    /// voter needs none.
     pub controllers: Result<PeerSettings, SettingError>,
     pub runtime: Handle,
 }
@@ -103,8 +107,8 @@ pub enum OpenError {
     OtherCluster(String),
 }
 
-/// Runs on the controller thread. Returns the records, and the callback that receives the result when they are
-/// committed or have failed.
+/// Runs on the controller thread. Returns the records, and the callback that receives the result
+/// when they are committed or have failed.
 type Job = Box<dyn FnOnce(&mut Controller, &Image, i64) -> (Vec<Record>, Responder) + Send>;
 
 enum Command {
@@ -119,7 +123,8 @@ enum Command {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RespondAfter {
     Committed,
-    /// The records are committed and this node's subscribers have applied them, so that its clients can use the result.
+    /// The records are committed and this node's subscribers have applied them, so that its clients
+    /// can use the result.
     Published,
 }
 
@@ -164,14 +169,15 @@ pub struct ControllerHandle {
     leader: watch::Receiver<Option<Leader>>,
     caught_up: watch::Receiver<Option<Arc<Image>>>,
     published: watch::Receiver<Arc<Image>>,
-    /// Name of the listener for connections between brokers, if it is known. The configuration of a controller without a
-    /// broker does not have to contain it.
+    /// Name of the listener for connections between brokers, if it is known. The configuration of a
+    /// controller without a broker does not have to contain it.
     inter_broker_listener: Option<Arc<str>>,
     broker_connections: Arc<BrokerConnections>,
 }
 
 impl ControllerHandle {
-    /// Runs `operation` and returns its response once its records are committed and published on this node.
+    /// Runs `operation` and returns its response once its records are committed and published on
+    /// this node.
     pub async fn write<T: Send + 'static>(
         &self,
         operation: impl FnOnce(&mut Controller, &Image, i64) -> Outcome<T> + Send + 'static,
@@ -194,7 +200,9 @@ impl ControllerHandle {
     /// Like [`Self::admin_write`], for an operation that can fail as a whole.
     pub(crate) async fn try_admin_write<T: Send + 'static>(
         &self,
-        operation: impl FnOnce(&mut Controller, &Image, i64) -> Result<Outcome<T>, Problem> + Send + 'static,
+        operation: impl FnOnce(&mut Controller, &Image, i64) -> Result<Outcome<T>, Problem>
+        + Send
+        + 'static,
     ) -> Result<T, Problem> {
         flatten(self.admin_write(refusable(operation)).await)
     }
@@ -221,16 +229,20 @@ impl ControllerHandle {
     /// Like [`Self::write`], for an operation that can fail as a whole.
     pub async fn try_write<T: Send + 'static>(
         &self,
-        operation: impl FnOnce(&mut Controller, &Image, i64) -> Result<Outcome<T>, Problem> + Send + 'static,
+        operation: impl FnOnce(&mut Controller, &Image, i64) -> Result<Outcome<T>, Problem>
+        + Send
+        + 'static,
     ) -> Result<T, Problem> {
         flatten(self.write(refusable(operation)).await)
     }
 
-    /// Like [`Self::try_write`], for requests of other nodes. They receive committed records from the log, so the
-    /// response does not wait for the subscribers of this node.
+    /// Like [`Self::try_write`], for requests of other nodes. They receive committed records from
+    /// the log, so the response does not wait for the subscribers of this node.
     pub async fn try_commit<T: Send + 'static>(
         &self,
-        operation: impl FnOnce(&mut Controller, &Image, i64) -> Result<Outcome<T>, Problem> + Send + 'static,
+        operation: impl FnOnce(&mut Controller, &Image, i64) -> Result<Outcome<T>, Problem>
+        + Send
+        + 'static,
     ) -> Result<T, Problem> {
         let command = |job, now| Command::Write(job, RespondAfter::Committed, now);
         flatten(self.ask(command, refusable(operation)).await)
@@ -243,7 +255,9 @@ impl ControllerHandle {
 
     /// Returns the advertised endpoint of a controller listener of this node.
     pub fn endpoint(&self, listener: &str) -> Option<&Endpoint> {
-        self.endpoints.iter().find(|endpoint| endpoint.name == listener)
+        self.endpoints
+            .iter()
+            .find(|endpoint| endpoint.name == listener)
     }
 
     pub fn known_leader(&self) -> KnownLeader {
@@ -298,14 +312,19 @@ impl ControllerHandle {
             .await
     }
 
-    /// Handles an UpdateRaftVoter request, in which a voter sends its endpoints and versions to the leader of `epoch`.
-    pub async fn update_voter(&self, epoch: i32, voter: Voter) -> Result<PartitionResponse, ErrorCode> {
+    /// Handles an UpdateRaftVoter request, in which a voter sends its endpoints and versions to the
+    /// leader of `epoch`.
+    pub async fn update_voter(
+        &self,
+        epoch: i32,
+        voter: Voter,
+    ) -> Result<PartitionResponse, ErrorCode> {
         self.send_event(|response_sender| Event::Update(epoch, voter, response_sender))
             .await
     }
 
-    /// Adds a controller to the voters. If `may_wait` is set, waits until the change is committed, and otherwise only
-    /// until it is in the log and takes effect.
+    /// Adds a controller to the voters. If `may_wait` is set, waits until the change is committed,
+    /// and otherwise only until it is in the log and takes effect.
     pub async fn add_voter(&self, voter: Voter, may_wait: bool) -> Result<(), Problem> {
         self.change_voters(VoterChange::Add(voter, may_wait)).await
     }
@@ -315,9 +334,11 @@ impl ControllerHandle {
         self.change_voters(VoterChange::Remove(voter)).await
     }
 
-    /// Raises `kraft.version` to 1. The voters are then stored in the log instead of in the settings of each node.
+    /// Raises `kraft.version` to 1. The voters are then stored in the log instead of in the
+    /// settings of each node.
     pub async fn upgrade_quorum(&self, validate_only: bool) -> Result<(), Problem> {
-        self.change_voters(VoterChange::Upgrade { validate_only }).await
+        self.change_voters(VoterChange::Upgrade { validate_only })
+            .await
     }
 
     async fn change_voters(&self, voter_change: VoterChange) -> Result<(), Problem> {
@@ -328,35 +349,40 @@ impl ControllerHandle {
         changed.unwrap_or_else(|_| Err(stopped()))
     }
 
-    async fn send_event<T>(&self, event: impl FnOnce(oneshot::Sender<T>) -> Event) -> Result<T, ErrorCode> {
+    async fn send_event<T>(
+        &self,
+        event: impl FnOnce(oneshot::Sender<T>) -> Event,
+    ) -> Result<T, ErrorCode> {
         let (sender, receiver) = oneshot::channel();
         let sent = self.events.send(event(sender)).await;
         sent.map_err(|_| ErrorCode::BrokerNotAvailable)?;
         receiver.await.map_err(|_| ErrorCode::BrokerNotAvailable)
     }
 
-    /// Waits until this node has all metadata that was committed when it started, and returns its image. `None` if the
-    /// controller has stopped.
+    /// Waits until this node has all metadata that was committed when it started, and returns its
+    /// image. `None` if the controller has stopped.
     pub async fn caught_up(&self) -> Option<Arc<Image>> {
         let mut caught_up = self.caught_up.clone();
         let image = caught_up.wait_for(Option::is_some).await.ok()?;
         image.clone()
     }
 
-    /// Starts to publish metadata to the subscribers, beginning with the changes since the image returned by
-    /// [`Self::caught_up`], or since the image at startup.
+    /// Starts to publish metadata to the subscribers, beginning with the changes since the image
+    /// returned by [`Self::caught_up`], or since the image at startup.
     pub async fn publish_to(&self, publisher: Publisher) {
         // If the controller has stopped, callers notice it when they wait for a result.
         let _ = self.events.send(Event::Publish(publisher)).await;
     }
 
-    /// Resigns the leadership if there are other voters, so that they need not wait for a timeout when this node stops.
+    /// Resigns the leadership if there are other voters, so that they need not wait for a timeout
+    /// when this node stops.
     pub async fn resign(&self) {
         // If the event cannot be sent, the controller has stopped and is no longer the leader.
         let _ = self.events.send(Event::Resign).await;
     }
 
-    /// Resolves when the controller has stopped, which also happens if its log fails. The node must then stop too.
+    /// Resolves when the controller has stopped, which also happens if its log fails. The node must
+    /// then stop too.
     pub async fn stopped(&self) {
         self.commands.closed().await;
     }
@@ -395,16 +421,17 @@ pub struct ControllerLoop {
     events: mpsc::Receiver<Event>,
 }
 
-/// Drops the remaining commands, so that their callers are notified. Dropping the queue is not enough: a command that
-/// is sent at that moment stays in the queue as long as there are handles, and its caller would wait forever.
+/// Drops the remaining commands, so that their callers are notified. Dropping the queue is not
+/// enough: a command that is sent at that moment stays in the queue as long as there are handles,
+/// and its caller would wait forever.
 async fn drain<T>(commands: &mut mpsc::Receiver<T>) {
     commands.close();
     while commands.recv().await.is_some() {}
 }
 
 impl ControllerLoop {
-    /// Reads the metadata log. If this node is the only voter, it also becomes leader of a new epoch and writes the
-    /// first records. Blocks.
+    /// Reads the metadata log. If this node is the only voter, it also becomes leader of a new
+    /// epoch and writes the first records. Blocks.
     pub fn open(options: Options) -> Result<(Self, ControllerHandle), OpenError> {
         let (command_sender, commands) = mpsc::channel(QUEUED_MAX);
         let (event_sender, events) = mpsc::channel(QUEUED_MAX);
@@ -426,7 +453,8 @@ impl ControllerLoop {
             inter_broker_listener,
             broker_connections: Arc::default(),
         };
-        // Connect to each new broker once. A refused connection triggers a failover only after a successful one.
+        // Connect to each new broker once. A refused connection triggers a failover only after a
+        // successful one.
         if fences_early {
             runtime.spawn(critical(
                 "early fencing",
@@ -445,23 +473,31 @@ impl ControllerLoop {
         Ok((this, handle))
     }
 
-    /// Returns the cluster metadata known at startup. It may be incomplete if there are other voters.
+    /// Returns the cluster metadata known at startup. It may be incomplete if there are other
+    /// voters.
     pub fn image(&self) -> Arc<Image> {
         self.member.image()
     }
 
-    /// Returns the cluster metadata at the end of the local log, including records that are not known to be committed. Blocks.
+    /// Returns the cluster metadata at the end of the local log, including records that are not
+    /// known to be committed. Blocks.
     pub fn stored_image(&self) -> Arc<Image> {
         self.member.metadata.stored_image()
     }
 
-    /// Publishes all current metadata, then processes commands on a separate thread until the controller is stopped.
-    pub fn start(mut self, publisher: Publisher, runtime: Handle) -> std::io::Result<JoinHandle<()>> {
+    /// Publishes all current metadata, then processes commands on a separate thread until the
+    /// controller is stopped.
+    pub fn start(
+        mut self,
+        publisher: Publisher,
+        runtime: Handle,
+    ) -> std::io::Result<JoinHandle<()>> {
         self.member.publish_to(publisher)?;
         self.run(runtime)
     }
 
-    /// Like [`Self::start`], but publishes nothing before [`ControllerHandle::publish_to`] is called.
+    /// Like [`Self::start`], but publishes nothing before [`ControllerHandle::publish_to`] is
+    /// called.
     pub fn run(self, runtime: Handle) -> std::io::Result<JoinHandle<()>> {
         let Self {
             member,

@@ -1,15 +1,17 @@
-//! This node's membership in the quorum: one thread that passes events to the consensus module and carries out its
-//! actions.
+//! This node's membership in the quorum: one thread that passes events to the consensus module and
+//! carries out its actions.
 //!
-//! The thread only blocks on the disk. Requests to other nodes run elsewhere, and their results come back as an
-//! [`Event`].
+//! The thread only blocks on the disk. Requests to other nodes run elsewhere, and their results
+//! come back as an [`Event`].
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_base::ErrorCode;
-use ottla_metadata::raft::{Action, Call, EpochStart, Now, PartitionResponse, PersistedState, Quorum};
+use ottla_metadata::raft::{
+    Action, Call, EpochStart, Now, PartitionResponse, PersistedState, Quorum,
+};
 use ottla_metadata::records::RegisterControllerRecord;
 use ottla_metadata::{Delta, Image};
 use ottla_peers::active_controller::Leader;
@@ -96,12 +98,13 @@ impl QuorumMember {
         let history = election::history(&options, image, log.quorum_changes(image.offset + 1)?);
         election::check_voters(&options, history.voters())?;
         if history.voters().len() > 1 {
-            // Sync the log before the first Fetch request, which confirms that all its records are durable. After a
-            // process crash, the last records may only be in the page cache.
+            // Sync the log before the first Fetch request, which confirms that all its records are
+            // durable. After a process crash, the last records may only be in the page cache.
             log.sync()?;
         }
         let saved = QuorumState::read(log.dir()).map_err(MetadataLogError::from)?;
-        let metadata = CommittedMetadata::new(&options.config, log, at_snapshot, options.clock.now_ms());
+        let metadata =
+            CommittedMetadata::new(&options.config, log, at_snapshot, options.clock.now_ms());
         let since = Instant::now();
         let saved = saved.as_ref().map(election::saved);
         let settings = election::settings(&options, &metadata.log);
@@ -164,7 +167,8 @@ impl QuorumMember {
         let mut publishing = Publishing::start(publisher)?;
         let now_ms = self.options.clock.monotonic_ms();
         let image = self.metadata.image();
-        // The controller listener is already open, so permissions that were revoked during the recovery must not apply.
+        // The controller listener is already open, so permissions that were revoked during the
+        // recovery must not apply.
         let first = Arc::new(Image {
             acls: image.acls.clone(),
             ..Image::clone(&self.first)
@@ -180,14 +184,20 @@ impl QuorumMember {
     }
 
     /// Runs the controller until it is stopped or the log fails.
-    pub fn run(mut self, commands: &mut mpsc::Receiver<Command>, events: &mut mpsc::Receiver<Event>) {
+    pub fn run(
+        mut self,
+        commands: &mut mpsc::Receiver<Command>,
+        events: &mut mpsc::Receiver<Event>,
+    ) {
         if let Some(active) = &mut self.active {
             active.activate();
         }
         let mut stopping: Option<Stopping> = None;
         loop {
             match self.process(commands, events) {
-                Ok(Next::Stop(stopped)) if stopping.is_none() => stopping = Some(self.resign(stopped)),
+                Ok(Next::Stop(stopped)) if stopping.is_none() => {
+                    stopping = Some(self.resign(stopped))
+                }
                 Ok(_) => {}
                 Err(error) => {
                     error!(%error, "metadata log failed; controller stopped");
@@ -198,15 +208,17 @@ impl QuorumMember {
                 error!("metadata publisher failed; controller stopped");
                 return self.close(None);
             }
-            let is_over =
-                |stopping: &Stopping| self.calls_under_way == 0 || Instant::now() >= stopping.at_last;
+            let is_over = |stopping: &Stopping| {
+                self.calls_under_way == 0 || Instant::now() >= stopping.at_last
+            };
             if stopping.as_ref().is_some_and(is_over) {
                 return self.close(stopping.and_then(|stopping| stopping.stopped));
             }
         }
     }
 
-    /// Waits for an event, a command or a timer, and processes it. A leader then processes all queued events.
+    /// Waits for an event, a command or a timer, and processes it. A leader then processes all
+    /// queued events.
     pub(super) fn process(
         &mut self,
         commands: &mut mpsc::Receiver<Command>,
@@ -224,7 +236,11 @@ impl QuorumMember {
             Wakeup::Event(event) => {
                 self.handle_event(event)?;
                 // Periodic tasks run on time even when events arrive without a pause.
-                if self.active.as_ref().is_some_and(|active| active.wait_ms() == 0) {
+                if self
+                    .active
+                    .as_ref()
+                    .is_some_and(|active| active.wait_ms() == 0)
+                {
                     self.round(None, commands)?
                 } else {
                     Next::Turn
@@ -235,8 +251,8 @@ impl QuorumMember {
             Wakeup::Command(command) => self.round(command, commands)?,
             Wakeup::Nothing => self.round(None, commands)?,
         };
-        // Each fetch of another node is an event. With one event per round, a busy leader would commit late, and would resign because
-        // it had not seen the fetches of the voters.
+        // Each fetch of another node is an event. With one event per round, a busy leader would
+        // commit late, and would resign because it had not seen the fetches of the voters.
         for _ in 0..events.len() {
             if self.active.is_some()
                 && let Ok(event) = events.try_recv()
@@ -261,11 +277,13 @@ impl QuorumMember {
         self.follow();
         self.time_out_change();
         self.write_snapshot_if_due();
-        self.metadata.fill_reserve_if_due(self.options.clock.now_ms());
+        self.metadata
+            .fill_reserve_if_due(self.options.clock.now_ms());
         Ok(next)
     }
 
-    /// Runs the queued commands if this node leads. Otherwise the commands are dropped, which notifies their callers.
+    /// Runs the queued commands if this node leads. Otherwise the commands are dropped, which
+    /// notifies their callers.
     pub(super) fn round(
         &mut self,
         first: Option<Command>,
@@ -314,14 +332,17 @@ impl QuorumMember {
         while let Some(action) = actions.pop_front() {
             match action {
                 Action::Save(saved) => {
-                    // The write may wait for disk space or a file descriptor. Brokers must look for the new leader meanwhile.
+                    // The write may wait for disk space or a file descriptor. Brokers must look for
+                    // the new leader meanwhile.
                     if self.active.is_some() && !self.quorum.is_leader() {
                         self.step_down();
                     }
                     self.save(&saved)?;
                 }
                 Action::Lead(start) => actions.extend(self.lead(start)?),
-                Action::Follow { epoch, leader_id, .. } => {
+                Action::Follow {
+                    epoch, leader_id, ..
+                } => {
                     info!(epoch, leader_id, "following quorum leader");
                     self.step_down();
                 }
@@ -342,7 +363,8 @@ impl QuorumMember {
     fn lead(&mut self, start: EpochStart) -> Result<Vec<Action>, OpenError> {
         info!(epoch = start.epoch, "became quorum leader");
         self.following.restart();
-        let (confirmations, registration) = (self.confirmations(start.epoch), self.registration.clone());
+        let (confirmations, registration) =
+            (self.confirmations(start.epoch), self.registration.clone());
         let taken = election::become_active(
             &self.options,
             &self.metadata,
@@ -365,12 +387,13 @@ impl QuorumMember {
         Ok(actions)
     }
 
-    /// Lets this leader answer fetches until the consensus module would make it resign. Called in every iteration, so a
-    /// leader whose thread hangs stops answering.
+    /// Lets this leader answer fetches until the consensus module would make it resign. Called in
+    /// every iteration, so a leader whose thread hangs stops answering.
     fn extend_leadership(&self) {
         if let Some(active) = &self.active {
             let until_ms = self.quorum.leads_until_ms();
-            let until = until_ms.map(|ms| self.since + Duration::from_millis(u64::try_from(ms).unwrap_or(0)));
+            let until = until_ms
+                .map(|ms| self.since + Duration::from_millis(u64::try_from(ms).unwrap_or(0)));
             active.served().lead_until(until);
         }
     }
@@ -396,7 +419,8 @@ impl QuorumMember {
                 self.metadata.log.commit_appended(high_watermark);
                 active.serve(self.quorum.high_watermark());
                 self.publish_committed();
-                // The records of earlier epochs are applied with the first proposal, of which only a part may be committed.
+                // The records of earlier epochs are applied with the first proposal, of which only
+                // a part may be committed.
                 if self.metadata.loaded.replay.image().epoch == self.quorum.leader().0 {
                     self.signal_caught_up();
                 }
@@ -421,7 +445,8 @@ impl QuorumMember {
         {
             let now_ms = self.options.clock.now_ms();
             let change = done.changes.map(|(replay, delta)| {
-                self.metadata.commit_applied(replay, done.size_bytes, now_ms);
+                self.metadata
+                    .commit_applied(replay, done.size_bytes, now_ms);
                 (self.metadata.image(), delta)
             });
             for (respond, result) in done.early_responses {
@@ -468,10 +493,13 @@ impl QuorumMember {
         } = self.quorum.partition_response(ErrorCode::None);
         self.recent_leaders.extend(leader_id.map(|id| (epoch, id)));
         let committed_epoch = self.metadata.loaded.replay.image().epoch;
-        self.recent_leaders.retain(|epoch, _| *epoch >= committed_epoch);
-        // The broker of this node may also connect over the network, so the address is needed even if this node is the
-        // leader.
-        let address = leader_id.and_then(|id| self.quorum.address_of(id)).or(address);
+        self.recent_leaders
+            .retain(|epoch, _| *epoch >= committed_epoch);
+        // The broker of this node may also connect over the network, so the address is needed even
+        // if this node is the leader.
+        let address = leader_id
+            .and_then(|id| self.quorum.address_of(id))
+            .or(address);
         let leader = leader_id.zip(address.clone());
         let leader = leader.map(|(id, address)| Leader { id, epoch, address });
         self.leader.send_if_modified(|current| {
@@ -490,15 +518,20 @@ impl QuorumMember {
         });
     }
 
-    /// Returns whether this node is the only voter, as far as it knows. Lost records may have added other voters.
+    /// Returns whether this node is the only voter, as far as it knows. Lost records may have added
+    /// other voters.
     pub(super) fn is_only_voter(&self) -> bool {
-        self.quorum.voters().len() == 1 && self.quorum.is_voter() && self.quorum.lost_end().is_none()
+        self.quorum.voters().len() == 1
+            && self.quorum.is_voter()
+            && self.quorum.lost_end().is_none()
     }
 
     fn confirmations(&self, epoch: i32) -> Confirmations {
         let events = self.events.clone();
         // If the queue is full, the event is dropped; the next fetch confirms the offset again.
-        Box::new(move |replica, offset| drop(events.try_send(Event::Confirmed(epoch, replica, offset))))
+        Box::new(move |replica, offset| {
+            drop(events.try_send(Event::Confirmed(epoch, replica, offset)))
+        })
     }
 
     fn send(&mut self, call: Call) {
@@ -507,7 +540,8 @@ impl QuorumMember {
             return;
         };
         self.calls_under_way += 1;
-        self.connections.call(&self.options, &self.events, &address, call);
+        self.connections
+            .call(&self.options, &self.events, &address, call);
     }
 
     /// Resigns if this node leads, so that the other voters need not wait for a timeout.
@@ -533,8 +567,9 @@ impl QuorumMember {
         let served = only_voter.map(|active| active.served().clone());
         self.metadata.write_snapshot_if_due(now_ms, || {
             let end = log.sync()?;
-            // Advance the high watermark before the snapshot is written: a follower that loads a snapshot treats all of
-            // it as committed, and Apache Kafka nodes stop if they then receive a lower high watermark.
+            // Advance the high watermark before the snapshot is written: a follower that loads a
+            // snapshot treats all of it as committed, and Apache Kafka nodes stop if they then
+            // receive a lower high watermark.
             if let Some(served) = served {
                 served.advance(end, Some(end));
             }
@@ -578,8 +613,8 @@ impl QuorumMember {
     }
 }
 
-/// A stopped controller does not learn of a new leader, so the broker of this node must not wait for one during its
-/// controlled shutdown.
+/// A stopped controller does not learn of a new leader, so the broker of this node must not wait
+/// for one during its controlled shutdown.
 impl Drop for QuorumMember {
     fn drop(&mut self) {
         self.leader.send_replace(None);

@@ -6,17 +6,22 @@ use crate::metadata_log::batches::BATCH_BYTES_MAX;
 
 /// Maximum number of records per batch, as in Kafka.
 const RECORDS_PER_BATCH_MAX: usize = 10_000;
-/// Upper limit of a record's overhead in a batch besides its value: length, attributes, deltas and counts.
+/// Upper limit of a record's overhead in a batch besides its value: length, attributes, deltas and
+/// counts.
 const RECORD_OVERHEAD_BYTES: usize = 32;
 
-/// Splits the records into batches. If there is more than one, they must be written as a metadata transaction. Fails if
-/// a record cannot be encoded, before anything is appended.
-pub(super) fn cut(records: &[Record], version: MetadataVersion) -> Result<Vec<&[Record]>, RecordError> {
+/// Splits the records into batches. If there is more than one, they must be written as a metadata
+/// transaction. Fails if a record cannot be encoded, before anything is appended.
+pub(super) fn cut(
+    records: &[Record],
+    version: MetadataVersion,
+) -> Result<Vec<&[Record]>, RecordError> {
     let mut batches = Vec::new();
     let (mut rest, mut count, mut size_bytes) = (records, 0, 0);
     for record in records {
         let record_bytes = record.encode(version)?.len() + RECORD_OVERHEAD_BYTES;
-        let is_full = count == RECORDS_PER_BATCH_MAX || size_bytes + record_bytes > BATCH_BYTES_MAX / 2;
+        let is_full =
+            count == RECORDS_PER_BATCH_MAX || size_bytes + record_bytes > BATCH_BYTES_MAX / 2;
         if is_full && let Some((batch, behind)) = rest.split_at_checked(count) {
             batches.push(batch);
             (rest, count, size_bytes) = (behind, 0, 0);

@@ -1,5 +1,5 @@
-//! Connections to other controllers: one to each controller for votes, and a separate one to the leader for the log,
-//! because a Fetch response may wait for new records.
+//! Connections to other controllers: one to each controller for votes, and a separate one to the
+//! leader for the log, because a Fetch response may wait for new records.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,8 +16,8 @@ use tokio::sync::mpsc;
 use super::events::Event;
 use super::{Options, election};
 
-/// Maximum number of cached connections, reached only if voters often change their address. A removed connection is
-/// opened again when it is needed.
+/// Maximum number of cached connections, reached only if voters often change their address. A
+/// removed connection is opened again when it is needed.
 const LINES_MAX: usize = 64;
 
 pub(super) struct VoterConnections {
@@ -36,10 +36,17 @@ impl VoterConnections {
     }
 
     /// Sends a request to a voter. The result always arrives as an event.
-    pub fn call(&mut self, options: &Options, events: &mpsc::Sender<Event>, address: &Address, call: Call) {
+    pub fn call(
+        &mut self,
+        options: &Options,
+        events: &mpsc::Sender<Event>,
+        address: &Address,
+        call: Call,
+    ) {
         let (events, limit) = (events.clone(), limit(options));
         let Some(peer) = self.voter(options, address) else {
-            // Should not happen: a controller does not start without connection settings if there are other voters.
+            // Should not happen: a controller does not start without connection settings if there
+            // are other voters.
             options
                 .runtime
                 .spawn(async move { events.send(Event::Response(call, Response::Failed)).await });
@@ -50,11 +57,13 @@ impl VoterConnections {
             key: election::own_key(options),
             endpoints: election::endpoints(options),
         };
-        options.runtime.spawn(critical("quorum request", async move {
-            let response = peer.call_voter(&me, &call, limit).await;
-            // If the controller has stopped, the result is not needed.
-            let _ = events.send(Event::Response(call, response)).await;
-        }));
+        options
+            .runtime
+            .spawn(critical("quorum request", async move {
+                let response = peer.call_voter(&me, &call, limit).await;
+                // If the controller has stopped, the result is not needed.
+                let _ = events.send(Event::Response(call, response)).await;
+            }));
     }
 
     /// Requests the `kraft.version` levels that a prospective voter supports.
@@ -69,13 +78,16 @@ impl VoterConnections {
             return;
         };
         let (events, limit) = (events.clone(), limit(options));
-        options.runtime.spawn(critical("quorum request", async move {
-            let levels = peer.feature_levels(KRAFT_VERSION, limit).await;
-            let _ = events.send(Event::Levels(key, levels)).await;
-        }));
+        options
+            .runtime
+            .spawn(critical("quorum request", async move {
+                let levels = peer.feature_levels(KRAFT_VERSION, limit).await;
+                let _ = events.send(Event::Levels(key, levels)).await;
+            }));
     }
 
-    /// Sends an ApiVersions request, so that the connection to a voter exists and is not closed as idle.
+    /// Sends an ApiVersions request, so that the connection to a voter exists and is not closed as
+    /// idle.
     pub fn keep_open(&mut self, options: &Options, address: &Address) {
         if let Some(peer) = self.voter(options, address) {
             let limit = limit(options);
@@ -90,14 +102,19 @@ impl VoterConnections {
             if self.voters.len() >= LINES_MAX {
                 self.voters.clear();
             }
-            self.voters.insert(key.clone(), self.connect(options, address)?);
+            self.voters
+                .insert(key.clone(), self.connect(options, address)?);
         }
         self.voters.get(&key).cloned()
     }
 
     /// Returns the connection for the log. It is kept as long as the address stays the same.
     pub fn log(&mut self, options: &Options, address: &Address) -> Option<Arc<Peer>> {
-        if self.log.as_ref().is_none_or(|peer| peer.address() != address) {
+        if self
+            .log
+            .as_ref()
+            .is_none_or(|peer| peer.address() != address)
+        {
             self.log = self.connect(options, address);
         }
         self.log.clone()
@@ -112,6 +129,8 @@ impl VoterConnections {
 
 /// Request timeout.
 pub(super) fn limit(options: &Options) -> Duration {
-    let limit_ms = options.config.get(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS);
+    let limit_ms = options
+        .config
+        .get(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS);
     Duration::from_millis(u64::try_from(limit_ms).unwrap_or(0))
 }

@@ -1,8 +1,9 @@
-//! Changes of the voter set: a change that the consensus module allows is written to the log and takes effect at once.
+//! Changes of the voter set: a change that the consensus module allows is written to the log and
+//! takes effect at once.
 //!
-//! The request waits until the change is committed, but no longer than the timeout of a request to another controller.
-//! Before a voter is added, the leader requests the `kraft.version` levels that it supports. Only one change can be in
-//! progress.
+//! The request waits until the change is committed, but no longer than the timeout of a request to
+//! another controller. Before a voter is added, the leader requests the `kraft.version` levels that
+//! it supports. Only one change can be in progress.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +19,8 @@ use super::quorum_member::QuorumMember;
 use super::{OpenError, voter_connections};
 use crate::metadata_log::store::control_voters;
 
-/// Lowest and highest `kraft.version` that a node supports, or the error if the node did not respond.
+/// Lowest and highest `kraft.version` that a node supports, or the error if the node did not
+/// respond.
 pub(super) type Levels = Result<(i16, i16), Problem>;
 
 pub(super) enum VoterChange {
@@ -108,7 +110,11 @@ impl QuorumMember {
     }
 
     /// Handles the response of the prospective voter, or its failure.
-    pub(super) fn handle_levels(&mut self, key: ReplicaKey, levels: Levels) -> Result<(), OpenError> {
+    pub(super) fn handle_levels(
+        &mut self,
+        key: ReplicaKey,
+        levels: Levels,
+    ) -> Result<(), OpenError> {
         let is_waiting = |change: &mut Change| matches!(&change.step, Step::AwaitingVersions(voter, _) if ReplicaKey::of(voter) == key);
         let Some(mut change) = self.change.take_if(is_waiting) else {
             return Ok(());
@@ -141,15 +147,18 @@ impl QuorumMember {
     /// Completes the pending voter change if it is committed.
     pub(super) fn complete_change(&mut self) {
         let high_watermark = self.quorum.high_watermark();
-        let is_committed =
-            |change: &Change| matches!(change.step, Step::Written(offset) if Some(offset) < high_watermark);
+        let is_committed = |change: &Change| matches!(change.step, Step::Written(offset) if Some(offset) < high_watermark);
         if self.change.as_ref().is_some_and(is_committed) {
             self.end_change(Ok(()));
         }
     }
 
     pub(super) fn time_out_change(&mut self) {
-        if self.change.as_ref().is_some_and(|change| change.wait().is_zero()) {
+        if self
+            .change
+            .as_ref()
+            .is_some_and(|change| change.wait().is_zero())
+        {
             self.end_change(Err(Problem::new(ErrorCode::RequestTimedOut, "")));
         }
     }
@@ -187,7 +196,11 @@ impl QuorumMember {
     }
 
     /// Updates the endpoints and supported versions that a voter has sent to the leader of `epoch`.
-    pub(super) fn update_voter(&mut self, epoch: i32, voter: Voter) -> Result<PartitionResponse, OpenError> {
+    pub(super) fn update_voter(
+        &mut self,
+        epoch: i32,
+        voter: Voter,
+    ) -> Result<PartitionResponse, OpenError> {
         let id = voter.id;
         if let Err(error) = self.quorum.check_leader(epoch) {
             return Ok(self.quorum.partition_response_to(id, error));
@@ -196,7 +209,10 @@ impl QuorumMember {
         let error = match updated.and_then(|()| self.quorum.update_voter(self.now(), voter)) {
             Ok((voters, actions)) => {
                 self.perform(actions)?;
-                match voters.map(|voters| self.write_voters(None, voters)).transpose()? {
+                match voters
+                    .map(|voters| self.write_voters(None, voters))
+                    .transpose()?
+                {
                     None | Some(Ok(_)) => ErrorCode::None,
                     Some(Err(problem)) => problem.code,
                 }
@@ -209,7 +225,8 @@ impl QuorumMember {
         Ok(self.quorum.partition_response_to(id, error))
     }
 
-    /// Writes the voters, preceded by the `kraft.version` if it changes. Returns the offset of the voters record.
+    /// Writes the voters, preceded by the `kraft.version` if it changes. Returns the offset of the
+    /// voters record.
     fn write_voters(
         &mut self,
         kraft_version: Option<i16>,

@@ -42,17 +42,22 @@ impl Levels {
         })
     }
 
-    /// Returns the levels that are written as records: `metadata.version` first, then the features that are not at
-    /// level 0. `kraft.version` has no such record; it is stored in the header of snapshots.
+    /// Returns the levels that are written as records: `metadata.version` first, then the features
+    /// that are not at level 0. `kraft.version` has no such record; it is stored in the header of
+    /// snapshots.
     pub fn finalized(&self) -> impl Iterator<Item = (String, i16)> {
         let first = std::iter::once((METADATA_VERSION, self.metadata_version.0));
         let others = self.others.iter().copied().filter(|(_, level)| *level != 0);
-        first.chain(others).map(|(name, level)| (name.to_owned(), level))
+        first
+            .chain(others)
+            .map(|(name, level)| (name.to_owned(), level))
     }
 
     pub fn all(&self) -> impl Iterator<Item = (String, i16)> {
-        self.finalized()
-            .chain(std::iter::once((KRAFT_VERSION.to_owned(), self.kraft_version)))
+        self.finalized().chain(std::iter::once((
+            KRAFT_VERSION.to_owned(),
+            self.kraft_version,
+        )))
     }
 }
 
@@ -101,8 +106,8 @@ fn metadata_version(options: &FormatOptions) -> Result<MetadataVersion, FormatEr
     })
 }
 
-/// Derives `kraft.version` from where the voters are stored. An explicitly requested level that contradicts this is
-/// rejected.
+/// Derives `kraft.version` from where the voters are stored. An explicitly requested level that
+/// contradicts this is rejected.
 fn kraft_version(options: &FormatOptions) -> Result<i16, FormatError> {
     let required = if options.is_dynamic_quorum {
         KRAFT_VERSION_MAX
@@ -110,11 +115,16 @@ fn kraft_version(options: &FormatOptions) -> Result<i16, FormatError> {
         0
     };
     match requested_level(options, KRAFT_VERSION) {
-        Some(level) if level != required && options.is_dynamic_quorum => Err(FormatError::Levels(format!(
-            "kraft.version {level} cannot be combined with --standalone, --initial-controllers or --no-initial-controllers, which require {required}."
-        ))),
+        Some(level) if level != required && options.is_dynamic_quorum => {
+            Err(FormatError::Levels(format!(
+                "kraft.version {level} cannot be combined with --standalone, \
+                 --initial-controllers or --no-initial-controllers, which require {required}."
+            )))
+        }
         Some(level) if level != required => Err(FormatError::Levels(format!(
-            "kraft.version {level} requires voters in the metadata log: remove controller.quorum.voters and use --standalone, --initial-controllers or --no-initial-controllers."
+            "kraft.version {level} requires voters in the metadata log: remove \
+             controller.quorum.voters and use --standalone, --initial-controllers or \
+             --no-initial-controllers."
         ))),
         _ => Ok(required),
     }

@@ -1,5 +1,5 @@
-//! A copy of `meta.properties` in the same directory, from which an operator restores an invalid or deleted file (decision 27).
-//! Apache Kafka ignores the copy.
+//! A copy of `meta.properties` in the same directory, from which an operator restores an invalid or
+//! deleted file (decision 27). Apache Kafka ignores the copy.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -21,7 +21,8 @@ const FILE_NAME: &str = "meta.properties";
 /// Name of the copy. It contains the file twice, and is therefore a valid `meta.properties` itself.
 pub const COPY_NAME: &str = "meta.properties.copy";
 
-/// Updates the copy in a directory that the node has accepted. A failure is not fatal, and the next start repeats the write.
+/// Updates the copy in a directory that the node has accepted. A failure is not fatal, and the next
+/// start repeats the write.
 pub fn save(dir: &Path) {
     let path = dir.join(COPY_NAME);
     let Ok(mut bytes) = fs::read(dir.join(FILE_NAME)) else {
@@ -68,7 +69,8 @@ fn check_against_copy(config: &BrokerConfig, dir: &Path) -> Result<(), StorageEr
     Ok(())
 }
 
-/// Returns the errors of [`check`] for the directories without the metadata log. They stay offline, and the node starts. Blocks.
+/// Returns the errors of [`check`] for the directories without the metadata log. They stay offline,
+/// and the node starts. Blocks.
 pub fn data_dir_errors(config: &BrokerConfig) -> Vec<StorageError> {
     let dirs = config
         .log_dirs
@@ -84,9 +86,13 @@ pub fn check(config: &BrokerConfig, dir: &Path) -> Result<(), StorageError> {
         return Ok(());
     };
     let advice = match intact(config).next() {
-        Some(meta) => command(config, &format!("--cluster-id {}", meta.identity.cluster_id)),
+        Some(meta) => command(
+            config,
+            &format!("--cluster-id {}", meta.identity.cluster_id),
+        ),
         None => {
-            command(config, "--cluster-id ID") + ", with the cluster.id in meta.properties of another node"
+            command(config, "--cluster-id ID")
+                + ", with the cluster.id in meta.properties of another node"
         }
     };
     Err(StorageError::Directory(format!(
@@ -94,22 +100,23 @@ pub fn check(config: &BrokerConfig, dir: &Path) -> Result<(), StorageError> {
     )))
 }
 
-/// Writes the invalid files again, and returns their directories. The directory ids come from the metadata log if it identifies
-/// them. Blocks.
+/// Writes the invalid files again, and returns their directories. The directory ids come from the
+/// metadata log if it identifies them. Blocks.
 pub fn rewrite(config: &BrokerConfig, cluster_id: &str) -> Result<Vec<PathBuf>, StorageError> {
     for dir in directories(config) {
         if let Ok(Some(meta)) = MetaProperties::read(dir)
             && meta.identity.cluster_id != cluster_id
         {
             return Err(StorageError::Directory(format!(
-                "{} is not damaged, and has the cluster id {}. If that id was mistyped, correct cluster.id in each {FILE_NAME} of \
-                 this node",
+                "{} is not damaged, and has the cluster id {}. If that id was mistyped, correct \
+                 cluster.id in each {FILE_NAME} of this node",
                 dir.join(FILE_NAME).display(),
                 meta.identity.cluster_id
             )));
         }
     }
-    let stored = StoredMetadata::read(config).map_err(|error| StorageError::Directory(error.to_string()))?;
+    let stored =
+        StoredMetadata::read(config).map_err(|error| StorageError::Directory(error.to_string()))?;
     let voter = stored
         .image
         .voters
@@ -157,5 +164,9 @@ fn intact(config: &BrokerConfig) -> impl Iterator<Item = MetaProperties> {
 }
 
 fn directories(config: &BrokerConfig) -> BTreeSet<&PathBuf> {
-    config.log_dirs.iter().chain([&config.metadata_log_dir]).collect()
+    config
+        .log_dirs
+        .iter()
+        .chain([&config.metadata_log_dir])
+        .collect()
 }

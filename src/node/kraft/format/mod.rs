@@ -1,9 +1,10 @@
 //! Formatting: writes the files that the log directories must contain before a node can start.
 //!
-//! Each directory gets `meta.properties` (its cluster and node ids) and `bootstrap.checkpoint` (the feature levels and
-//! SCRAM users that the first active controller writes to an empty log). If the voters are stored in the log, the
-//! metadata log directory also gets the first snapshot, with `kraft.version` 1 and the voters. The metadata log
-//! directory is formatted last, so that an interrupted format can be detected.
+//! Each directory gets `meta.properties` (its cluster and node ids) and `bootstrap.checkpoint` (the
+//! feature levels and SCRAM users that the first active controller writes to an empty log). If the
+//! voters are stored in the log, the metadata log directory also gets the first snapshot, with
+//! `kraft.version` 1 and the voters. The metadata log directory is formatted last, so that an
+//! interrupted format can be detected.
 
 mod levels;
 pub mod meta_copy;
@@ -87,7 +88,8 @@ pub enum DirectoryKind {
 #[derive(Debug, Error)]
 pub enum FormatError {
     #[error(
-        "Log directory {0} is already formatted. Use --ignore-formatted to ignore this directory and format the others."
+        "Log directory {0} is already formatted. Use --ignore-formatted to ignore this directory \
+         and format the others."
     )]
     AlreadyFormatted(PathBuf),
     #[error("Log directory {path} belongs to cluster {found}, not to {expected}.")]
@@ -143,7 +145,8 @@ pub fn format(options: &FormatOptions) -> Result<Formatted, FormatError> {
     Ok(formatted)
 }
 
-/// Returns whether this entry of a log directory is a result of formatting, which may have been interrupted. Blocks.
+/// Returns whether this entry of a log directory is a result of formatting, which may have been
+/// interrupted. Blocks.
 pub fn is_from_formatting(entry: &Path) -> bool {
     let is_snapshot = |path: &Path, name: &str| {
         let complete = path.with_file_name(name);
@@ -156,8 +159,9 @@ pub fn is_from_formatting(entry: &Path) -> bool {
     }
 
     let first = FIRST_SNAPSHOT.file_name();
-    fs::read_dir(entry)
-        .is_ok_and(|mut files| files.all(|file| file.is_ok_and(|file| is_snapshot(&file.path(), &first))))
+    fs::read_dir(entry).is_ok_and(|mut files| {
+        files.all(|file| file.is_ok_and(|file| is_snapshot(&file.path(), &first)))
+    })
 }
 
 /// Returns the data directories first and the metadata log directory last.
@@ -173,7 +177,11 @@ fn in_order(options: &FormatOptions) -> Vec<PathBuf> {
     paths
 }
 
-fn check_formatted(options: &FormatOptions, path: &Path, meta: &MetaProperties) -> Result<(), FormatError> {
+fn check_formatted(
+    options: &FormatOptions,
+    path: &Path,
+    meta: &MetaProperties,
+) -> Result<(), FormatError> {
     if !options.ignore_formatted {
         return Err(FormatError::AlreadyFormatted(path.to_owned()));
     }
@@ -207,13 +215,20 @@ fn kind_of(options: &FormatOptions, path: &Path) -> DirectoryKind {
 
 fn bootstrap_records(options: &FormatOptions, levels: &Levels) -> Result<Vec<Record>, FormatError> {
     let features = levels.finalized();
-    let features = features.map(|(name, feature_level)| FeatureLevelRecord { name, feature_level }.into());
+    let features = features.map(|(name, feature_level)| {
+        FeatureLevelRecord {
+            name,
+            feature_level,
+        }
+        .into()
+    });
     let mut records: Vec<Record> = features.collect();
     if !options.scram.is_empty() && !levels.metadata_version.has_scram() {
         return Err(FormatError::ScramTooEarly);
     }
     for text in &options.scram {
-        // The 122 random bits of a UUID are sufficient: a salt must be unique for each user, but not secret.
+        // The 122 random bits of a UUID are sufficient: a salt must be unique for each user, but
+        // not secret.
         let credential = Credential::parse(text, Uuid::new_v4().as_bytes())?;
         let record = UserScramCredentialRecord {
             name: credential.user,
@@ -247,7 +262,9 @@ fn format_dir(
         .iter()
         .find(|voter| voter.id == options.node_id);
     let directory_id = match own_voter {
-        Some(voter) if kind == DirectoryKind::DynamicMetadataVoter && !voter.directory_id.is_nil() => {
+        Some(voter)
+            if kind == DirectoryKind::DynamicMetadataVoter && !voter.directory_id.is_nil() =>
+        {
             voter.directory_id
         }
         _ => new_directory_id(),
@@ -288,7 +305,12 @@ fn format_dir(
     Ok(())
 }
 
-fn write_snapshot(disk: &Disk, path: &Path, head: &Head, records: &[Record]) -> Result<(), FormatError> {
+fn write_snapshot(
+    disk: &Disk,
+    path: &Path,
+    head: &Head,
+    records: &[Record],
+) -> Result<(), FormatError> {
     // An interrupted write can leave a temporary file that is already read-only.
     disk.remove(&snapshot_file::part_path(path))?;
     Ok(snapshot_file::write(path, head, records.iter().cloned())?)
@@ -346,10 +368,19 @@ mod tests {
     fn a_standalone_node_is_the_voter_of_its_own_quorum() {
         let root = tempfile::tempdir().unwrap();
         let formatted = format(&options(root.path())).unwrap();
-        let kinds: Vec<DirectoryKind> = formatted.directories.iter().map(|(_, kind)| *kind).collect();
-        assert_eq!(kinds, [DirectoryKind::Data, DirectoryKind::DynamicMetadataVoter]);
+        let kinds: Vec<DirectoryKind> = formatted
+            .directories
+            .iter()
+            .map(|(_, kind)| *kind)
+            .collect();
+        assert_eq!(
+            kinds,
+            [DirectoryKind::Data, DirectoryKind::DynamicMetadataVoter]
+        );
         assert_eq!(formatted.release_version, "4.4-IV2");
-        let meta = MetaProperties::read(&root.path().join("a")).unwrap().unwrap();
+        let meta = MetaProperties::read(&root.path().join("a"))
+            .unwrap()
+            .unwrap();
         let first = root
             .path()
             .join("a/__cluster_metadata-0/00000000000000000000-0000000000.checkpoint");
@@ -385,20 +416,34 @@ mod tests {
     fn invalid_options_write_nothing() {
         let root = tempfile::tempdir().unwrap();
         let base = options(root.path());
-        let with = |release: Option<&str>, feature: Option<(&str, i16)>, scram: Option<&str>| FormatOptions {
-            release_version: release.map(str::to_owned),
-            features: feature
-                .map(|(name, level)| (name.to_owned(), level))
-                .into_iter()
-                .collect(),
-            scram: scram.map(str::to_owned).into_iter().collect(),
-            ..base.clone()
+        let with = |release: Option<&str>, feature: Option<(&str, i16)>, scram: Option<&str>| {
+            FormatOptions {
+                release_version: release.map(str::to_owned),
+                features: feature
+                    .map(|(name, level)| (name.to_owned(), level))
+                    .into_iter()
+                    .collect(),
+                scram: scram.map(str::to_owned).into_iter().collect(),
+                ..base.clone()
+            }
         };
         let cases = [
-            (with(Some("3.0"), None, None), "Unknown metadata.version '3.0'"),
-            (with(None, Some(("foo", 1)), None), "Unsupported feature: foo"),
-            (with(None, Some(("group.version", 9)), None), "group.version"),
-            (with(None, Some(("kraft.version", 0)), None), "kraft.version"),
+            (
+                with(Some("3.0"), None, None),
+                "Unknown metadata.version '3.0'",
+            ),
+            (
+                with(None, Some(("foo", 1)), None),
+                "Unsupported feature: foo",
+            ),
+            (
+                with(None, Some(("group.version", 9)), None),
+                "group.version",
+            ),
+            (
+                with(None, Some(("kraft.version", 0)), None),
+                "kraft.version",
+            ),
             (
                 with(Some("3.4"), None, Some("SCRAM-SHA-256=[name=a,password=b]")),
                 "3.5-IV2",

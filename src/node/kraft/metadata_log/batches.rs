@@ -1,7 +1,9 @@
-//! Batches of the metadata log: records with cluster metadata, and control records about the log itself.
+//! Batches of the metadata log: records with cluster metadata, and control records about the log
+//! itself.
 //!
-//! A data batch is an ordinary uncompressed batch whose records have no key and the same timestamp (Kafka rejects a
-//! timestamp delta); the value is the framed record. Log segments and snapshots use the same batches.
+//! A data batch is an ordinary uncompressed batch whose records have no key and the same timestamp
+//! (Kafka rejects a timestamp delta); the value is the framed record. Log segments and snapshots
+//! use the same batches.
 
 use bytes::Bytes;
 use ottla_metadata::{MetadataVersion, Record, RecordError};
@@ -32,13 +34,16 @@ pub enum Entry {
     Control(ControlRecord),
 }
 
-/// Decodes the first batch of `bytes`. Returns its header and its records, or `None` if `bytes` is empty.
+/// Decodes the first batch of `bytes`. Returns its header and its records, or `None` if `bytes` is
+/// empty.
 pub fn decode_first(bytes: &[u8]) -> Result<Option<(BatchHeader, Vec<Entry>)>, MetadataBatchError> {
     if bytes.is_empty() {
         return Ok(None);
     }
     let header = BatchHeader::parse(bytes)?;
-    let batch = bytes.get(..header.size_bytes()).ok_or(BatchError::Truncated)?;
+    let batch = bytes
+        .get(..header.size_bytes())
+        .ok_or(BatchError::Truncated)?;
     if !ottla_storage::batch::crc_is_valid(batch) {
         return Err(MetadataBatchError::Checksum(header.base_offset));
     }

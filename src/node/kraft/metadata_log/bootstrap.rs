@@ -1,12 +1,14 @@
-//! Bootstrap records: the feature levels and SCRAM users that the first active controller writes to an empty metadata log.
+//! Bootstrap records: the feature levels and SCRAM users that the first active controller writes to
+//! an empty metadata log.
 //!
-//! `kafka-storage format` writes the bootstrap records to `bootstrap.checkpoint` up to Apache Kafka 4.3, and to the
-//! snapshot with end offset 0 since 4.4 (KIP-1170). They are not cluster metadata until a controller has appended them
-//! to the log.
+//! `kafka-storage format` writes the bootstrap records to `bootstrap.checkpoint` up to Apache Kafka
+//! 4.3, and to the snapshot with end offset 0 since 4.4 (KIP-1170). They are not cluster metadata
+//! until a controller has appended them to the log.
 //!
-//! Early builds of Ottla loaded the records of the snapshot with end offset 0 as metadata and never appended them to
-//! the log. Such a log has no feature levels at its start, and Java brokers cannot join the cluster. Only for these
-//! logs, the records are still loaded as metadata, and the next leader appends the missing ones.
+//! Early builds of Ottla loaded the records of the snapshot with end offset 0 as metadata and never
+//! appended them to the log. Such a log has no feature levels at its start, and Java brokers cannot
+//! join the cluster. Only for these logs, the records are still loaded as metadata, and the next
+//! leader appends the missing ones.
 
 use std::collections::HashSet;
 use std::ops::ControlFlow;
@@ -27,8 +29,8 @@ const FIRST_SNAPSHOT: SnapshotId = SnapshotId {
     epoch: 0,
 };
 
-/// Feature or SCRAM user that a bootstrap record sets. A log record for the same feature or user replaces the bootstrap
-/// record.
+/// Feature or SCRAM user that a bootstrap record sets. A log record for the same feature or user
+/// replaces the bootstrap record.
 #[derive(PartialEq, Eq, Hash)]
 enum Subject {
     Feature(String),
@@ -51,7 +53,8 @@ impl Subject {
 }
 
 impl MetadataLog {
-    /// Returns the bootstrap records for an empty log, from the first snapshot if it has any, otherwise from `bootstrap_file`.
+    /// Returns the bootstrap records for an empty log, from the first snapshot if it has any,
+    /// otherwise from `bootstrap_file`.
     pub fn bootstrap_records(&self, bootstrap_file: &Path) -> Result<Vec<Record>, SnapshotError> {
         let records = self.first_snapshot()?.records;
         if records.is_empty() {
@@ -61,7 +64,8 @@ impl MetadataLog {
         }
     }
 
-    /// Returns the bootstrap records that a non-empty log lacks. Empty unless the log starts without feature levels.
+    /// Returns the bootstrap records that a non-empty log lacks. Empty unless the log starts
+    /// without feature levels.
     pub fn missing_bootstrap_records(&self) -> Result<Vec<Record>, MetadataLogError> {
         let mut missing = self.retry(|| self.first_snapshot())?.records;
         if missing.is_empty() || !self.begins_without_levels()? {
@@ -78,7 +82,9 @@ impl MetadataLog {
                 ControlFlow::Continue(())
             }
         })?;
-        missing.retain(|record| Subject::of(record).is_some_and(|subject| subjects.contains(&subject)));
+        missing.retain(|record| {
+            Subject::of(record).is_some_and(|subject| subjects.contains(&subject))
+        });
         Ok(missing)
     }
 
@@ -100,7 +106,8 @@ impl MetadataLog {
         Ok(has_other_first)
     }
 
-    /// Refuses bootstrap records with levels that this build does not support, before anything is written to the log.
+    /// Refuses bootstrap records with levels that this build does not support, before anything is
+    /// written to the log.
     pub(super) fn check_levels(dir: &Path, records: &[Record]) -> Result<(), MetadataLogError> {
         let levels = records.iter().filter_map(|record| match record {
             Record::FeatureLevel(record) => Some(record),
@@ -108,7 +115,8 @@ impl MetadataLog {
         });
         let is_supported = |record: &&FeatureLevelRecord| {
             let feature = features::find(&record.name);
-            feature.is_some_and(|feature| (feature.min..=feature.max).contains(&record.feature_level))
+            feature
+                .is_some_and(|feature| (feature.min..=feature.max).contains(&record.feature_level))
         };
         match levels.into_iter().find(|record| !is_supported(record)) {
             None => Ok(()),
@@ -129,13 +137,20 @@ impl MetadataLog {
         }
     }
 
-    /// Calls `f` for each metadata record from the log start, including uncommitted ones, until it breaks.
-    fn for_each_record(&self, mut f: impl FnMut(&Record) -> ControlFlow<()>) -> Result<(), MetadataLogError> {
+    /// Calls `f` for each metadata record from the log start, including uncommitted ones, until it
+    /// breaks.
+    fn for_each_record(
+        &self,
+        mut f: impl FnMut(&Record) -> ControlFlow<()>,
+    ) -> Result<(), MetadataLogError> {
         let mut offset = self.log().log_start_offset();
         while offset < self.log().log_end_offset() {
             let from = offset;
             let read = self.read_at(offset, ReadBound::LogEnd)?;
-            let slice = read.slice.as_ref().ok_or(MetadataLogError::Stuck { from })?;
+            let slice = read
+                .slice
+                .as_ref()
+                .ok_or(MetadataLogError::Stuck { from })?;
             for batch in batches(&read_slice(slice, self.dir())?) {
                 let (header, entries) = batch?;
                 for entry in &entries {

@@ -1,7 +1,8 @@
-//! Committed metadata of this node: the current image, and the snapshots that replace parts of the log.
+//! Committed metadata of this node: the current image, and the snapshots that replace parts of the
+//! log.
 //!
-//! Both the leader and the followers keep this state. Uncommitted log records are not included, because they may still
-//! be truncated.
+//! Both the leader and the followers keep this state. Uncommitted log records are not included,
+//! because they may still be truncated.
 
 use std::sync::Arc;
 
@@ -19,8 +20,8 @@ pub(crate) struct CommittedMetadata {
     pub log: MetadataLog,
     pub loaded: Loaded,
     node_id: i32,
-    /// End offset of the records that were committed before the start. They are applied only when a leader reports them
-    /// as committed again.
+    /// End offset of the records that were committed before the start. They are applied only when a
+    /// leader reports them as committed again.
     committed_at_start: i64,
     snapshots: Snapshots,
     next_cleaning_ms: i64,
@@ -45,7 +46,8 @@ impl CommittedMetadata {
         Arc::new(self.loaded.replay.image().clone())
     }
 
-    /// Returns the metadata at the end of the log, including records that are not known to be committed. Blocks.
+    /// Returns the metadata at the end of the log, including records that are not known to be
+    /// committed. Blocks.
     pub fn stored_image(&self) -> Arc<Image> {
         match self.log.read_to_end(&self.loaded) {
             Ok(loaded) => Arc::new(loaded.replay.image().clone()),
@@ -59,13 +61,14 @@ impl CommittedMetadata {
         self.loaded.replay.image().offset
     }
 
-    /// Returns the end offset of the records that this node knows as committed, in this run or an earlier one.
+    /// Returns the end offset of the records that this node knows as committed, in this run or an
+    /// earlier one.
     pub fn committed_end(&self) -> i64 {
         self.committed_at_start.max(self.offset() + 1)
     }
 
-    /// Returns whether the log has never contained any records. Only then is a controller with another cluster id
-    /// treated as a configuration error of this node.
+    /// Returns whether the log has never contained any records. Only then is a controller with
+    /// another cluster id treated as a configuration error of this node.
     pub fn is_new(&self) -> bool {
         self.log.log().log_end_offset() == 0
     }
@@ -78,7 +81,8 @@ impl CommittedMetadata {
     /// Applies the newly committed records and returns the changes, if there are any.
     pub fn commit(&mut self, high_watermark: i64) -> Result<Option<Delta>, MetadataLogError> {
         let (before, bytes_before) = (self.offset(), self.loaded.bytes_since_snapshot);
-        self.log.replay_committed(high_watermark, &mut self.loaded)?;
+        self.log
+            .replay_committed(high_watermark, &mut self.loaded)?;
         let size_bytes = self.loaded.bytes_since_snapshot - bytes_before;
         self.snapshots
             .record_commit(size_bytes, self.loaded.last_timestamp_ms);
@@ -102,21 +106,22 @@ impl CommittedMetadata {
         self.store_committed_end(false);
     }
 
-    /// Omits the NoOpRecords at the end, so that the node can follow a quorum that was restored from a slightly older backup. A failure
-    /// is not fatal, and the next commit repeats the write.
+    /// Omits the NoOpRecords at the end, so that the node can follow a quorum that was restored
+    /// from a slightly older backup. A failure is not fatal, and the next commit repeats the write.
     fn store_committed_end(&self, is_durable: bool) {
         let end = self.loaded.replay.changes_end();
         if end.end_offset < self.committed_at_start {
             return;
         }
         let file = self.log.write_committed_end(end.end_offset, end.epoch);
-        if let Err(error) = file.and_then(|file| if is_durable { file.sync_data() } else { Ok(()) }) {
+        if let Err(error) = file.and_then(|file| if is_durable { file.sync_data() } else { Ok(()) })
+        {
             debug!(%error, "failed to store the committed offset of the metadata log");
         }
     }
 
-    /// Truncates the records that the leader does not have: its `epoch` ended at `end_offset`. Fails if some of them are
-    /// committed.
+    /// Truncates the records that the leader does not have: its `epoch` ended at `end_offset`.
+    /// Fails if some of them are committed.
     pub fn truncate_diverging(&self, epoch: i32, end_offset: i64) -> Result<(), MetadataLogError> {
         self.log
             .truncate_diverging(epoch, end_offset, self.committed_end())
@@ -125,8 +130,8 @@ impl CommittedMetadata {
     /// Fails if a fetched snapshot conflicts with the metadata that this node has committed.
     fn check_snapshot(&self, id: SnapshotId) -> Result<(), MetadataLogError> {
         let committed = self.committed_end();
-        // Replay the whole log, because committed records are not yet applied after a restart. If that fails, use the loaded
-        // state: the snapshot may repair the damaged log.
+        // Replay the whole log, because committed records are not yet applied after a restart. If
+        // that fails, use the loaded state: the snapshot may repair the damaged log.
         let whole_log = self.log.read_to_end(&self.loaded);
         let known = whole_log.as_ref().unwrap_or(&self.loaded).replay.image();
         // An unreadable snapshot is reported later, when it is installed.
@@ -151,8 +156,8 @@ impl CommittedMetadata {
         Ok(Delta::between(&before, self.loaded.replay.image()))
     }
 
-    /// Starts to write a snapshot if one is due, after `sync` has made the log durable, and deletes old snapshots and
-    /// segments.
+    /// Starts to write a snapshot if one is due, after `sync` has made the log durable, and deletes
+    /// old snapshots and segments.
     pub fn write_snapshot_if_due(
         &mut self,
         now_ms: i64,
@@ -219,7 +224,8 @@ mod tests {
         };
         let config = BrokerConfig::load(&source).unwrap();
         let mut metadata = CommittedMetadata::new(&config, log, loaded, 0);
-        let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/golden/kafka-4.3.1-metadata");
+        let golden = Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("../../../tests/golden/kafka-4.3.1-metadata");
         let snapshot = golden.join(SNAPSHOT.file_name());
         fs::copy(snapshot, metadata.log.snapshot_part(SNAPSHOT)).unwrap();
         metadata.install(SNAPSHOT).unwrap();

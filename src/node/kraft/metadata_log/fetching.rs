@@ -1,5 +1,5 @@
-//! Requests for the metadata log: the Fetch requests of a follower, and FetchSnapshot requests for the parts of a
-//! snapshot.
+//! Requests for the metadata log: the Fetch requests of a follower, and FetchSnapshot requests for
+//! the parts of a snapshot.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -40,7 +40,8 @@ pub(crate) enum SnapshotFetchError {
     /// Disk error on this node.
     #[error(transparent)]
     Io(io::Error),
-    /// This node has run out of disk space, file descriptors or memory. The snapshot can be fetched again.
+    /// This node has run out of disk space, file descriptors or memory. The snapshot can be fetched
+    /// again.
     #[error("failed to store the metadata snapshot: {0}")]
     Transient(io::Error),
     #[error(transparent)]
@@ -62,10 +63,17 @@ impl std::convert::From<io::Error> for SnapshotFetchError {
 }
 
 impl MetadataFetcher {
-    /// Returns the Fetch request for the records after the end of this node's log, or for the batch that `check` needs.
-    pub fn next_request(&self, metadata: &CommittedMetadata, epoch: i32, check: &mut LeaderCheck) -> Fetch {
+    /// Returns the Fetch request for the records after the end of this node's log, or for the batch
+    /// that `check` needs.
+    pub fn next_request(
+        &self,
+        metadata: &CommittedMetadata,
+        epoch: i32,
+        check: &mut LeaderCheck,
+    ) -> Fetch {
         let log = metadata.log.log();
-        let (replica_id, offset, last_fetched_epoch, max_wait_ms) = match check.next_batch(metadata) {
+        let (replica_id, offset, last_fetched_epoch, max_wait_ms) = match check.next_batch(metadata)
+        {
             // Without a replica id, the request does not acknowledge the records before its offset.
             Some(batch) => (-1, batch.base_offset, batch.leader_epoch, 0),
             None => (
@@ -108,7 +116,8 @@ impl MetadataFetcher {
         Duration::from_millis(limit_ms)
     }
 
-    /// Fetches a snapshot into the file `path`. Calls `on_piece` for each part, and while a part arrives slowly. Writes to the disk.
+    /// Fetches a snapshot into the file `path`. Calls `on_piece` for each part, and while a part
+    /// arrives slowly. Writes to the disk.
     pub async fn fetch_snapshot(
         &self,
         peer: &Peer,
@@ -150,7 +159,9 @@ impl MetadataFetcher {
             end_offset: id.end_offset,
             epoch: id.epoch,
             position,
-            max_bytes: self.config.get(keys::CONTROLLER_QUORUM_FETCH_SNAPSHOT_MAX_BYTES),
+            max_bytes: self
+                .config
+                .get(keys::CONTROLLER_QUORUM_FETCH_SNAPSHOT_MAX_BYTES),
         };
         match peer.fetch_snapshot(&request, self.limit()).await? {
             Ok(piece) if piece.position == position && !piece.bytes.is_empty() => Ok(piece),
@@ -160,7 +171,8 @@ impl MetadataFetcher {
     }
 }
 
-/// Creates a new file. A file left by a crash may be read-only, and one from a cancelled fetch may still be written to.
+/// Creates a new file. A file left by a crash may be read-only, and one from a cancelled fetch may
+/// still be written to.
 fn create(path: &Path) -> io::Result<File> {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

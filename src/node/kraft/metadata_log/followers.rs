@@ -1,5 +1,5 @@
-//! Followers of the metadata log and their progress. Both are derived from their Fetch requests; a follower that stops
-//! fetching is removed.
+//! Followers of the metadata log and their progress. Both are derived from their Fetch requests; a
+//! follower that stops fetching is removed.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,8 @@ use ottla_metadata::raft::ReplicaKey;
 
 /// A follower that has not fetched for this long is removed, as in Kafka.
 const FORGOTTEN_AFTER_MS: i64 = 300_000;
-/// More than the number of nodes in any cluster. Prevents requests with invented ids from exhausting the memory.
+/// More than the number of nodes in any cluster. Prevents requests with invented ids from
+/// exhausting the memory.
 const KNOWN_MAX: usize = 10_000;
 
 /// Progress of a follower as returned by DescribeQuorum.
@@ -38,7 +39,8 @@ impl Followers {
         }
         let caught_up_ms = match before {
             _ if offset >= leader_end => now_ms,
-            // The follower has reached the log end offset that the leader had at the previous fetch.
+            // The follower has reached the log end offset that the leader had at the previous
+            // fetch.
             Some(before) if offset >= before.leader_end_then => before.last_fetch_ms,
             Some(before) => before.last_caught_up_ms,
             None => -1,
@@ -46,7 +48,8 @@ impl Followers {
         let progress = Progress {
             log_end_offset: offset,
             last_fetch_ms: now_ms,
-            last_caught_up_ms: caught_up_ms.max(before.map_or(-1, |before| before.last_caught_up_ms)),
+            last_caught_up_ms: caught_up_ms
+                .max(before.map_or(-1, |before| before.last_caught_up_ms)),
             leader_end_then: leader_end,
         };
         self.progress.insert(key, progress);

@@ -1,5 +1,5 @@
-//! Follower side of the metadata log on a node: appends the batches of the quorum leader unchanged and applies them
-//! once the leader reports them as committed.
+//! Follower side of the metadata log on a node: appends the batches of the quorum leader unchanged
+//! and applies them once the leader reports them as committed.
 //!
 //! This module never syncs the log, as in Kafka: records lost in a crash are fetched again.
 
@@ -14,7 +14,8 @@ use super::snapshot_file::{self, SnapshotError, SnapshotId};
 use super::store::{Loaded, MetadataLog, MetadataLogError};
 
 impl MetadataLog {
-    /// Reads the newest snapshot. The log records after it are applied once a leader has reported its high watermark.
+    /// Reads the newest snapshot. The log records after it are applied once a leader has reported
+    /// its high watermark.
     pub fn open_to_follow(log: Arc<Log>) -> Result<(Self, Loaded), MetadataLogError> {
         let this = Self::of(log);
         let mut loaded = this.load_snapshot()?;
@@ -24,8 +25,8 @@ impl MetadataLog {
             .latest_epoch()
             .is_some_and(|epoch| epoch < loaded.epoch);
         if this.log().log_end_offset() < end || is_of_earlier_epoch {
-            // The node stopped after it had fetched the snapshot, but before it had truncated the log. Records of an earlier
-            // epoch after the end of the snapshot were never committed.
+            // The node stopped after it had fetched the snapshot, but before it had truncated the
+            // log. Records of an earlier epoch after the end of the snapshot were never committed.
             this.log().truncate_fully_and_start_at(end)?;
         }
         loaded.epoch = loaded.epoch.max(this.log().latest_epoch().unwrap_or(0));
@@ -42,8 +43,8 @@ impl MetadataLog {
         self.log().latest_epoch().unwrap_or(0).max(applied)
     }
 
-    /// Appends records that were fetched from the end offset of this log. If a write fails after the first one, the next
-    /// fetch requests the remaining batches again.
+    /// Appends records that were fetched from the end offset of this log. If a write fails after
+    /// the first one, the next fetch requests the remaining batches again.
     pub fn append_fetched(
         &self,
         records: &[u8],
@@ -64,14 +65,18 @@ impl MetadataLog {
     }
 
     /// Applies the committed records.
-    pub fn replay_committed(&self, high_watermark: i64, loaded: &mut Loaded) -> Result<(), MetadataLogError> {
+    pub fn replay_committed(
+        &self,
+        high_watermark: i64,
+        loaded: &mut Loaded,
+    ) -> Result<(), MetadataLogError> {
         self.log().raise_high_watermark(high_watermark);
         let from = loaded.replay.image().offset + 1;
         self.replay_from(from, ReadBound::HighWatermark, loaded)
     }
 
-    /// Truncates the records that the leader does not have: its `epoch` ended at `end_offset`. Records before
-    /// `committed` are never truncated.
+    /// Truncates the records that the leader does not have: its `epoch` ended at `end_offset`.
+    /// Records before `committed` are never truncated.
     pub(super) fn truncate_diverging(
         &self,
         epoch: i32,
@@ -87,7 +92,11 @@ impl MetadataLog {
         if to < committed {
             return Err(MetadataLogError::OtherHistory { committed });
         }
-        tracing::info!(from = log.log_end_offset(), to, "truncated uncommitted metadata");
+        tracing::info!(
+            from = log.log_end_offset(),
+            to,
+            "truncated uncommitted metadata"
+        );
         self.retry(|| log.truncate_to(to))?;
         self.sync().map(drop)
     }
@@ -130,7 +139,8 @@ mod tests {
     };
 
     fn golden(name: &str) -> Vec<u8> {
-        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/golden/kafka-4.3.1-metadata");
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("../../../tests/golden/kafka-4.3.1-metadata");
         fs::read(dir.join(name)).unwrap()
     }
 
@@ -143,20 +153,32 @@ mod tests {
     fn only_uncommitted_records_are_truncated() {
         let dir = tempfile::tempdir().unwrap();
         let (log, mut loaded) = follow(dir.path());
-        assert_eq!((log.last_epoch(&loaded), loaded.replay.image().offset), (0, -1));
+        assert_eq!(
+            (log.last_epoch(&loaded), loaded.replay.image().offset),
+            (0, -1)
+        );
         let records = golden(LOG);
         log.append_fetched(&records, 2, 0).unwrap();
         log.replay_committed(49, &mut loaded).unwrap();
-        assert_eq!((log.last_epoch(&loaded), loaded.replay.image().offset), (2, 48));
+        assert_eq!(
+            (log.last_epoch(&loaded), loaded.replay.image().offset),
+            (2, 48)
+        );
         let again = log.append_fetched(&records, 2, 0);
-        assert!(matches!(again, Err(MetadataLogError::Gap { end: 88, first: 0 })));
+        assert!(matches!(
+            again,
+            Err(MetadataLogError::Gap { end: 88, first: 0 })
+        ));
         let too_far = log.truncate_diverging(1, 40, 49);
         assert!(matches!(
             too_far,
             Err(MetadataLogError::OtherHistory { committed: 49 })
         ));
         log.truncate_diverging(1, 49, 49).unwrap();
-        assert_eq!((log.log().log_end_offset(), log.last_epoch(&loaded)), (49, 1));
+        assert_eq!(
+            (log.log().log_end_offset(), log.last_epoch(&loaded)),
+            (49, 1)
+        );
     }
 
     /// A disk that is full for one write, after this number of successful ones.
@@ -177,7 +199,8 @@ mod tests {
         for successful in 0.. {
             let dir = tempfile::tempdir().unwrap();
             let full = Arc::new(FullOnce(AtomicUsize::new(usize::MAX)));
-            let dirs = test_dirs::open_on(&[dir.path()], |path| Disk::with_faults(path, full.clone()));
+            let dirs =
+                test_dirs::open_on(&[dir.path()], |path| Disk::with_faults(path, full.clone()));
             let log = MetadataLog::of(dirs.open_metadata_log(Arc::default(), 0).unwrap());
             log.fill_reserve();
             full.0.store(successful, Ordering::SeqCst);
@@ -185,7 +208,8 @@ mod tests {
             log.write_quorum_state(&state).unwrap();
             for _fetch in 0..2 {
                 let appended_bytes = fs::read(log.dir().join(LOG)).map_or(0, |bytes| bytes.len());
-                log.append_fetched(&golden(LOG)[appended_bytes..], 2, 0).unwrap();
+                log.append_fetched(&golden(LOG)[appended_bytes..], 2, 0)
+                    .unwrap();
             }
             assert_eq!(log.sync().unwrap(), 88);
             assert_eq!(fs::read(log.dir().join(LOG)).unwrap(), golden(LOG));
@@ -209,7 +233,10 @@ mod tests {
         };
         fs::write(log.snapshot_part(later), golden(&SNAPSHOT.file_name())).unwrap();
         let installed = log.install_snapshot(later).unwrap();
-        assert_eq!((log.log().latest_epoch(), log.last_epoch(&installed)), (None, 5));
+        assert_eq!(
+            (log.log().latest_epoch(), log.last_epoch(&installed)),
+            (None, 5)
+        );
     }
 
     #[test]
@@ -217,11 +244,21 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (log, _) = follow(dir.path());
         log.append_fetched(&golden(LOG), 2, 0).unwrap();
-        let later = SnapshotId { epoch: 5, ..SNAPSHOT };
-        fs::write(log.dir().join(later.file_name()), golden(&SNAPSHOT.file_name())).unwrap();
+        let later = SnapshotId {
+            epoch: 5,
+            ..SNAPSHOT
+        };
+        fs::write(
+            log.dir().join(later.file_name()),
+            golden(&SNAPSHOT.file_name()),
+        )
+        .unwrap();
         drop(log);
         let (log, loaded) = follow(dir.path());
-        assert_eq!((log.log().log_end_offset(), log.last_epoch(&loaded)), (49, 5));
+        assert_eq!(
+            (log.log().log_end_offset(), log.last_epoch(&loaded)),
+            (49, 5)
+        );
     }
 
     #[test]

@@ -1,9 +1,10 @@
 //! Protection of committed metadata against a leader with another history (decision 14).
 //!
-//! Raft guarantees that each leader has all committed records, but only while a majority of the voters keeps its disks.
-//! Voters with new disks and the old cluster id can elect a leader whose log starts again at offset 0. A node that followed
-//! it would lose its metadata, and then its partitions. The new log reuses epochs and offsets, so the divergence check of
-//! the Fetch request is not sufficient.
+//! Raft guarantees that each leader has all committed records, but only while a majority of the
+//! voters keeps its disks. Voters with new disks and the old cluster id can elect a leader whose
+//! log starts again at offset 0. A node that followed it would lose its metadata, and then its
+//! partitions. The new log reuses epochs and offsets, so the divergence check of the Fetch request
+//! is not sufficient.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -22,12 +23,14 @@ use super::positions::{self, COMMITTED};
 use super::store::{MetadataLog, MetadataLogError, batches, read_slice};
 
 impl MetadataLog {
-    /// Records that the log is committed up to `end_offset`. The file is not synced: an outdated offset is still correct.
+    /// Records that the log is committed up to `end_offset`. The file is not synced: an outdated
+    /// offset is still correct.
     pub(super) fn write_committed_end(&self, end_offset: i64, epoch: i32) -> io::Result<File> {
         positions::overwrite(self.dir(), COMMITTED, LogPosition { epoch, end_offset })
     }
 
-    /// Returns the end offset of the records in this log that were committed in an earlier run; `None` if it is unknown.
+    /// Returns the end offset of the records in this log that were committed in an earlier run;
+    /// `None` if it is unknown.
     pub(super) fn read_committed_end(&self) -> Option<i64> {
         let LogPosition { epoch, end_offset } = positions::read(self.dir(), COMMITTED)?;
         // After a power failure, the file may be ahead of the log.
@@ -35,8 +38,9 @@ impl MetadataLog {
         (found == epoch).then_some(end_offset.min(end_of_epoch))
     }
 
-    /// Returns whether this log contains the deletion of one of these topics, which proves that they belong to its history.
-    /// Snapshots contain no deletions, and the search ends at a damaged batch. Blocks.
+    /// Returns whether this log contains the deletion of one of these topics, which proves that
+    /// they belong to its history. Snapshots contain no deletions, and the search ends at a damaged
+    /// batch. Blocks.
     pub(crate) fn has_deleted_any(&self, topic_ids: &BTreeSet<Uuid>) -> bool {
         let is_deletion = |entry: &Entry| matches!(entry, Entry::Record(Record::RemoveTopic(removed)) if topic_ids.contains(&removed.topic_id));
         let mut offset = self.log().log_start_offset();
@@ -59,9 +63,12 @@ impl MetadataLog {
         }
     }
 
-    /// Returns the header of the batch that contains `offset`; `None` if it is deleted or unreadable.
+    /// Returns the header of the batch that contains `offset`; `None` if it is deleted or
+    /// unreadable.
     fn batch_at(&self, offset: i64) -> Option<BatchHeader> {
-        let read = self.log().read(&ReadOptions::new(offset, 1, ReadBound::LogEnd));
+        let read = self
+            .log()
+            .read(&ReadOptions::new(offset, 1, ReadBound::LogEnd));
         first_intact_batch(&read_slice(&read.ok()?.slice?, self.dir()).ok()?)
     }
 }
@@ -71,8 +78,9 @@ fn first_intact_batch(bytes: &[u8]) -> Option<BatchHeader> {
     crc_is_valid(bytes.get(..header.size_bytes())?).then_some(header)
 }
 
-/// Check that the leader's log contains this node's last committed batch. It runs before replication from each new
-/// leader. It is repeated after each failed request, because another process may now listen at the same address.
+/// Check that the leader's log contains this node's last committed batch. It runs before
+/// replication from each new leader. It is repeated after each failed request, because another
+/// process may now listen at the same address.
 #[derive(Debug, Default)]
 pub(crate) enum LeaderCheck {
     #[default]
@@ -106,10 +114,13 @@ impl LeaderCheck {
             Self::Due => return Ok(self.next_batch(metadata).is_none()),
             Self::InFlight(own) => own,
         };
-        // The checksum covers the records and their timestamps. If the leader has replaced the batch with a snapshot,
-        // the response has no records.
-        let differs = |other: BatchHeader| other.base_offset <= own.base_offset && other.crc != own.crc;
-        if response.diverging_epoch.is_some() || first_intact_batch(&response.records).is_some_and(differs) {
+        // The checksum covers the records and their timestamps. If the leader has replaced the
+        // batch with a snapshot, the response has no records.
+        let differs =
+            |other: BatchHeader| other.base_offset <= own.base_offset && other.crc != own.crc;
+        if response.diverging_epoch.is_some()
+            || first_intact_batch(&response.records).is_some_and(differs)
+        {
             let committed = metadata.committed_end();
             return Err(MetadataLogError::OtherHistory { committed });
         }
@@ -124,11 +135,12 @@ fn last_committed_batch(metadata: &CommittedMetadata) -> Option<BatchHeader> {
     is_in_log.then(|| metadata.log.batch_at(last)).flatten()
 }
 
-/// Returns whether a snapshot appears to come from a different metadata log: it has no topic in common with `known`, and
-/// lacks the known registration of `node_id`. In the same log, this happens only if all topics were deleted and the node
-/// was unregistered.
+/// Returns whether a snapshot appears to come from a different metadata log: it has no topic in
+/// common with `known`, and lacks the known registration of `node_id`. In the same log, this
+/// happens only if all topics were deleted and the node was unregistered.
 pub(super) fn is_unrelated(known: &Image, snapshot: &[Record], node_id: i32) -> bool {
-    let is_registered = known.brokers.contains_key(&node_id) || known.controllers.contains_key(&node_id);
+    let is_registered =
+        known.brokers.contains_key(&node_id) || known.controllers.contains_key(&node_id);
     let is_shared = |record: &Record| match record {
         Record::Topic(topic) => known.topics.by_id(topic.topic_id).is_some(),
         Record::RegisterBroker(broker) => broker.broker_id == node_id,
@@ -149,7 +161,9 @@ mod tests {
     use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
     use ottla_config::{BrokerConfig, Source};
     use ottla_metadata::MetadataVersion;
-    use ottla_metadata::records::{NoOpRecord, ProducerIdsRecord, RegisterBrokerRecord, TopicRecord};
+    use ottla_metadata::records::{
+        NoOpRecord, ProducerIdsRecord, RegisterBrokerRecord, TopicRecord,
+    };
     use ottla_replica::test_dirs;
     use ottla_storage::batch::BatchOptions;
 
@@ -192,10 +206,16 @@ mod tests {
         .into()
     }
 
-    /// Returns node 1 after a crash. It has three committed changes and a committed NoOpRecord, all with the timestamp 0.
+    /// Returns node 1 after a crash. It has three committed changes and a committed NoOpRecord, all
+    /// with the timestamp 0.
     fn restarted(dir: &Path) -> CommittedMetadata {
         let mut metadata = open(dir);
-        for record in [registration(), topic(1000), last_change(), NoOpRecord {}.into()] {
+        for record in [
+            registration(),
+            topic(1000),
+            last_change(),
+            NoOpRecord {}.into(),
+        ] {
             metadata
                 .log
                 .append(&[record], MetadataVersion::LATEST, EPOCH, 0)
@@ -209,7 +229,9 @@ mod tests {
     fn is_refused<T>(result: Result<T, MetadataLogError>) -> bool {
         matches!(
             result,
-            Err(MetadataLogError::OtherHistory { committed: COMMITTED })
+            Err(MetadataLogError::OtherHistory {
+                committed: COMMITTED
+            })
         )
     }
 
@@ -222,7 +244,9 @@ mod tests {
         drop(metadata);
         let metadata = open(dir.path());
         assert!(is_refused(metadata.truncate_diverging(0, 0)));
-        assert!(is_refused(metadata.truncate_diverging(EPOCH, COMMITTED - 1)));
+        assert!(is_refused(
+            metadata.truncate_diverging(EPOCH, COMMITTED - 1)
+        ));
         metadata.truncate_diverging(EPOCH, COMMITTED).unwrap();
         assert_eq!(metadata.log.log().log_end_offset(), COMMITTED);
     }
@@ -267,7 +291,10 @@ mod tests {
         let metadata = restarted(dir.path());
         let mut check = LeaderCheck::Due;
         assert!(!check.admits(&metadata, &response(0)).unwrap());
-        assert_eq!(check.next_batch(&metadata).unwrap().base_offset, COMMITTED - 1);
+        assert_eq!(
+            check.next_batch(&metadata).unwrap().base_offset,
+            COMMITTED - 1
+        );
         assert!(is_refused(check.admits(&metadata, &response(1))));
         let diverging = FetchedPartition {
             diverging_epoch: Some((0, 0)),
@@ -301,7 +328,8 @@ mod tests {
                 metadata_version: MetadataVersion::LATEST,
                 now_ms: 0,
             };
-            snapshot_file::write(&metadata.log.snapshot_part(id), &head, records.into_iter()).unwrap();
+            snapshot_file::write(&metadata.log.snapshot_part(id), &head, records.into_iter())
+                .unwrap();
             assert_eq!(is_refused(metadata.install(id)), !is_same_history);
             let expected_end = if is_same_history { end_offset } else { 4 };
             assert_eq!(metadata.log.log().log_end_offset(), expected_end);

@@ -1,4 +1,5 @@
-//! Reads the metadata log without a lock and without any write, before a start or while another process uses it.
+//! Reads the metadata log without a lock and without any write, before a start or while another
+//! process uses it.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
@@ -16,7 +17,8 @@ use ottla_storage::names::FileKind;
 use super::batches::{BATCH_BYTES_MAX, decode_first};
 use super::snapshot_file::{self, BOOTSTRAP_FILE, SnapshotId};
 use super::store::{
-    Loaded, MetadataLog, MetadataLogError, apply, apply_entry, image_voter, io_error, list_snapshots,
+    Loaded, MetadataLog, MetadataLogError, apply, apply_entry, image_voter, io_error,
+    list_snapshots,
 };
 
 /// The metadata on the disk of a node. It may be outdated, and may include uncommitted records.
@@ -27,9 +29,11 @@ pub struct StoredMetadata {
 }
 
 impl StoredMetadata {
-    /// Reads the newest intact snapshot of a node, and the records after it up to the first damage. Blocks.
+    /// Reads the newest intact snapshot of a node, and the records after it up to the first damage.
+    /// Blocks.
     pub fn read(config: &BrokerConfig) -> Result<Self, MetadataLogError> {
-        let dir = (config.metadata_log_dir).join(TopicPartition::new(METADATA_TOPIC, 0).to_string());
+        let dir =
+            (config.metadata_log_dir).join(TopicPartition::new(METADATA_TOPIC, 0).to_string());
         let mut snapshots = if dir.exists() {
             list_snapshots(&dir)?
         } else {
@@ -44,7 +48,8 @@ impl StoredMetadata {
         if dir.exists() {
             replay(&dir, &mut loaded)?;
         }
-        let is_new = loaded.replay.image().features.is_empty() && loaded.replay.image().brokers.is_empty();
+        let is_new =
+            loaded.replay.image().features.is_empty() && loaded.replay.image().brokers.is_empty();
         if is_new {
             MetadataLog::check_levels(&dir, &bootstrap)?;
             apply_bootstrap(config, bootstrap, &mut loaded)?;
@@ -132,7 +137,9 @@ pub(super) fn segments(dir: &Path) -> io::Result<Vec<(i64, PathBuf)>> {
     let mut segments = Vec::new();
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        if let Some((FileKind::Log, base_offset)) = entry.file_name().to_str().and_then(FileKind::parse) {
+        if let Some((FileKind::Log, base_offset)) =
+            entry.file_name().to_str().and_then(FileKind::parse)
+        {
             segments.push((base_offset, entry.path()));
         }
     }
@@ -177,11 +184,11 @@ impl IntactBatches {
     pub fn next_batch(&mut self) -> io::Result<Option<BatchHeader>> {
         let mut skipped_bytes = 0;
         while self.remaining_bytes >= HEADER_BYTES as u64 {
-            // Each lost record had at least one byte, which bounds the next base offset. The bound rejects most false
-            // headers without computing a checksum. Skipped bytes had at least one record; the damage may also have zeroed
-            // the next base offset.
-            let [min, max] =
-                [skipped_bytes.min(1), skipped_bytes].map(|lost| self.next_offset.saturating_add(lost));
+            // Each lost record had at least one byte, which bounds the next base offset. The bound
+            // rejects most false headers without computing a checksum. Skipped bytes had at least
+            // one record; the damage may also have zeroed the next base offset.
+            let [min, max] = [skipped_bytes.min(1), skipped_bytes]
+                .map(|lost| self.next_offset.saturating_add(lost));
             if let Some(header) = self.read_candidate(min..=max)? {
                 self.remaining_bytes -= self.batch.len() as u64;
                 self.next_offset = header.next_offset();
@@ -194,11 +201,16 @@ impl IntactBatches {
         Ok(None)
     }
 
-    /// Reads the bytes at the current position into `batch`. Returns their header if they are an intact batch.
-    fn read_candidate(&mut self, base_offsets: RangeInclusive<i64>) -> io::Result<Option<BatchHeader>> {
+    /// Reads the bytes at the current position into `batch`. Returns their header if they are an
+    /// intact batch.
+    fn read_candidate(
+        &mut self,
+        base_offsets: RangeInclusive<i64>,
+    ) -> io::Result<Option<BatchHeader>> {
         self.batch.clear();
         let file = &mut self.file;
-        file.take(HEADER_BYTES as u64).read_to_end(&mut self.batch)?;
+        file.take(HEADER_BYTES as u64)
+            .read_to_end(&mut self.batch)?;
         let Some(header) = BatchHeader::parse(&self.batch).ok().filter(|header| {
             base_offsets.contains(&header.base_offset)
                 && header.size_bytes() as u64 <= self.remaining_bytes.min(BATCH_BYTES_MAX as u64)

@@ -1,9 +1,10 @@
-//! Leader side of the metadata log: serves whole batches to followers, or the snapshot from which they have to start.
+//! Leader side of the metadata log: serves whole batches to followers, or the snapshot from which
+//! they have to start.
 //!
-//! Only records that are durable on this node are served, committed or not. The fetch offset of a follower confirms
-//! that it has all earlier records, which can then be committed. So no follower has records that this node could lose
-//! in a power failure, and no follower ever has to truncate records that it considers committed: Apache Kafka nodes
-//! stop when that happens.
+//! Only records that are durable on this node are served, committed or not. The fetch offset of a
+//! follower confirms that it has all earlier records, which can then be committed. So no follower
+//! has records that this node could lose in a power failure, and no follower ever has to truncate
+//! records that it considers committed: Apache Kafka nodes stop when that happens.
 
 use std::fs::File;
 use std::io;
@@ -40,7 +41,8 @@ pub struct FollowerFetch {
     /// Log end offset of the follower. `last_epoch` is the epoch of the last record before it.
     pub offset: i64,
     pub last_epoch: i32,
-    /// High watermark known to the follower; `i64::MAX` if a new high watermark alone must not complete the fetch.
+    /// High watermark known to the follower; `i64::MAX` if a new high watermark alone must not
+    /// complete the fetch.
     pub high_watermark: i64,
     pub max_bytes: usize,
     /// How long to wait for new data.
@@ -52,7 +54,8 @@ pub struct FollowerFetch {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FetchResult {
     Records(Bytes),
-    /// The follower's log diverges: the last common epoch, and the offset at which it ended in the leader's log.
+    /// The follower's log diverges: the last common epoch, and the offset at which it ended in the
+    /// leader's log.
     Diverging {
         epoch: i32,
         end_offset: i64,
@@ -81,8 +84,8 @@ pub struct Piece {
 struct ReadLimits {
     /// Records before this offset are durable and may be served.
     durable_end: i64,
-    /// Records before this offset are committed. -1 until this leader has committed a record, because its predecessor
-    /// may have reported a higher value.
+    /// Records before this offset are committed. -1 until this leader has committed a record,
+    /// because its predecessor may have reported a higher value.
     high_watermark: i64,
     /// The leadership has ended. Another leader may have written records after the committed ones.
     is_over: bool,
@@ -93,11 +96,15 @@ struct ReadLimits {
 impl ReadLimits {
     /// Returns whether followers have to look for another leader.
     fn is_leaderless(&self) -> bool {
-        self.is_over || self.leads_until.is_some_and(|until| until <= Instant::now())
+        self.is_over
+            || self
+                .leads_until
+                .is_some_and(|until| until <= Instant::now())
     }
 }
 
-/// Called with the log end offset that a follower reports; `None` for a follower that is still fetching a snapshot.
+/// Called with the log end offset that a follower reports; `None` for a follower that is still
+/// fetching a snapshot.
 pub type Confirmations = Box<dyn Fn(ReplicaKey, Option<i64>) + Send + Sync>;
 
 /// The log during one leader epoch.
@@ -130,7 +137,8 @@ impl LeaderLog {
         }
     }
 
-    /// Sets the durable end and the high watermark. Both are set together, so that waiting fetches are woken only once.
+    /// Sets the durable end and the high watermark. Both are set together, so that waiting fetches
+    /// are woken only once.
     pub fn advance(&self, durable_end: i64, high_watermark: Option<i64>) {
         self.limits.send_if_modified(|marks| {
             let before = (marks.durable_end, marks.high_watermark);
@@ -140,10 +148,12 @@ impl LeaderLog {
         });
     }
 
-    /// Sets the time at which the leader resigns unless a majority of the voters fetches before it; `None` if there is no other voter.
+    /// Sets the time at which the leader resigns unless a majority of the voters fetches before it;
+    /// `None` if there is no other voter.
     ///
-    /// The controller thread moves this time forward as long as it runs. If it hangs, for example in an fsync, fetches are refused from
-    /// then on. Otherwise the followers would never time out, and would not elect a leader that can write.
+    /// The controller thread moves this time forward as long as it runs. If it hangs, for example
+    /// in an fsync, fetches are refused from then on. Otherwise the followers would never time out,
+    /// and would not elect a leader that can write.
     pub fn lead_until(&self, until: Option<Instant>) {
         // Pending fetches have their own timeout and need not be woken.
         self.limits.send_if_modified(|marks| {
@@ -193,7 +203,9 @@ impl LeaderLog {
                 || marks.high_watermark > request.high_watermark
                 || marks.is_over
         };
-        if now.result != FetchResult::Records(Bytes::new()) || now.high_watermark > request.high_watermark {
+        if now.result != FetchResult::Records(Bytes::new())
+            || now.high_watermark > request.high_watermark
+        {
             return Ok(now);
         }
         let has_changed = timeout(request.wait_max, marks.wait_for(is_changed))
@@ -229,7 +241,8 @@ impl LeaderLog {
         let path = self.dir.join(id.file_name());
         let damage = Arc::clone(&self.damage);
         let read = spawn_blocking(move || {
-            // Verify the snapshot before its first part: Apache Kafka's nodes store it unverified, and then fail to load it.
+            // Verify the snapshot before its first part: Apache Kafka's nodes store it unverified,
+            // and then fail to load it.
             if position == 0 && snapshot_file::is_intact(&path).is_ok_and(|is_intact| !is_intact) {
                 warn!(file = %path.display(), "metadata snapshot is damaged; writing a new one");
                 damage.fetch_max(id.end_offset - 1, Ordering::AcqRel);
@@ -240,7 +253,8 @@ impl LeaderLog {
         read.await.unwrap_or(Err(ErrorCode::UnknownServerError))
     }
 
-    /// Checks the leader epoch of a request. A different epoch means that the requester follows another leader.
+    /// Checks the leader epoch of a request. A different epoch means that the requester follows
+    /// another leader.
     pub fn check_epoch(&self, epoch: i32) -> Result<(), ErrorCode> {
         if self.limits.borrow().is_leaderless() {
             return Err(ErrorCode::NotLeaderOrFollower);
@@ -253,12 +267,15 @@ impl LeaderLog {
         }
     }
 
-    async fn find_on_blocking_pool(self: Arc<Self>, request: FollowerFetch) -> Result<BatchRange, ErrorCode> {
+    async fn find_on_blocking_pool(
+        self: Arc<Self>,
+        request: FollowerFetch,
+    ) -> Result<BatchRange, ErrorCode> {
         let this = Arc::clone(&self);
         let found = spawn_blocking(move || self.find(&request)).await;
         match found {
-            // If the leadership has ended meanwhile, the records that were read may have been written by another
-            // leader.
+            // If the leadership has ended meanwhile, the records that were read may have been
+            // written by another leader.
             _ if this.limits.borrow().is_leaderless() => Err(ErrorCode::NotLeaderOrFollower),
             Ok(Ok(stretch)) => Ok(stretch),
             Ok(Err(error)) => {
@@ -278,7 +295,9 @@ impl LeaderLog {
         let elsewhere = self.find_divergence(request.offset, request.last_epoch)?;
         let result = match elsewhere {
             Some(result) => result,
-            None => FetchResult::Records(self.read(request.offset, request.max_bytes, durable_end)?),
+            None => {
+                FetchResult::Records(self.read(request.offset, request.max_bytes, durable_end)?)
+            }
         };
         Ok(BatchRange {
             high_watermark,
@@ -287,8 +306,13 @@ impl LeaderLog {
         })
     }
 
-    /// Returns where the follower has to continue if it cannot continue at its offset: a diverging epoch or a snapshot.
-    fn find_divergence(&self, offset: i64, last_epoch: i32) -> Result<Option<FetchResult>, MetadataLogError> {
+    /// Returns where the follower has to continue if it cannot continue at its offset: a diverging
+    /// epoch or a snapshot.
+    fn find_divergence(
+        &self,
+        offset: i64,
+        last_epoch: i32,
+    ) -> Result<Option<FetchResult>, MetadataLogError> {
         let start = self.log.log_start_offset();
         if offset <= start {
             let mut snapshots = list_snapshots(&self.dir)?;
@@ -311,14 +335,18 @@ impl LeaderLog {
         }
         let end_offset_for_epoch = self.log.end_offset_for_epoch(last_epoch);
         // If this log does not contain the epoch, return its latest epoch and its end offset.
-        let (epoch, end_offset) = end_offset_for_epoch
-            .unwrap_or_else(|| (self.log.latest_epoch().unwrap_or(0), self.log.log_end_offset()));
+        let (epoch, end_offset) = end_offset_for_epoch.unwrap_or_else(|| {
+            (
+                self.log.latest_epoch().unwrap_or(0),
+                self.log.log_end_offset(),
+            )
+        });
         let is_same = epoch == last_epoch && offset <= end_offset;
         Ok((!is_same).then_some(FetchResult::Diverging { epoch, end_offset }))
     }
 
-    /// Returns whole, intact batches before `bound`; at least one if there is any. Reports damage to the controller thread, which
-    /// replaces it with a snapshot.
+    /// Returns whole, intact batches before `bound`; at least one if there is any. Reports damage
+    /// to the controller thread, which replaces it with a snapshot.
     fn read(&self, offset: i64, max_bytes: usize, bound: i64) -> Result<Bytes, MetadataLogError> {
         if offset >= bound {
             return Ok(Bytes::new());
@@ -334,9 +362,9 @@ impl LeaderLog {
             });
         let bytes = match bytes {
             Ok(bytes) => Bytes::from(bytes),
-            Err(MetadataLogError::Read(ReadError::Corrupt { .. }) | MetadataLogError::Io { .. }) => {
-                Bytes::new()
-            }
+            Err(
+                MetadataLogError::Read(ReadError::Corrupt { .. }) | MetadataLogError::Io { .. },
+            ) => Bytes::new(),
             Err(error) => return Err(error),
         };
         match self.intact_batches_bytes(&bytes, offset..bound) {
@@ -398,13 +426,20 @@ mod tests {
     use super::*;
 
     /// A log with five records of epoch 1 and five of epoch 3, each in its own batch.
-    fn leader() -> (TempDir, Arc<ottla_storage::LogDirs>, MetadataLog, Arc<LeaderLog>) {
+    fn leader() -> (
+        TempDir,
+        Arc<ottla_storage::LogDirs>,
+        MetadataLog,
+        Arc<LeaderLog>,
+    ) {
         let dir = tempfile::tempdir().unwrap();
         let dirs = test_dirs::open(dir.path());
-        let (log, _) = MetadataLog::open(dirs.open_metadata_log(Arc::default(), 0).unwrap()).unwrap();
+        let (log, _) =
+            MetadataLog::open(dirs.open_metadata_log(Arc::default(), 0).unwrap()).unwrap();
         for epoch in [1, 1, 1, 1, 1, 3, 3, 3, 3, 3] {
             let record = Record::from(NoOpRecord {});
-            log.append(&[record], MetadataVersion::LATEST, epoch, 0).unwrap();
+            log.append(&[record], MetadataVersion::LATEST, epoch, 0)
+                .unwrap();
         }
         let leader = Arc::new(LeaderLog::new(&log, 3, Box::new(|_, _| {})));
         (dir, dirs, log, leader)
@@ -535,7 +570,10 @@ mod tests {
         assert_eq!(fetch(ask(0, 0)).await, FetchResult::Snapshot(id));
         assert!(matches!(fetch(ask(2, 1)).await, FetchResult::Records(_)));
         log.log().delete_records_before(5).unwrap();
-        let older = SnapshotId { end_offset: 1, ..id };
+        let older = SnapshotId {
+            end_offset: 1,
+            ..id
+        };
         std::fs::write(log.dir().join(older.file_name()), b"an older snapshot").unwrap();
         assert_eq!(fetch(ask(2, 1)).await, FetchResult::Snapshot(id));
         assert_eq!(fetch(ask(5, 0)).await, FetchResult::Snapshot(id));
@@ -545,7 +583,11 @@ mod tests {
         for (id, position, expected) in [
             (id, 10, ErrorCode::PositionOutOfRange),
             (id, -1, ErrorCode::PositionOutOfRange),
-            (SnapshotId { epoch: 2, ..id }, 0, ErrorCode::SnapshotNotFound),
+            (
+                SnapshotId { epoch: 2, ..id },
+                0,
+                ErrorCode::SnapshotNotFound,
+            ),
         ] {
             let refused = leader.snapshot_piece(3, id, position, 4).await;
             assert_eq!(refused.unwrap_err(), expected);

@@ -11,7 +11,8 @@ use parking_lot::Mutex;
 /// Maximum number of uncommitted batches whose commit latency is measured.
 const UNCOMMITTED_MAX: usize = 1024;
 
-/// Rates and averages cover about the last minute, in windows of 30 seconds as with Kafka's default settings.
+/// Rates and averages cover about the last minute, in windows of 30 seconds as with Kafka's default
+/// settings.
 #[derive(Clone, Copy, Debug)]
 pub struct RaftMetrics {
     pub appended_records_per_second: f64,
@@ -70,9 +71,15 @@ impl RaftMeters {
 
     pub fn committed(&self, high_watermark: i64) {
         let mut rates = self.rates.lock();
-        while let Some((_, appended)) = rates.uncommitted.pop_front_if(|(end, _)| *end <= high_watermark) {
+        while let Some((_, appended)) = rates
+            .uncommitted
+            .pop_front_if(|(end, _)| *end <= high_watermark)
+        {
             self.record(&mut rates.commits, 1.0);
-            self.record(&mut rates.commit_ms, appended.elapsed().as_secs_f64() * 1000.0);
+            self.record(
+                &mut rates.commit_ms,
+                appended.elapsed().as_secs_f64() * 1000.0,
+            );
         }
     }
 

@@ -1,5 +1,6 @@
-//! `__cluster_metadata-0` on disk: its batches, its snapshots and the quorum state. `leading` serves the log to
-//! followers; `fetching` requests it from the leader; `repair` removes damage before the log is opened.
+//! `__cluster_metadata-0` on disk: its batches, its snapshots and the quorum state. `leading`
+//! serves the log to followers; `fetching` requests it from the leader; `repair` removes damage
+//! before the log is opened.
 
 pub mod batches;
 mod bootstrap;

@@ -10,14 +10,17 @@ use ottla_storage::disk::Disk;
 
 use crate::doubled_file;
 
-/// End of the committed records that change the metadata (decision 14). It may be outdated, or ahead of the log after a power failure.
+/// End of the committed records that change the metadata (decision 14). It may be outdated, or
+/// ahead of the log after a power failure.
 pub(super) const COMMITTED: &str = "committed-offset";
-/// End of the synced records, which the node may have acknowledged. It is written after each sync of the log, so it distinguishes
-/// a damaged last batch from a torn write (decision 27).
+/// End of the synced records, which the node may have acknowledged. It is written after each sync
+/// of the log, so it distinguishes a damaged last batch from a torn write (decision 27).
 pub(super) const SYNCED: &str = "synced-offset";
-/// End of the log before damaged records were removed. The file exists until the controller has fetched them again.
+/// End of the log before damaged records were removed. The file exists until the controller has
+/// fetched them again.
 pub(super) const LOST: &str = "lost-offset";
-/// Optional second line of [`LOST`]: the records were only missing from the end of the log, as in a backup of a running node.
+/// Optional second line of [`LOST`]: the records were only missing from the end of the log, as in a
+/// backup of a running node.
 const ENDS_EARLY: &str = "ends-early\n";
 
 /// Returns the position in the file `name`; `None` if the file is missing or damaged.

@@ -1,8 +1,10 @@
-//! The `quorum-state` file: the last known leader and epoch, and the vote of this node, as one line of JSON.
+//! The `quorum-state` file: the last known leader and epoch, and the vote of this node, as one line
+//! of JSON.
 //!
-//! There are two layouts: version 0 if the voters are configured on every node (`kraft.version` 0), and version 1 if
-//! they are stored in the log. The stored epoch must never decrease: a node that forgot it could vote twice in the same
-//! epoch. The file has no checksum, so Ottla keeps a copy of it (decision 27).
+//! There are two layouts: version 0 if the voters are configured on every node (`kraft.version` 0),
+//! and version 1 if they are stored in the log. The stored epoch must never decrease: a node that
+//! forgot it could vote twice in the same epoch. The file has no checksum, so Ottla keeps a copy of
+//! it (decision 27).
 
 use std::fs;
 use std::io;
@@ -91,8 +93,8 @@ impl QuorumState {
         }
     }
 
-    /// Returns the state to continue with, from the file and its copy. `log_epoch` is the epoch of the last record in the log. Fails
-    /// if the file is damaged and there is no current copy.
+    /// Returns the state to continue with, from the file and its copy. `log_epoch` is the epoch of
+    /// the last record in the log. Fails if the file is damaged and there is no current copy.
     pub(super) fn restored(
         dir: &Path,
         log_epoch: i32,
@@ -107,7 +109,10 @@ impl QuorumState {
             (Ok(Some(file)), Some(copy))
                 if may_vote && file != copy && file.leader_epoch >= copy.leader_epoch =>
             {
-                Ok(Some(Self::abstaining(file.leader_epoch, copy.static_voters)))
+                Ok(Some(Self::abstaining(
+                    file.leader_epoch,
+                    copy.static_voters,
+                )))
             }
             (_, copy) => Ok(copy),
         }
@@ -119,14 +124,17 @@ impl QuorumState {
         both.iter().all(|state| state.as_ref() == Some(self))
     }
 
-    /// Returns whether Ottla has written the state in or after the epoch of the last record in the log.
+    /// Returns whether Ottla has written the state in or after the epoch of the last record in the
+    /// log.
     pub(super) fn has_current_copy(dir: &Path, log_epoch: i32) -> bool {
         Self::read_copy(dir).is_some_and(|copy| copy.leader_epoch >= log_epoch)
     }
 
     fn read_copy(dir: &Path) -> Option<Self> {
         let text = doubled_file::read(&dir.join(COPY_NAME))?;
-        serde_json::from_slice(&text).and_then(Self::from_layout).ok()
+        serde_json::from_slice(&text)
+            .and_then(Self::from_layout)
+            .ok()
     }
 
     /// Reads the state from the directory of the metadata log. `None` if it has never been written.
@@ -143,7 +151,8 @@ impl QuorumState {
             .map_err(|source| QuorumStateError::Content { path, source })
     }
 
-    /// Replaces the copy and the file, and syncs them. Must complete before any response that depends on the new state.
+    /// Replaces the copy and the file, and syncs them. Must complete before any response that
+    /// depends on the new state.
     pub fn write(&self, disk: &Disk, dir: &Path) -> Result<(), StorageError> {
         let path = dir.join(FILE_NAME);
         let text = serde_json::to_vec(&self.layout()).map_err(|error| StorageError::Io {
@@ -158,8 +167,9 @@ impl QuorumState {
 
     fn from_layout(layout: Layout) -> Result<Self, serde_json::Error> {
         let voted_directory_id = match layout.voted_directory_id.as_deref() {
-            Some(text) => uuid_from_string(text)
-                .ok_or_else(|| serde_json::Error::custom(format!("invalid votedDirectoryId {text}")))?,
+            Some(text) => uuid_from_string(text).ok_or_else(|| {
+                serde_json::Error::custom(format!("invalid votedDirectoryId {text}"))
+            })?,
             None => Uuid::nil(),
         };
         let static_voters = match layout.data_version {
@@ -173,7 +183,9 @@ impl QuorumState {
             ),
             1 => None,
             other => {
-                return Err(serde_json::Error::custom(format!("unknown data_version {other}")));
+                return Err(serde_json::Error::custom(format!(
+                    "unknown data_version {other}"
+                )));
             }
         };
         Ok(Self {
@@ -192,11 +204,15 @@ impl QuorumState {
             leader_id: self.leader_id,
             leader_epoch: self.leader_epoch,
             voted_id: self.voted_id,
-            voted_directory_id: voters.is_none().then(|| uuid_to_string(self.voted_directory_id)),
+            voted_directory_id: voters
+                .is_none()
+                .then(|| uuid_to_string(self.voted_directory_id)),
             applied_offset: voters.map(|_| 0),
             current_voters: voters.map(|ids| {
                 ids.iter()
-                    .map(|voter_id| LayoutVoter { voter_id: *voter_id })
+                    .map(|voter_id| LayoutVoter {
+                        voter_id: *voter_id,
+                    })
                     .collect()
             }),
             data_version: if voters.is_some() { 0 } else { 1 },
@@ -219,7 +235,10 @@ mod tests {
             fs::write(dir.path().join(FILE_NAME), text).unwrap();
             let state = QuorumState::read(dir.path()).unwrap().unwrap();
             state.write(&Disk::new(dir.path()), dir.path()).unwrap();
-            assert_eq!(fs::read_to_string(dir.path().join(FILE_NAME)).unwrap(), text);
+            assert_eq!(
+                fs::read_to_string(dir.path().join(FILE_NAME)).unwrap(),
+                text
+            );
         }
     }
 

@@ -1,10 +1,10 @@
 //! Access to the metadata log while disk space, file descriptors or memory are exhausted.
 //!
-//! On a full disk, a failed operation is repeated with space from the reserve of the disk. If that does not help, the
-//! thread waits and retries. For the quorum, this is the same as a disk that hangs: the node acknowledges nothing and
-//! does not vote, and the other voters elect a new leader. Its broker sends no heartbeats, so it is fenced,
-//! and closes the connections of clients if there are other brokers.
-//! A failed fsync takes the log directory offline and is never retried.
+//! On a full disk, a failed operation is repeated with space from the reserve of the disk. If that
+//! does not help, the thread waits and retries. For the quorum, this is the same as a disk that
+//! hangs: the node acknowledges nothing and does not vote, and the other voters elect a new leader.
+//! Its broker sends no heartbeats, so it is fenced, and closes the connections of clients if there
+//! are other brokers. A failed fsync takes the log directory offline and is never retried.
 
 use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -16,7 +16,8 @@ use tracing::{debug, info, warn};
 use super::snapshot_file::SnapshotError;
 use super::store::{MetadataLog, MetadataLogError};
 
-/// Interval at which the reserve is refilled. It also delays the creation of the reserve until after the startup.
+/// Interval at which the reserve is refilled. It also delays the creation of the reserve until
+/// after the startup.
 pub(super) const RESERVE_INTERVAL_MS: i64 = 1_000;
 
 /// State that all clones of a [`MetadataLog`] share.
@@ -45,8 +46,9 @@ impl Drop for Blocked<'_> {
 }
 
 impl MetadataLog {
-    /// Sets whether operations wait for exhausted resources. They must not during startup and shutdown, which would
-    /// hang. A waiting operation fails after its next attempt once this is disabled.
+    /// Sets whether operations wait for exhausted resources. They must not during startup and
+    /// shutdown, which would hang. A waiting operation fails after its next attempt once this is
+    /// disabled.
     pub(crate) fn set_waits_for_resources(&self, may_wait: bool) {
         self.resources.may_wait.store(may_wait, Ordering::Release);
     }
@@ -56,7 +58,8 @@ impl MetadataLog {
         self.resources.is_disk_full.load(Ordering::Acquire)
     }
 
-    /// Returns whether an operation waits for a resource, so that this node applies no metadata changes.
+    /// Returns whether an operation waits for a resource, so that this node applies no metadata
+    /// changes.
     pub(crate) fn is_blocked(&self) -> bool {
         self.resources.blocked.load(Ordering::Acquire) > 0
     }
@@ -92,7 +95,9 @@ impl MetadataLog {
             };
             if is_disk_full(cause) && self.log().disk().release_reserve() {
                 self.set_disk_full(true);
-            } else if is_out_of_descriptors(cause) && !std::mem::replace(&mut has_closed_files, true) {
+            } else if is_out_of_descriptors(cause)
+                && !std::mem::replace(&mut has_closed_files, true)
+            {
                 self.log().disk().close_idle_files();
             } else if self.resources.may_wait.load(Ordering::Acquire) {
                 warn!(%error, "metadata log is blocked; retrying");
@@ -118,7 +123,10 @@ impl MetadataLog {
 }
 
 fn is_disk_full(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+    matches!(
+        error.kind(),
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded
+    )
 }
 
 fn io_error(error: &MetadataLogError) -> Option<&io::Error> {

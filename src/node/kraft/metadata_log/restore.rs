@@ -1,7 +1,8 @@
 //! Start of a cluster whose nodes were restored from backups of different times (decision 14).
 //!
-//! A node stops if the quorum leader lacks metadata that it has committed. After a restore, the controller with the latest backup must
-//! therefore win the first election, and the brokers must fetch its log.
+//! A node stops if the quorum leader lacks metadata that it has committed. After a restore, the
+//! controller with the latest backup must therefore win the first election, and the brokers must
+//! fetch its log.
 
 use std::path::Path;
 
@@ -20,7 +21,8 @@ use crate::doubled_file;
 /// File in the metadata log of a controller, from its restore until the quorum has a leader.
 pub const RESTORED: &str = "restored";
 
-/// Prepares the files of a stopped node, and returns a text for the operator. Deletes no records, and can be repeated. Blocks.
+/// Prepares the files of a stopped node, and returns a text for the operator. Deletes no records,
+/// and can be repeated. Blocks.
 pub fn prepare(config: &BrokerConfig) -> Result<String, MetadataLogError> {
     let dir = log_dir(config);
     if !dir.exists() {
@@ -39,24 +41,33 @@ pub fn prepare(config: &BrokerConfig) -> Result<String, MetadataLogError> {
 }
 
 fn mark_restored(disk: &Disk, dir: &Path) -> Result<String, MetadataLogError> {
-    // A backup that copies one file after the other can have an offset beyond the end of its log, which would count as damage.
+    // A backup that copies one file after the other can have an offset beyond the end of its log,
+    // which would count as damage.
     disk.remove(&dir.join(SYNCED))?;
     doubled_file::replace(
         disk,
         &dir.join(RESTORED),
         b"The next election needs all voters.\n",
     )?;
-    Ok("Start the node. The next election waits for all voters, so that the controller with the latest metadata becomes the leader.".to_owned())
+    Ok(
+        "Start the node. The next election waits for all voters, so that the controller with the \
+         latest metadata becomes the leader."
+            .to_owned(),
+    )
 }
 
 fn set_aside(disk: &Disk, parent: &Path, dir: &Path) -> Result<String, MetadataLogError> {
-    let name = suffixed_dir_name(&TopicPartition::new(METADATA_TOPIC, 0), Uuid::new_v4(), "stray");
+    let name = suffixed_dir_name(
+        &TopicPartition::new(METADATA_TOPIC, 0),
+        Uuid::new_v4(),
+        "stray",
+    );
     let kept = parent.join(name);
     disk.rename(dir, &kept)?;
     disk.sync_dir(parent)?;
     Ok(format!(
-        "The next start fetches the metadata from the quorum leader. The previous metadata log is in {}; keep it until you have \
-         verified the topics and the ACLs.",
+        "The next start fetches the metadata from the quorum leader. The previous metadata log is \
+         in {}; keep it until you have verified the topics and the ACLs.",
         kept.display()
     ))
 }

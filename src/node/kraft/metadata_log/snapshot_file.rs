@@ -1,10 +1,10 @@
-//! Snapshots of the metadata log: `<end offset>-<epoch>.checkpoint`, and the `bootstrap.checkpoint` of a newly
-//! formatted cluster.
+//! Snapshots of the metadata log: `<end offset>-<epoch>.checkpoint`, and the `bootstrap.checkpoint`
+//! of a newly formatted cluster.
 //!
-//! A snapshot is a file of batches with its own offsets, starting at 0: a control batch with the header (and, if the
-//! voters are stored in the log, `kraft.version` and the voters), data batches, and a control batch with the footer. It
-//! is written under a temporary name, synced, made read-only and renamed, so a file with the name of a snapshot is
-//! always complete.
+//! A snapshot is a file of batches with its own offsets, starting at 0: a control batch with the
+//! header (and, if the voters are stored in the log, `kraft.version` and the voters), data batches,
+//! and a control batch with the footer. It is written under a temporary name, synced, made
+//! read-only and renamed, so a file with the name of a snapshot is always complete.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, BufReader, BufWriter, Read, Write};
@@ -19,14 +19,15 @@ use thiserror::Error;
 
 use super::batches::{BATCH_BYTES_MAX, Entry, MetadataBatchError, data_batch, decode_first};
 
-/// Records per data batch: enough to make the batch header negligible, and few enough to stay far below the maximum
-/// batch size.
+/// Records per data batch: enough to make the batch header negligible, and few enough to stay far
+/// below the maximum batch size.
 const RECORDS_PER_BATCH: usize = 1024;
 const PART_SUFFIX: &str = "part";
 
 pub const BOOTSTRAP_FILE: &str = "bootstrap.checkpoint";
 
-/// Log position of a snapshot: it contains all records before `end_offset`, and the last of them has the epoch `epoch`.
+/// Log position of a snapshot: it contains all records before `end_offset`, and the last of them
+/// has the epoch `epoch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SnapshotId {
     pub end_offset: i64,
@@ -114,7 +115,11 @@ pub struct Head {
 }
 
 /// Writes a snapshot to `path` atomically.
-pub fn write(path: &Path, head: &Head, records: impl Iterator<Item = Record>) -> Result<(), SnapshotError> {
+pub fn write(
+    path: &Path,
+    head: &Head,
+    records: impl Iterator<Item = Record>,
+) -> Result<(), SnapshotError> {
     let part = part_path(path);
     let io_error = |source| SnapshotError::Io {
         path: part.clone(),
@@ -149,11 +154,15 @@ pub fn read(path: &Path) -> Result<Snapshot, SnapshotError> {
         records.extend(batch);
         Ok::<_, SnapshotError>(())
     })?;
-    Ok(Snapshot { records, ..snapshot })
+    Ok(Snapshot {
+        records,
+        ..snapshot
+    })
 }
 
-/// Like [`read`], but passes the records of each batch to `consume` instead of returning them. Decoded records take several times the
-/// size of the file. After an error, the caller must discard the records that it has received.
+/// Like [`read`], but passes the records of each batch to `consume` instead of returning them.
+/// Decoded records take several times the size of the file. After an error, the caller must discard
+/// the records that it has received.
 pub(super) fn read_batches<E: From<SnapshotError>>(
     path: &Path,
     mut consume: impl FnMut(Vec<Record>) -> Result<(), E>,
@@ -174,7 +183,9 @@ pub(super) fn read_batches<E: From<SnapshotError>>(
             path: path.to_owned(),
             source,
         })?;
-        let Some((header, entries)) = decoded else { break };
+        let Some((header, entries)) = decoded else {
+            break;
+        };
         for entry in entries {
             reader.take(entry).map_err(shape)?;
         }
@@ -188,22 +199,32 @@ pub(super) fn read_batches<E: From<SnapshotError>>(
     }
 }
 
-/// Returns whether the file consists of batches with valid checksums, and ends with the footer. Decodes no metadata records.
+/// Returns whether the file consists of batches with valid checksums, and ends with the footer.
+/// Decodes no metadata records.
 pub(super) fn is_intact(path: &Path) -> io::Result<bool> {
     let mut file = BufReader::new(File::open(path)?);
     let (mut batch, mut has_footer) = (Vec::new(), false);
     loop {
         batch.clear();
-        if (&mut file).take(HEADER_BYTES as u64).read_to_end(&mut batch)? == 0 {
+        if (&mut file)
+            .take(HEADER_BYTES as u64)
+            .read_to_end(&mut batch)?
+            == 0
+        {
             return Ok(has_footer);
         }
         let header = BatchHeader::parse(&batch).ok();
-        let Some(header) = header.filter(|header| !has_footer && header.size_bytes() <= 2 * BATCH_BYTES_MAX)
+        let Some(header) =
+            header.filter(|header| !has_footer && header.size_bytes() <= 2 * BATCH_BYTES_MAX)
         else {
             return Ok(false);
         };
         let rest_bytes = header.size_bytes().saturating_sub(HEADER_BYTES);
-        if (&mut file).take(rest_bytes as u64).read_to_end(&mut batch)? < rest_bytes || !crc_is_valid(&batch)
+        if (&mut file)
+            .take(rest_bytes as u64)
+            .read_to_end(&mut batch)?
+            < rest_bytes
+            || !crc_is_valid(&batch)
         {
             return Ok(false);
         }
@@ -310,7 +331,9 @@ impl Reader {
             }
             _ if !self.has_header => return Err(ShapeError::RecordsBeforeHeader),
             Entry::Control(ControlRecord::SnapshotFooter) => self.has_footer = true,
-            Entry::Control(ControlRecord::KRaftVersion(version)) => self.kraft_version = Some(version),
+            Entry::Control(ControlRecord::KRaftVersion(version)) => {
+                self.kraft_version = Some(version)
+            }
             Entry::Control(ControlRecord::KRaftVoters(voters)) => self.voters = Some(voters),
             Entry::Control(_) => return Err(ShapeError::UnexpectedControlRecord),
             Entry::Record(record) => self.records.push(record),

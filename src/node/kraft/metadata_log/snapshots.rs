@@ -1,7 +1,8 @@
-//! Schedules and writes snapshots of the metadata, and deletes the old snapshots and log segments that they replace.
+//! Schedules and writes snapshots of the metadata, and deletes the old snapshots and log segments
+//! that they replace.
 //!
-//! A snapshot is written on its own thread. The image is immutable and cheap to clone, and neither a leader nor a
-//! follower of the log may be blocked by a disk that writes gigabytes of metadata.
+//! A snapshot is written on its own thread. The image is immutable and cheap to clone, and neither
+//! a leader nor a follower of the log may be blocked by a disk that writes gigabytes of metadata.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -67,8 +68,9 @@ impl Snapshots {
         self.last_timestamp_ms = written_ms;
     }
 
-    /// Starts to write a snapshot if one is due, after `sync` has made the log durable. A snapshot is also due if a follower
-    /// needs damaged records that are committed: it then replaces them (decision 27).
+    /// Starts to write a snapshot if one is due, after `sync` has made the log durable. A snapshot
+    /// is also due if a follower needs damaged records that are committed: it then replaces them
+    /// (decision 27).
     pub(crate) fn maintain(
         &mut self,
         log: &MetadataLog,
@@ -88,7 +90,8 @@ impl Snapshots {
             self.replace_damage(log);
         }
         let is_large = self.bytes_since >= self.limits.bytes_between;
-        let is_old = self.limits.interval_ms > 0 && now_ms - self.last_ms >= self.limits.interval_ms;
+        let is_old =
+            self.limits.interval_ms > 0 && now_ms - self.last_ms >= self.limits.interval_ms;
         let image = replay.image();
         let has_damage = (0..=image.offset).contains(&log.served_damage.load(Ordering::Acquire));
         // The interval limits the attempts if the snapshot cannot be written.
@@ -96,8 +99,8 @@ impl Snapshots {
         if !repairs && (!(is_large || is_old) || image.offset < self.end_offset) {
             return;
         }
-        // The records of a snapshot must be durable in the log too. Otherwise a crash could leave a snapshot that is
-        // ahead of the log.
+        // The records of a snapshot must be durable in the log too. Otherwise a crash could leave a
+        // snapshot that is ahead of the log.
         if let Err(error) = sync() {
             warn!(%error, "metadata snapshot skipped: failed to sync metadata log");
             return;
@@ -120,15 +123,16 @@ impl Snapshots {
         }
     }
 
-    /// Deletes the oldest snapshots while the total size or their age exceeds the limit, and the part of the log before
-    /// the oldest remaining snapshot.
+    /// Deletes the oldest snapshots while the total size or their age exceeds the limit, and the
+    /// part of the log before the oldest remaining snapshot.
     pub(crate) fn clean(&self, log: &MetadataLog, now_ms: i64) {
         if let Err(error) = self.try_clean(log, now_ms) {
             warn!(%error, "failed to delete old metadata snapshots and segments");
         }
     }
 
-    /// Waits until the snapshot in progress has been written. Returns whether there was one, and it has succeeded.
+    /// Waits until the snapshot in progress has been written. Returns whether there was one, and it
+    /// has succeeded.
     pub(crate) fn wait(&mut self) -> bool {
         let written = self.writing.take().map(JoinHandle::join);
         if matches!(written, Some(Err(_))) {
@@ -137,7 +141,8 @@ impl Snapshots {
         matches!(written, Some(Ok(true)))
     }
 
-    /// Advances the log start offset to the newest snapshot, so that followers before it fetch the snapshot.
+    /// Advances the log start offset to the newest snapshot, so that followers before it fetch the
+    /// snapshot.
     fn replace_damage(&self, log: &MetadataLog) {
         let end_offset = self.end_offset;
         if let Err(error) = log.log().delete_records_before(end_offset) {
@@ -160,11 +165,13 @@ impl Snapshots {
         total += log.log().size_bytes();
         let mut keep_from = None;
         for pair in snapshots.windows(2) {
-            let [(_, oldest), (next, _)] = pair else { break };
+            let [(_, oldest), (next, _)] = pair else {
+                break;
+            };
             let is_large = self.limits.retention_bytes >= 0
                 && i64::try_from(total).unwrap_or(i64::MAX) > self.limits.retention_bytes;
-            let is_old =
-                self.limits.retention_ms >= 0 && now_ms - modified_ms(oldest) > self.limits.retention_ms;
+            let is_old = self.limits.retention_ms >= 0
+                && now_ms - modified_ms(oldest) > self.limits.retention_ms;
             if !is_large && !is_old {
                 break;
             }
@@ -211,15 +218,16 @@ fn write(image: &Image, path: &Path, head: &Head, meters: &RaftMeters) -> bool {
         Err(error) => {
             warn!(%error, "failed to write metadata snapshot");
             meters.failed();
-            // The incomplete file may have taken the last free space. It does not exist if its creation failed.
+            // The incomplete file may have taken the last free space. It does not exist if its
+            // creation failed.
             let _ = fs::remove_file(snapshot_file::part_path(path));
         }
     }
     written.is_ok()
 }
 
-/// Renames the file before it is deleted, as in Kafka, so that a crash in between leaves no file with the name of a
-/// snapshot.
+/// Renames the file before it is deleted, as in Kafka, so that a crash in between leaves no file
+/// with the name of a snapshot.
 fn remove(path: &Path) -> Result<(), MetadataLogError> {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(".deleted");

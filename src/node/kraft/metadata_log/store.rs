@@ -1,8 +1,8 @@
-//! The metadata log and its snapshots on disk: loads them into an image, appends and syncs records, and deletes log
-//! segments that a snapshot has replaced.
+//! The metadata log and its snapshots on disk: loads them into an image, appends and syncs records,
+//! and deletes log segments that a snapshot has replaced.
 //!
-//! A record is committed when it is durable on a majority of the voters. [`MetadataLog::sync`] makes it durable on this
-//! node, and must complete before any response or confirmation is sent.
+//! A record is committed when it is durable on a majority of the voters. [`MetadataLog::sync`]
+//! makes it durable on this node, and must complete before any response or confirmation is sent.
 
 use std::fs;
 use std::io;
@@ -20,7 +20,8 @@ use ottla_storage::batch::control::{ControlRecord, Voter, control_batch};
 use ottla_storage::batch::{BatchError, BatchHeader, BatchOptions, ValidBatch};
 use ottla_storage::names::FileKind;
 use ottla_storage::{
-    AppendError, AppendOrigin, Log, LogConfig, ReadBound, ReadError, ReadOptions, ReadResult, StorageError,
+    AppendError, AppendOrigin, Log, LogConfig, ReadBound, ReadError, ReadOptions, ReadResult,
+    StorageError,
 };
 use thiserror::Error;
 
@@ -67,12 +68,13 @@ pub enum MetadataLogError {
         level: i16,
     },
     #[error(
-        "the metadata log starts at offset {log_start}, but no snapshot covers the records before it: {dir}"
+        "the metadata log starts at offset {log_start}, but no snapshot covers the records before \
+         it: {dir}"
     )]
     NoSnapshot { log_start: i64, dir: PathBuf },
     #[error(
-        "{path} is damaged: the metadata records from offset {first_offset} to {next_offset} are unreadable. Start the node \
-         again to repair the log"
+        "{path} is damaged: the metadata records from offset {first_offset} to {next_offset} are \
+         unreadable. Start the node again to repair the log"
     )]
     Damaged {
         path: PathBuf,
@@ -80,28 +82,34 @@ pub enum MetadataLogError {
         next_offset: i64,
     },
     #[error(
-        "the metadata log is damaged at offset {offset}; a new snapshot replaces the records once they are committed"
+        "the metadata log is damaged at offset {offset}; a new snapshot replaces the records once \
+         they are committed"
     )]
     NeedsSnapshot { offset: i64 },
     /// The message says what the operator has to do.
     #[error("{0}")]
     NeedsOperator(String),
-    #[error("failed to read the metadata log from offset {from}. Start the node again to repair the log")]
+    #[error(
+        "failed to read the metadata log from offset {from}. Start the node again to repair the \
+         log"
+    )]
     Stuck { from: i64 },
     #[error("the metadata log ends at offset {end}, but the quorum leader continues at {first}")]
     Gap { end: i64, first: i64 },
     #[error(
-        "the quorum leader lacks metadata that was committed before offset {committed}. This node has kept its metadata and \
-         its partitions. If the cluster was restored from a backup, run `ottla repair-metadata --config FILE --after-restore` as \
-         docs/operating/backup.md describes. If controllers have lost their disks, this node may have the last copy of the metadata: keep it, \
-         and see \"Several controllers have lost their disks\" in docs/operating/replace-disk.md"
+        "the quorum leader lacks metadata that was committed before offset {committed}. This node \
+         has kept its metadata and its partitions. If the cluster was restored from a backup, run \
+         `ottla repair-metadata --config FILE --after-restore` as docs/operating/backup.md \
+         describes. If controllers have lost their disks, this node may have the last copy of the \
+         metadata: keep it, and see \"Several controllers have lost their disks\" in \
+         docs/operating/replace-disk.md"
     )]
     OtherHistory { committed: i64 },
 }
 
 impl MetadataLogError {
-    /// Returns whether the fetched data was damaged in transit or on the sender. This log is unchanged, and the same
-    /// data can be fetched again.
+    /// Returns whether the fetched data was damaged in transit or on the sender. This log is
+    /// unchanged, and the same data can be fetched again.
     pub fn is_bad_response(&self) -> bool {
         matches!(
             self,
@@ -119,8 +127,8 @@ impl From<BatchError> for MetadataLogError {
     }
 }
 
-/// Returns the configuration of the metadata log. Segments are not deleted by age or size, only when a snapshot has
-/// replaced them.
+/// Returns the configuration of the metadata log. Segments are not deleted by age or size, only
+/// when a snapshot has replaced them.
 pub fn log_config(config: &BrokerConfig) -> LogConfig {
     LogConfig {
         segment_bytes: config.get(keys::METADATA_LOG_SEGMENT_BYTES),
@@ -169,7 +177,8 @@ pub struct MetadataLog {
     log: Arc<Log>,
     dir: PathBuf,
     pub(super) resources: Arc<ResourceState>,
-    /// Highest offset at which a follower's request has hit damage in the log or in a snapshot, or -1.
+    /// Highest offset at which a follower's request has hit damage in the log or in a snapshot, or
+    /// -1.
     pub(super) served_damage: Arc<AtomicI64>,
     pub(crate) meters: Arc<RaftMeters>,
 }
@@ -191,7 +200,10 @@ impl MetadataLog {
     }
 
     /// Returns the quorum changes in the log from `offset` on, committed or not.
-    pub fn quorum_changes(&self, mut offset: i64) -> Result<Vec<(i64, QuorumChange)>, MetadataLogError> {
+    pub fn quorum_changes(
+        &self,
+        mut offset: i64,
+    ) -> Result<Vec<(i64, QuorumChange)>, MetadataLogError> {
         let mut changes = Vec::new();
         offset = offset.max(self.log.log_start_offset());
         while offset < self.log.log_end_offset() {
@@ -212,7 +224,11 @@ impl MetadataLog {
     }
 
     /// Reads from the log. The error for a damaged range names its segment.
-    pub(super) fn read_at(&self, offset: i64, bound: ReadBound) -> Result<ReadResult, MetadataLogError> {
+    pub(super) fn read_at(
+        &self,
+        offset: i64,
+        bound: ReadBound,
+    ) -> Result<ReadResult, MetadataLogError> {
         self.retry(|| self.log.read(&ReadOptions::new(offset, READ_BYTES, bound)))
             .map_err(|error| {
                 let damaged_ranges = self.log.damaged_ranges();
@@ -274,8 +290,8 @@ impl MetadataLog {
         )
     }
 
-    /// Syncs all appended records, including uncommitted ones, and returns the end offset of the synced records.
-    /// Blocks.
+    /// Syncs all appended records, including uncommitted ones, and returns the end offset of the
+    /// synced records. Blocks.
     pub fn sync(&self) -> Result<i64, MetadataLogError> {
         let end = self.log.log_end_offset();
         self.retry(|| self.log.flush())?;
@@ -298,8 +314,9 @@ impl MetadataLog {
         Ok(end)
     }
 
-    /// Commits without a sync. Allowed only for no-op records, and only while there are no other voters or followers. A
-    /// power failure loses these records, which has no effect, because the next leader has another epoch.
+    /// Commits without a sync. Allowed only for no-op records, and only while there are no other
+    /// voters or followers. A power failure loses these records, which has no effect, because the
+    /// next leader has another epoch.
     pub fn commit_in_memory(&self) {
         self.commit_appended(self.log.log_end_offset());
     }
@@ -336,7 +353,8 @@ impl MetadataLog {
             self.log
                 .append_as_leader(batch.clone(), epoch, AppendOrigin::Raft, now_ms)
         })?;
-        self.meters.appended(info.first_offset, self.log.log_end_offset());
+        self.meters
+            .appended(info.first_offset, self.log.log_end_offset());
         Ok(Appended {
             first_offset: info.first_offset,
             size_bytes,
@@ -364,8 +382,8 @@ impl MetadataLog {
         if self.log.log_end_offset() == 0 && id.end_offset == 0 {
             Self::check_levels(&self.dir, &snapshot_file::read(&path)?.records)?;
         }
-        // The snapshot with end offset 0 only contains bootstrap records, which are normally also in the log. See
-        // `bootstrap` for the exception.
+        // The snapshot with end offset 0 only contains bootstrap records, which are normally also
+        // in the log. See `bootstrap` for the exception.
         let is_metadata = id.end_offset > 0 || self.begins_without_levels()?;
         let snapshot = snapshot_file::read_batches(&path, |records| {
             let mut records = records.iter().filter(|_| is_metadata);
@@ -377,8 +395,9 @@ impl MetadataLog {
             image.voters = Arc::new(quorum.voters.iter().map(image_voter).collect());
         }
         loaded.replay.advance(offset, id.epoch);
-        // Reset the recorded changes. Otherwise an object of the snapshot that is deleted next would look like one that
-        // was created and deleted within the same change, and would not be reported.
+        // Reset the recorded changes. Otherwise an object of the snapshot that is deleted next
+        // would look like one that was created and deleted within the same change, and would not be
+        // reported.
         loaded.replay.take_delta();
         loaded.epoch = id.epoch;
         loaded.last_timestamp_ms = snapshot.last_contained_log_timestamp;
@@ -408,8 +427,8 @@ impl MetadataLog {
                 if header.base_offset > offset {
                     return Err(MetadataLogError::Stuck { from: offset });
                 }
-                // Skip records that the snapshot already contains: it may end in the middle of the first batch that is
-                // read.
+                // Skip records that the snapshot already contains: it may end in the middle of the
+                // first batch that is read.
                 for (at, entry) in (header.base_offset..).zip(entries) {
                     if at >= offset {
                         apply_entry(loaded, &entry, at, header.leader_epoch)?;
@@ -445,8 +464,8 @@ pub fn apply_control(image: &mut Image, record: &ControlRecord) {
     }
 }
 
-/// Returns the quorum changes in the batches by offset, and the end offset of the batches. The changes take effect as
-/// soon as they are in the log.
+/// Returns the quorum changes in the batches by offset, and the end offset of the batches. The
+/// changes take effect as soon as they are in the log.
 pub fn quorum_changes(batches: &[u8]) -> Result<(Vec<(i64, QuorumChange)>, i64), MetadataLogError> {
     let (mut changes, mut end) = (Vec::new(), -1);
     let mut rest = batches;
@@ -549,8 +568,8 @@ fn for_each_batch(
     Ok(())
 }
 
-/// Returns the complete batches in `bytes`. A read can end in the middle of a batch; the next read starts with that
-/// batch.
+/// Returns the complete batches in `bytes`. A read can end in the middle of a batch; the next read
+/// starts with that batch.
 pub(super) fn batches(
     mut bytes: &[u8],
 ) -> impl Iterator<Item = Result<(BatchHeader, Vec<Entry>), MetadataLogError>> {
@@ -586,9 +605,9 @@ pub(super) fn io_error(path: &Path) -> impl FnOnce(io::Error) -> MetadataLogErro
 
 #[cfg(test)]
 mod tests {
-    //! Tests with a metadata log and a snapshot written by Apache Kafka 4.3.1, from two runs of a node with topics,
-    //! configs, quotas, ACLs, SCRAM users and a deleted topic. The loaded state must match Kafka's own snapshot, and
-    //! writing it again must give identical bytes.
+    //! Tests with a metadata log and a snapshot written by Apache Kafka 4.3.1, from two runs of a
+    //! node with topics, configs, quotas, ACLs, SCRAM users and a deleted topic. The loaded state
+    //! must match Kafka's own snapshot, and writing it again must give identical bytes.
 
     use std::fs;
 
@@ -615,7 +634,9 @@ mod tests {
         for_each_batch(&bytes, |header, entries, _| {
             for (offset, entry) in (header.base_offset..end_offset).zip(entries) {
                 match entry {
-                    Entry::Record(record) => replay.apply(&record, offset, header.leader_epoch).unwrap(),
+                    Entry::Record(record) => {
+                        replay.apply(&record, offset, header.leader_epoch).unwrap()
+                    }
                     Entry::Control(record) => {
                         apply_control(replay.image_mut(), &record);
                         replay.advance(offset, header.leader_epoch);
@@ -651,7 +672,12 @@ mod tests {
                 .map(|record| Record::decode(record.unwrap().value.as_deref().unwrap()).unwrap())
                 .collect();
             kinds.extend(decoded.iter().map(Record::type_code));
-            let again = data_batch(&decoded, MetadataVersion::LATEST, options, header.base_timestamp);
+            let again = data_batch(
+                &decoded,
+                MetadataVersion::LATEST,
+                options,
+                header.base_timestamp,
+            );
             assert_eq!(
                 again.unwrap()[..],
                 *batch,
@@ -679,7 +705,8 @@ mod tests {
         assert_eq!(quorum.voters, control_voters(&image.voters));
     }
 
-    /// Returns a log directory with Kafka's metadata log and snapshot, and the directory of that log.
+    /// Returns a log directory with Kafka's metadata log and snapshot, and the directory of that
+    /// log.
     fn golden_dir() -> (tempfile::TempDir, PathBuf) {
         let dir = tempfile::tempdir().unwrap();
         let identity = ClusterIdentity {

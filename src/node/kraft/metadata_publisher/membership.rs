@@ -1,10 +1,11 @@
 //! Delays a subscriber until this process is registered as a broker.
 //!
-//! After a crash, the metadata may still name this node as leader until the controller has detected the failure. A
-//! subscriber that acted on it would append to logs that may have lost their last records, in a leader epoch for which
-//! other replicas have different records. Truncation by leader epoch would not detect this divergence. When a crashed
-//! broker registers again, the controller removes it as leader, so the first image that contains the new registration
-//! is also the first correct one.
+//! After a crash, the metadata may still name this node as leader until the controller has detected
+//! the failure. A subscriber that acted on it would append to logs that may have lost their last
+//! records, in a leader epoch for which other replicas have different records. Truncation by leader
+//! epoch would not detect this divergence. When a crashed broker registers again, the controller
+//! removes it as leader, so the first image that contains the new registration is also the first
+//! correct one.
 
 use std::sync::Arc;
 
@@ -14,7 +15,8 @@ use ottla_metadata::{Delta, Image};
 
 use super::Subscriber;
 
-/// Registration of this process. Subscribers receive no changes until the metadata image contains it.
+/// Registration of this process. Subscribers receive no changes until the metadata image contains
+/// it.
 #[derive(Clone, Copy, Debug)]
 pub struct Membership {
     pub broker_id: i32,
@@ -30,14 +32,14 @@ pub struct SubscriberAfterRegistration<S> {
 }
 
 enum ClientPorts {
-    /// Not registered yet. Contains the first image that the subscriber did not receive; its first change is calculated
-    /// from this image.
+    /// Not registered yet. Contains the first image that the subscriber did not receive; its first
+    /// change is calculated from this image.
     Closed(Option<Arc<Image>>),
     Open,
 }
 
-/// Sends the complete metadata to the subscriber once this process is registered, and every change after that. A
-/// controller-only node has nothing to wait for.
+/// Sends the complete metadata to the subscriber once this process is registered, and every change
+/// after that. A controller-only node has nothing to wait for.
 pub fn subscribe_after_registration<S: Subscriber>(
     membership: Option<Membership>,
     subscriber: S,
@@ -71,8 +73,12 @@ impl<S: Subscriber> Subscriber for SubscriberAfterRegistration<S> {
             return self.subscriber.apply(image, delta);
         };
         let first = first.get_or_insert_with(|| image.clone());
-        if self.membership.is_none_or(|membership| membership.is_in(image)) {
-            // The logs were loaded for the first image, so partitions that were deleted since then must be removed.
+        if self
+            .membership
+            .is_none_or(|membership| membership.is_in(image))
+        {
+            // The logs were loaded for the first image, so partitions that were deleted since then
+            // must be removed.
             let everything = Delta::between(first, image);
             self.client_ports = ClientPorts::Open;
             self.subscriber.apply(image, &everything);
@@ -120,11 +126,12 @@ mod tests {
     fn subscribers_get_no_metadata_before_the_registration() {
         let received = Arc::new(Mutex::new(Vec::new()));
         let recorder = received.clone();
-        let mut subscriber = subscribe_after_registration(Some(OWN), move |_: &Arc<Image>, delta: &Delta| {
-            let topics = delta.topics.keys().chain(delta.deleted_topics.keys());
-            let topics: Vec<u128> = topics.map(Uuid::as_u128).collect();
-            recorder.lock().unwrap().push(topics);
-        });
+        let mut subscriber =
+            subscribe_after_registration(Some(OWN), move |_: &Arc<Image>, delta: &Delta| {
+                let topics = delta.topics.keys().chain(delta.deleted_topics.keys());
+                let topics: Vec<u128> = topics.map(Uuid::as_u128).collect();
+                recorder.lock().unwrap().push(topics);
+            });
         let before = image(vec![registered(10), topic(1, "old"), topic(2, "kept")]);
         subscriber.apply(&before, &Delta::from_empty(&before));
         subscriber.apply(&before, &Delta::default());

@@ -1,8 +1,8 @@
 //! Distributes metadata changes from the metadata log to the subscribers of this node.
 //!
-//! The order ensures that clients never learn of a partition that their broker does not serve yet: first the replicas
-//! (which create, delete, lead and follow), then the image that request handlers use, then the coordinators (which load
-//! the contents of their partitions).
+//! The order ensures that clients never learn of a partition that their broker does not serve yet:
+//! first the replicas (which create, delete, lead and follow), then the image that request handlers
+//! use, then the coordinators (which load the contents of their partitions).
 
 pub mod membership;
 pub(super) mod thread;
@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use ottla_metadata::{Delta, Image};
 
-/// A component that acts on metadata changes. It is called on a dedicated thread and may block for short disk I/O. It
-/// must never wait for the controller.
+/// A component that acts on metadata changes. It is called on a dedicated thread and may block for
+/// short disk I/O. It must never wait for the controller.
 pub trait Subscriber: Send {
     fn apply(&mut self, image: &Arc<Image>, delta: &Delta);
 }
@@ -31,15 +31,17 @@ pub struct Publisher {
 }
 
 impl Publisher {
-    /// Adds a subscriber, which receives each change after the subscribers that were added before it.
+    /// Adds a subscriber, which receives each change after the subscribers that were added before
+    /// it.
     #[must_use]
     pub fn then(mut self, subscriber: impl Subscriber + 'static) -> Self {
         self.subscribers.push(Box::new(subscriber));
         self
     }
 
-    /// Sets the function that returns the changes that a subscriber failed to apply. They are published again, with a
-    /// backoff, until none are left. All subscribers receive them, because later ones depend on earlier ones.
+    /// Sets the function that returns the changes that a subscriber failed to apply. They are
+    /// published again, with a backoff, until none are left. All subscribers receive them, because
+    /// later ones depend on earlier ones.
     #[must_use]
     pub fn retrying(mut self, failed: impl Fn() -> Delta + Send + 'static) -> Self {
         self.failed = Some(Box::new(failed));

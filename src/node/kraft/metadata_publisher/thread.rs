@@ -1,9 +1,10 @@
-//! Thread that calls the subscribers, so that a slow one (for example, one that creates ten thousand partitions) does
-//! not delay the next commit or a heartbeat. Changes are delivered in log order.
+//! Thread that calls the subscribers, so that a slow one (for example, one that creates ten
+//! thousand partitions) does not delay the next commit or a heartbeat. Changes are delivered in log
+//! order.
 //!
-//! The caller of a write gets its response after the subscribers have applied the change, so that a client finds the
-//! topic that it has just created. A slow subscriber cannot delay the response forever: the write is committed, and the
-//! client sees the result later.
+//! The caller of a write gets its response after the subscribers have applied the change, so that a
+//! client finds the topic that it has just created. A slow subscriber cannot delay the response
+//! forever: the write is committed, and the client sees the result later.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -31,14 +32,15 @@ pub(crate) type PendingResponses = Vec<(Responder, Result<(), ErrorCode>)>;
 /// New metadata image and its changes; `None` if nothing has changed.
 pub(crate) type MetadataChange = Option<(Arc<Image>, Delta)>;
 
-/// Responses that wait until a change is published. The publish thread sends them after the subscribers have applied
-/// the change. If that takes too long, the controller sends them.
+/// Responses that wait until a change is published. The publish thread sends them after the
+/// subscribers have applied the change. If that takes too long, the controller sends them.
 type Pending = Arc<Mutex<PendingResponses>>;
 
 pub(crate) struct Publishing {
     sender: mpsc::Sender<(MetadataChange, Pending)>,
     thread: JoinHandle<()>,
-    /// Responses that wait for the publish thread, with the time at which their change was passed to it.
+    /// Responses that wait for the publish thread, with the time at which their change was passed
+    /// to it.
     waiting: VecDeque<(i64, Pending)>,
 }
 
@@ -56,7 +58,12 @@ impl Publishing {
     }
 
     /// Publishes a change to the subscribers, then sends the responses that wait for it.
-    pub(crate) fn publish(&mut self, change: MetadataChange, responses: PendingResponses, now_ms: i64) {
+    pub(crate) fn publish(
+        &mut self,
+        change: MetadataChange,
+        responses: PendingResponses,
+        now_ms: i64,
+    ) {
         let pending = Arc::new(Mutex::new(responses));
         self.waiting.push_back((now_ms, Arc::clone(&pending)));
         // Callers detect a failed thread with [`Self::has_died`].
@@ -64,7 +71,8 @@ impl Publishing {
         self.send_overdue_responses(now_ms);
     }
 
-    /// Returns whether the thread has ended because a subscriber panicked. The node would then serve outdated metadata.
+    /// Returns whether the thread has ended because a subscriber panicked. The node would then
+    /// serve outdated metadata.
     pub(crate) fn has_died(&self) -> bool {
         self.thread.is_finished()
     }
@@ -212,6 +220,9 @@ mod tests {
         }
         publishing.finish();
         drop(responses);
-        assert!(received.recv().is_err(), "unprocessed changes are not confirmed");
+        assert!(
+            received.recv().is_err(),
+            "unprocessed changes are not confirmed"
+        );
     }
 }

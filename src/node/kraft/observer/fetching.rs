@@ -23,8 +23,8 @@ use crate::metadata_log::store::MetadataLogError;
 const PAUSE: Duration = Duration::from_millis(50);
 /// Delay before a retry after an authentication failure, or a snapshot that could not be stored.
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
-/// Maximum number of consecutive damaged responses before this node gives up. The retries take about half a minute in
-/// total.
+/// Maximum number of consecutive damaged responses before this node gives up. The retries take
+/// about half a minute in total.
 const DAMAGED_MAX: u32 = 12;
 /// Upper limit of the delay between retries after damaged responses. The delay doubles each time.
 const DAMAGED_PAUSE_MAX: Duration = Duration::from_secs(6);
@@ -65,11 +65,15 @@ impl Follower {
             return Err(ObserverError::OtherCluster(self.fetcher.cluster_id.clone()));
         }
         let Some(partition) = fetched.partitions.into_iter().next() else {
-            self.switch_controller(sender, &explain(fetched.error)).await;
+            self.switch_controller(sender, &explain(fetched.error))
+                .await;
             return Ok(None);
         };
         let leader = partition.leader.unwrap_or((NOBODY, self.quorum.epoch()));
-        let at = fetched.endpoints.into_iter().find(|(id, _)| *id == leader.0);
+        let at = fetched
+            .endpoints
+            .into_iter()
+            .find(|(id, _)| *id == leader.0);
         let effect = self
             .quorum
             .update_leader(leader, at.map(|(_, address)| address), sender);
@@ -129,8 +133,8 @@ impl Follower {
         Ok(delta)
     }
 
-    /// Fetches a snapshot and replaces the state with it, because the leader has deleted the log segments that this
-    /// node needs next.
+    /// Fetches a snapshot and replaces the state with it, because the leader has deleted the log
+    /// segments that this node needs next.
     async fn fetch_snapshot(
         &mut self,
         sender: &Address,
@@ -149,7 +153,9 @@ impl Follower {
                 }
                 Err(error) => self.refetch_damaged(error).await,
             },
-            Err(SnapshotFetchError::Io(source)) => Err(MetadataLogError::Io { path, source }.into()),
+            Err(SnapshotFetchError::Io(source)) => {
+                Err(MetadataLogError::Io { path, source }.into())
+            }
             Err(error @ SnapshotFetchError::Transient(_)) => {
                 self.switch_controller(sender, &error).await;
                 tokio::time::sleep(REFUSED_PAUSE).await;
@@ -162,9 +168,12 @@ impl Follower {
         }
     }
 
-    /// Fetches damaged data again. Data damaged in transit will be intact the next time. If the leader's copy is
-    /// damaged, the next leader's may be intact.
-    async fn refetch_damaged(&mut self, error: MetadataLogError) -> Result<Option<Delta>, ObserverError> {
+    /// Fetches damaged data again. Data damaged in transit will be intact the next time. If the
+    /// leader's copy is damaged, the next leader's may be intact.
+    async fn refetch_damaged(
+        &mut self,
+        error: MetadataLogError,
+    ) -> Result<Option<Delta>, ObserverError> {
         if !error.is_bad_response() || self.damaged >= DAMAGED_MAX {
             return Err(error.into());
         }
@@ -176,7 +185,10 @@ impl Follower {
     }
 
     fn peer(&mut self, address: &Address) -> &Peer {
-        let line = self.controller.take().filter(|peer| peer.address() == address);
+        let line = self
+            .controller
+            .take()
+            .filter(|peer| peer.address() == address);
         let line = line.unwrap_or_else(|| {
             Peer::new(address.clone(), self.settings.clone())
                 .counted_in(self.metadata.log.meters.traffic.clone())
@@ -184,8 +196,8 @@ impl Follower {
         self.controller.insert(line)
     }
 
-    /// Publishes the quorum leader to the components that send requests to the active controller. As in Kafka, the
-    /// address of a static voter comes from `controller.quorum.voters`.
+    /// Publishes the quorum leader to the components that send requests to the active controller.
+    /// As in Kafka, the address of a static voter comes from `controller.quorum.voters`.
     fn publish_leader(&self) {
         let mut leader = self.quorum.leader().cloned();
         if let Some(leader) = &mut leader
@@ -209,7 +221,8 @@ impl Follower {
     }
 
     fn update_voters(&mut self) {
-        // After a restart, the latest voters may be in records that are not known to be committed. They are read only once.
+        // After a restart, the latest voters may be in records that are not known to be committed.
+        // They are read only once.
         let image = if self.is_caught_up {
             self.metadata.image()
         } else if self.last_error.is_empty() {
@@ -222,11 +235,18 @@ impl Follower {
         }
     }
 
-    /// Stores the leader and the epoch, so that this node does not return to an older leader after a restart, and so
-    /// that Apache Kafka can take over the directory.
+    /// Stores the leader and the epoch, so that this node does not return to an older leader after
+    /// a restart, and so that Apache Kafka can take over the directory.
     fn store_quorum_state(&mut self) -> Result<(), MetadataLogError> {
         let is_static = self.metadata.loaded.replay.image().features.kraft_version == 0;
-        let static_voters = || self.fetcher.config.voters.iter().map(|voter| voter.id).collect();
+        let static_voters = || {
+            self.fetcher
+                .config
+                .voters
+                .iter()
+                .map(|voter| voter.id)
+                .collect()
+        };
         let state = QuorumState {
             leader_id: self.quorum.leader().map_or(NOBODY, |leader| leader.id),
             leader_epoch: self.quorum.epoch(),

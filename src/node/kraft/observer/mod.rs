@@ -1,12 +1,12 @@
-//! This broker as an observer of the metadata log: fetches the log from controllers on other nodes, stores it on disk,
-//! and publishes the committed records.
+//! This broker as an observer of the metadata log: fetches the log from controllers on other nodes,
+//! stores it on disk, and publishes the committed records.
 //!
 //! ```text
 //! leader of the quorum -> Fetch, FetchSnapshot -> __cluster_metadata-0 -> high watermark -> image -> [publish thread]
 //! ```
-//! It has its own thread, because it writes to the disk. After the image, everything works as on a node with a
-//! controller in the same process. A record that this build does not support stops the node, because skipping it would
-//! lead to different metadata.
+//! It has its own thread, because it writes to the disk. After the image, everything works as on a
+//! node with a controller in the same process. A record that this build does not support stops the
+//! node, because skipping it would lead to different metadata.
 //!
 //! Reading order: `quorum` (finds the leader), `fetching` (one request and its response).
 
@@ -63,8 +63,8 @@ pub enum ObserverError {
     #[error("the controllers belong to another cluster than this node, which is formatted for {0}")]
     OtherCluster(String),
     #[error(
-        "no active controller was found at {controllers} within {limit:?} (initial.broker.registration.timeout.ms); last \
-         error: {why}"
+        "no active controller was found at {controllers} within {limit:?} \
+         (initial.broker.registration.timeout.ms); last error: {why}"
     )]
     NoLeader {
         limit: Duration,
@@ -126,14 +126,17 @@ impl Observer {
         Ok((Self { follower, stops }, handle))
     }
 
-    /// Returns the cluster metadata at the end of the local log, including records that are not known to be committed. Blocks.
+    /// Returns the cluster metadata at the end of the local log, including records that are not
+    /// known to be committed. Blocks.
     pub fn stored_image(&self) -> Arc<Image> {
         self.follower.metadata.stored_image()
     }
 
-    /// Finds the leader, and fetches until this node has everything that was committed by then. Blocks.
+    /// Finds the leader, and fetches until this node has everything that was committed by then.
+    /// Blocks.
     ///
-    /// The time limit applies only while nothing is received, because a large log or snapshot can take longer.
+    /// The time limit applies only while nothing is received, because a large log or snapshot can
+    /// take longer.
     pub fn catch_up(&mut self, runtime: &Handle) -> Result<(), ObserverError> {
         let follower = &mut self.follower;
         let limit_ms = follower
@@ -149,7 +152,8 @@ impl Observer {
         self.follower.metadata.image()
     }
 
-    /// Publishes all current metadata, then follows the log on a separate thread until the observer is stopped.
+    /// Publishes all current metadata, then follows the log on a separate thread until the observer
+    /// is stopped.
     pub fn start(self, publisher: Publisher, runtime: Handle) -> std::io::Result<JoinHandle<()>> {
         let published = self.follower.published.clone();
         let publisher = publisher.then(move |image: &Arc<Image>, _: &Delta| {
@@ -213,10 +217,18 @@ impl Follower {
         Ok(())
     }
 
-    async fn run(mut self, mut publishing: Publishing, mut stops: mpsc::Receiver<oneshot::Sender<()>>) {
+    async fn run(
+        mut self,
+        mut publishing: Publishing,
+        mut stops: mpsc::Receiver<oneshot::Sender<()>>,
+    ) {
         let image = self.metadata.image();
         let everything = Delta::from_empty(&image);
-        publishing.publish(Some((image, everything)), Vec::new(), self.clock.monotonic_ms());
+        publishing.publish(
+            Some((image, everything)),
+            Vec::new(),
+            self.clock.monotonic_ms(),
+        );
         let stopped = loop {
             let round = tokio::select! {
                 stopped = stops.recv() => break stopped,
@@ -287,7 +299,8 @@ impl ObserverHandle {
     }
 }
 
-/// Returns the controller addresses from `controller.quorum.voters` and `controller.quorum.bootstrap.servers`.
+/// Returns the controller addresses from `controller.quorum.voters` and
+/// `controller.quorum.bootstrap.servers`.
 pub(super) fn bootstrap(config: &BrokerConfig) -> Vec<Address> {
     let voters = config.voters.iter().map(|voter| (&voter.host, voter.port));
     let others = config

@@ -1,7 +1,7 @@
 //! Finds the leader of the quorum from the responses of controllers.
 //!
-//! Epochs only increase, and each epoch has one leader. A controller that is not the leader names the leader in its
-//! response, if there is one.
+//! Epochs only increase, and each epoch has one leader. A controller that is not the leader names
+//! the leader in its response, if there is one.
 
 use ottla_config::Address;
 use ottla_metadata::image::Voter;
@@ -12,12 +12,12 @@ pub(super) struct Quorum {
     leader: Option<Leader>,
     /// Addresses to try if there is no leader or the leader does not respond.
     bootstrap: Vec<Address>,
-    /// Addresses of the voters in the metadata log. They are tried after `bootstrap`, whose controllers may all have been
-    /// replaced (KIP-853).
+    /// Addresses of the voters in the metadata log. They are tried after `bootstrap`, whose
+    /// controllers may all have been replaced (KIP-853).
     voters: Vec<Address>,
     next: usize,
-    /// Address for the next request. If `None`, the leader is unknown or did not respond, and the request goes to a bootstrap
-    /// address, where a controller may know a new leader.
+    /// Address for the next request. If `None`, the leader is unknown or did not respond, and the
+    /// request goes to a bootstrap address, where a controller may know a new leader.
     target: Option<Address>,
 }
 
@@ -64,8 +64,8 @@ impl Quorum {
             .collect();
     }
 
-    /// Keeps fetching from an address at which the leader has responded. The address that the leader announces may be
-    /// unreachable from this node.
+    /// Keeps fetching from an address at which the leader has responded. The address that the
+    /// leader announces may be unreachable from this node.
     pub fn keep_controller(&mut self, sender: &Address) {
         self.target = Some(sender.clone());
     }
@@ -75,13 +75,14 @@ impl Quorum {
         self.target = None;
         self.next = self.next.wrapping_add(1);
         if Some(failed) == self.fetch_target() {
-            // Another attempt could take the whole request timeout, while the session of this broker runs out.
+            // Another attempt could take the whole request timeout, while the session of this
+            // broker runs out.
             self.next = self.next.wrapping_add(1);
         }
     }
 
-    /// Processes the leader (-1 for none) and the epoch that the node at `sender` has returned, and the leader's
-    /// address, if given.
+    /// Processes the leader (-1 for none) and the epoch that the node at `sender` has returned, and
+    /// the leader's address, if given.
     pub fn update_leader(
         &mut self,
         (id, epoch): (i32, i32),
@@ -100,7 +101,8 @@ impl Quorum {
             && let Some(leader) = self.leader.as_mut().filter(|leader| leader.id == id)
             && let Some(address) = at
         {
-            // The leader did not respond. The first controller that named it may have had an outdated address.
+            // The leader did not respond. The first controller that named it may have had an
+            // outdated address.
             leader.address = address;
         }
         // Retry the leader even if the previous request to it failed.
@@ -160,7 +162,10 @@ mod tests {
             quorum.update_leader((9, 2), Some(at(9)), &at(2)),
             ResponseEffect::Older
         );
-        assert_eq!(quorum.update_leader((-1, 4), None, &at(2)), ResponseEffect::News);
+        assert_eq!(
+            quorum.update_leader((-1, 4), None, &at(2)),
+            ResponseEffect::News
+        );
         assert_eq!((quorum.epoch(), quorum.leader()), (4, None));
         assert_eq!(
             quorum.update_leader((1, 4), Some(at(1)), &at(2)),

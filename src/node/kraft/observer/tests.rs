@@ -88,7 +88,12 @@ async fn damaged_metadata_is_refetched_a_limited_number_of_times() {
     *damaged.last_mut().unwrap() ^= 1;
     let damaged = Bytes::from(damaged);
     for _ in 0..3 {
-        assert!(take(&mut follower, damaged.clone()).await.unwrap().is_none());
+        assert!(
+            take(&mut follower, damaged.clone())
+                .await
+                .unwrap()
+                .is_none()
+        );
     }
     assert_eq!(follower.metadata.log.log().log_end_offset(), 0);
     take(&mut follower, intact).await.unwrap();

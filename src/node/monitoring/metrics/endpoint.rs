@@ -21,8 +21,8 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// Serves `ottla.metrics.listeners` under any host name, because service discovery chooses the name. An address that is not
-    /// available is logged and does not prevent the start.
+    /// Serves `ottla.metrics.listeners` under any host name, because service discovery chooses the
+    /// name. An address that is not available is logged and does not prevent the start.
     pub async fn open(settings: &ConsoleSettings, sources: Sources) -> Self {
         let rule_file = sources.node.config.get(keys::OTTLA_METRICS_EXPORTER_FILE);
         let (scraper, mut tasks) = (
@@ -30,8 +30,11 @@ impl Endpoint {
             JoinSet::new(),
         );
         let shared = scraper.clone();
-        let scrape =
-            get(move |Extension(client): Extension<Client>, Query(options)| scrape(shared, client, options));
+        let scrape = get(
+            move |Extension(client): Extension<Client>, Query(options)| {
+                scrape(shared, client, options)
+            },
+        );
         let router = Router::new().route("/metrics", scrape.clone());
         let own_router = if rule_file.is_empty() {
             router.clone().fallback((
@@ -45,7 +48,9 @@ impl Endpoint {
             );
             ottla_tasks::spawn_blocking(move || scraper.load_rules());
             // The path is arbitrary in version 0 of the exporter, and configurable in version 1.
-            Router::new().route("/-/healthy", get("OK\n")).fallback(scrape)
+            Router::new()
+                .route("/-/healthy", get("OK\n"))
+                .fallback(scrape)
         };
         let site = Site {
             router: own_router,
@@ -59,7 +64,8 @@ impl Endpoint {
         Self { router, tasks }
     }
 
-    /// Returns a router with the path `/metrics`, for another site. Both share the limit of concurrent scrapes.
+    /// Returns a router with the path `/metrics`, for another site. Both share the limit of
+    /// concurrent scrapes.
     pub fn router(&self) -> Router {
         self.router.clone()
     }

@@ -64,14 +64,21 @@ fn authentications(page: &mut Page<'_>, sources: &Sources) {
 }
 
 fn quotas(page: &mut Page<'_>, node: &Node) {
-    page.one(&EXEMPT_REQUEST_TIME, node.quotas.exempt_time(node.clock.now_ms()));
+    page.one(
+        &EXEMPT_REQUEST_TIME,
+        node.quotas.exempt_time(node.clock.now_ms()),
+    );
     for (measured, rate, throttle_time) in [
         (
             Measured::ProducedBytes,
             &PRODUCE_QUOTA_RATE,
             &PRODUCE_QUOTA_THROTTLE,
         ),
-        (Measured::FetchedBytes, &FETCH_QUOTA_RATE, &FETCH_QUOTA_THROTTLE),
+        (
+            Measured::FetchedBytes,
+            &FETCH_QUOTA_RATE,
+            &FETCH_QUOTA_THROTTLE,
+        ),
         (
             Measured::RequestTime,
             &REQUEST_QUOTA_RATE,
@@ -100,7 +107,8 @@ fn certificates(page: &mut Page<'_>, node: &Node) {
         else {
             continue;
         };
-        // Several certificates can have the same subject, but their samples must not have the same labels.
+        // Several certificates can have the same subject, but their samples must not have the same
+        // labels.
         let mut earliest: BTreeMap<&str, i64> = BTreeMap::new();
         for (_, certificate) in identity.certificates() {
             let ends_s = earliest.entry(&certificate.subject).or_insert(i64::MAX);

@@ -1,7 +1,9 @@
-//! All metric families, with their help texts. `docs/operating/metrics.md` is generated from this table.
+//! All metric families, with their help texts. `docs/operating/metrics.md` is generated from this
+//! table.
 //!
-//! A metric of Apache Kafka has the name of its MBean, from which the rules of the JMX exporter derive the name for Prometheus. Metrics
-//! of groups and topic offsets have the names of kafka-exporter.
+//! A metric of Apache Kafka has the name of its MBean, from which the rules of the JMX exporter
+//! derive the name for Prometheus. Metrics of groups and topic offsets have the names of
+//! kafka-exporter.
 
 /// Type of a metric. It determines the attributes of an MBean.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,10 +25,12 @@ pub enum Kind {
 
 #[derive(Debug)]
 pub struct Family {
-    /// `DOMAIN:type=TYPE,name=NAME` or `DOMAIN:type=TYPE/ATTRIBUTE` for an MBean, and otherwise the name for Prometheus.
+    /// `DOMAIN:type=TYPE,name=NAME` or `DOMAIN:type=TYPE/ATTRIBUTE` for an MBean, and otherwise the
+    /// name for Prometheus.
     pub name: &'static str,
     pub kind: Kind,
-    /// The further keys of the MBean, in Kafka's order. A last one of the form `key=value` is constant.
+    /// The further keys of the MBean, in Kafka's order. A last one of the form `key=value` is
+    /// constant.
     pub labels: &'static [&'static str],
     pub help: &'static str,
 }
@@ -47,7 +51,8 @@ macro_rules! families {
 
 families! {
     MESSAGES_IN Meter "kafka.server:type=BrokerTopicMetrics,name=MessagesInPerSec" ["topic"]
-        "Records appended by leaders on this node, derived from offsets; without a topic label, the sum of all topics.";
+        "Records appended by leaders on this node, derived from offsets; without a topic label, \
+         the sum of all topics.";
     BYTES_IN Meter "kafka.server:type=BrokerTopicMetrics,name=BytesInPerSec" ["topic"]
         "Bytes of batches appended by leaders on this node.";
     BYTES_OUT Meter "kafka.server:type=BrokerTopicMetrics,name=BytesOutPerSec" ["topic"]
@@ -72,7 +77,8 @@ families! {
     OFFLINE_REPLICAS Gauge "kafka.server:type=ReplicaManager,name=OfflineReplicaCount" []
         "Replicas of this node in failed log directories.";
     UNDER_REPLICATED Gauge "kafka.server:type=ReplicaManager,name=UnderReplicatedPartitions" []
-        "Partitions led by this node with replicas outside the ISR, except those that a reassignment adds.";
+        "Partitions led by this node with replicas outside the ISR, except those that a \
+         reassignment adds.";
     UNDER_MIN_ISR Gauge "kafka.server:type=ReplicaManager,name=UnderMinIsrPartitionCount" []
         "Partitions led by this node with fewer in-sync replicas than min.insync.replicas.";
     AT_MIN_ISR Gauge "kafka.server:type=ReplicaManager,name=AtMinIsrPartitionCount" []
@@ -82,11 +88,14 @@ families! {
     PRODUCER_IDS Gauge "kafka.server:type=ReplicaManager,name=ProducerIdCount" []
         "Producer ids in the state of the replicas of this node. Each replica counts.";
     LATE_TRANSACTIONS Gauge "kafka.server:type=ReplicaManager,name=PartitionsWithLateTransactionsCount" []
-        "Partitions led by this node whose oldest open transaction has been idle for 5 minutes more than transaction.max.timeout.ms.";
+        "Partitions led by this node whose oldest open transaction has been idle for 5 minutes \
+         more than transaction.max.timeout.ms.";
     LEADER_THROTTLED_RATE Gauge "kafka.server:type=LeaderReplication/byte-rate" []
-        "Bytes per second sent for throttled replicas, while leader.replication.throttled.rate is set.";
+        "Bytes per second sent for throttled replicas, while leader.replication.throttled.rate is \
+         set.";
     FOLLOWER_THROTTLED_RATE Gauge "kafka.server:type=FollowerReplication/byte-rate" []
-        "Bytes per second fetched for throttled replicas, while follower.replication.throttled.rate is set.";
+        "Bytes per second fetched for throttled replicas, while \
+         follower.replication.throttled.rate is set.";
     ISR_SHRINKS Meter "kafka.server:type=ReplicaManager,name=IsrShrinksPerSec" []
         "Replicas removed from the ISR of partitions led by this node.";
     ISR_EXPANDS Meter "kafka.server:type=ReplicaManager,name=IsrExpandsPerSec" []
@@ -96,11 +105,13 @@ families! {
     FOLLOWER_LAG_MAX Gauge "kafka.server:type=ReplicaFetcherManager,name=MaxLag" ["clientId=Replica"]
         "Highest lag of a follower on this node, in offsets.";
     FOLLOWER_LAG Gauge "kafka.server:type=FetcherLagMetrics,name=ConsumerLag" ["clientId" "topic" "partition"]
-        "Offsets between the log end of a follower and the high watermark that it has received with its last records.";
+        "Offsets between the log end of a follower and the high watermark that it has received \
+         with its last records.";
     DELAYED_REQUESTS Gauge "kafka.server:type=DelayedOperationPurgatory,name=NumDelayedOperations" ["delayedOperation"]
         "Produce requests that wait for replicas, and Fetch requests that wait for records.";
     PURGATORY_SIZE Gauge "kafka.server:type=DelayedOperationPurgatory,name=PurgatorySize" ["delayedOperation"]
-        "Same as the number of delayed operations. Kafka also counts each partition, and completed requests.";
+        "Same as the number of delayed operations. Kafka also counts each partition, and completed \
+         requests.";
     FETCH_SESSIONS Gauge "kafka.server:type=FetchSessionCache,name=NumIncrementalFetchSessions" []
         "Fetch sessions in the cache.";
     FETCH_SESSION_PARTITIONS Gauge "kafka.server:type=FetchSessionCache,name=NumIncrementalFetchPartitionsCached" []
@@ -109,7 +120,8 @@ families! {
         "Fetch sessions that were evicted for new ones.";
 
     ACTIVE_CONTROLLERS Gauge "kafka.controller:type=KafkaController,name=ActiveControllerCount" []
-        "1 on the active controller, 0 on others. Only controllers serve the families kafka_controller.";
+        "1 on the active controller, 0 on others. Only controllers serve the families \
+         kafka_controller.";
     OFFLINE_PARTITIONS Gauge "kafka.controller:type=KafkaController,name=OfflinePartitionsCount" []
         "Partitions of the cluster without a leader.";
     IMBALANCE Gauge "kafka.controller:type=KafkaController,name=PreferredReplicaImbalanceCount" []
@@ -123,7 +135,8 @@ families! {
     APPLIED_LAG Gauge "kafka.controller:type=KafkaController,name=LastAppliedRecordLagMs" []
         "Milliseconds since that timestamp.";
     METADATA_ERRORS Gauge "kafka.controller:type=KafkaController,name=MetadataErrorCount" []
-        "Operations whose records could not be applied, and snapshots that could not be written. Other metadata errors stop the node.";
+        "Operations whose records could not be applied, and snapshots that could not be written. \
+         Other metadata errors stop the node.";
     GLOBAL_TOPICS Gauge "kafka.controller:type=KafkaController,name=GlobalTopicCount" []
         "Topics of the cluster.";
     GLOBAL_PARTITIONS Gauge "kafka.controller:type=KafkaController,name=GlobalPartitionCount" []
@@ -161,11 +174,13 @@ families! {
     RAFT_VOTERS Gauge "kafka.server:type=raft-metrics/number-of-voters" []
         "Voters of the quorum.";
     RAFT_APPENDS Gauge "kafka.server:type=raft-metrics/append-records-rate" []
-        "Metadata records per second that this node has appended as the leader, in the last minute.";
+        "Metadata records per second that this node has appended as the leader, in the last \
+         minute.";
     RAFT_FETCHES Gauge "kafka.server:type=raft-metrics/fetch-records-rate" []
         "Metadata records per second that this node has fetched, in the last minute.";
     RAFT_COMMIT_LATENCY Gauge "kafka.server:type=raft-metrics/commit-latency-avg" []
-        "Average milliseconds from an append of this leader to its commit, in the last minute. NaN on other nodes.";
+        "Average milliseconds from an append of this leader to its commit, in the last minute. NaN \
+         on other nodes.";
     RAFT_REQUESTS Total "kafka.server:type=raft-channel-metrics/request" []
         "Requests for votes and for the metadata log that this node has sent.";
     RAFT_RESPONSES Total "kafka.server:type=raft-channel-metrics/response" []
@@ -176,9 +191,11 @@ families! {
         "Bytes of the responses to the requests for votes and for the metadata log.";
 
     REQUESTS Meter "kafka.network:type=RequestMetrics,name=RequestsPerSec" ["request" "version"]
-        "Requests by API and version. As in Kafka, fetches also count as FetchConsumer or FetchFollower.";
+        "Requests by API and version. As in Kafka, fetches also count as FetchConsumer or \
+         FetchFollower.";
     REQUEST_TIMES Histogram "kafka.network:type=RequestMetrics,name=TotalTimeMs" ["request"]
-        "Milliseconds from receiving a request to its response, over the last minutes. Of Produce and Fetch, every 16th request is measured.";
+        "Milliseconds from receiving a request to its response, over the last minutes. Of Produce \
+         and Fetch, every 16th request is measured.";
     REQUEST_LOCAL_TIMES Histogram "kafka.network:type=RequestMetrics,name=LocalTimeMs" ["request"]
         "Milliseconds until a request is answered or starts to wait.";
     REQUEST_REMOTE_TIMES Histogram "kafka.network:type=RequestMetrics,name=RemoteTimeMs" ["request"]
@@ -235,16 +252,19 @@ families! {
     REPAIR_BYTES Counter "ottla_log_repair_fetched_bytes_total" []
         "Bytes that repairs have fetched from other replicas.";
     DROPPED_OFFSETS Counter "ottla_log_dropped_offsets_total" []
-        "Lost offsets that a repair has dropped: unsynced ones, or with `ottla repair --accept-loss`.";
+        "Lost offsets that a repair has dropped: unsynced ones, or with `ottla repair \
+         --accept-loss`.";
     SCRUB_BYTES Counter "ottla_scrub_read_bytes_total" []
         "Bytes that the scrubber has read.";
     SCRUB_FINDINGS Counter "ottla_scrub_findings_total" ["kind"]
         "Segments in which the scrubber has found a problem.";
     SCRUB_AGE Gauge "ottla_scrub_pass_age_seconds" ["logDirectory"]
-        "Time since the scrubber completed its last pass, or started the first one. Only served if background passes are enabled.";
+        "Time since the scrubber completed its last pass, or started the first one. Only served if \
+         background passes are enabled.";
 
     CLEANER_DIRTY Gauge "kafka.log:type=LogCleanerManager,name=max-dirty-percent" []
-        "Highest share of uncompacted data among all logs. This and the next six families are served while the log cleaner runs.";
+        "Highest share of uncompacted data among all logs. This and the next six families are \
+         served while the log cleaner runs.";
     CLEANER_UNCLEANABLE Gauge "kafka.log:type=LogCleanerManager,name=uncleanable-partitions-count" ["logDirectory"]
         "Partitions excluded from compaction after an error.";
     CLEANER_UNCLEANABLE_BYTES Gauge "kafka.log:type=LogCleanerManager,name=uncleanable-bytes" ["logDirectory"]
@@ -259,7 +279,8 @@ families! {
         "Log cleaner threads that have failed.";
 
     REPLICAS_COUNT Gauge "kafka.cluster:type=Partition,name=ReplicasCount" ["topic" "partition"]
-        "Replicas of a partition. This and the next five families contain the partitions led by this node.";
+        "Replicas of a partition. This and the next five families contain the partitions led by \
+         this node.";
     ISR_COUNT Gauge "kafka.cluster:type=Partition,name=InSyncReplicasCount" ["topic" "partition"]
         "In-sync replicas of a partition.";
     PARTITION_UNDER_REPLICATED Gauge "kafka.cluster:type=Partition,name=UnderReplicated" ["topic" "partition"]
@@ -269,7 +290,8 @@ families! {
     PARTITION_AT_MIN_ISR Gauge "kafka.cluster:type=Partition,name=AtMinIsr" ["topic" "partition"]
         "1 if there are exactly min.insync.replicas in-sync replicas.";
     STABLE_LAG Gauge "kafka.cluster:type=Partition,name=LastStableOffsetLag" ["topic" "partition"]
-        "Offsets between the last stable offset and the high watermark, held back by open transactions.";
+        "Offsets between the last stable offset and the high watermark, held back by open \
+         transactions.";
 
     BROKERS Gauge "kafka_brokers" []
         "Brokers in the cluster.";
@@ -299,7 +321,8 @@ families! {
     GROUP_OFFSET_SUM Gauge "kafka_consumergroup_current_offset_sum" ["consumergroup" "topic"]
         "Sum of the committed offsets of a topic.";
     GROUP_LAG Gauge "kafka_consumergroup_lag" ["consumergroup" "topic" "partition"]
-        "Offsets between the committed offset and the high watermark; NaN if the leader of the partition does not report it within 2 s.";
+        "Offsets between the committed offset and the high watermark; NaN if the leader of the \
+         partition does not report it within 2 s.";
     GROUP_LAG_SUM Gauge "kafka_consumergroup_lag_sum" ["consumergroup" "topic"]
         "Sum of the lag of a topic; NaN if the lag of a partition is unknown.";
     GROUPS Gauge "kafka.coordinator.group:type=GroupMetadataManager,name=NumGroups" []
@@ -331,19 +354,24 @@ families! {
     OFFSET_COUNT Gauge "kafka.server:type=group-coordinator-metrics/offset-count" []
         "Committed offsets of the groups coordinated by this node.";
     GROUP_LOAD_AVG Gauge "kafka.server:type=group-coordinator-metrics/partition-load-time-avg" []
-        "Average milliseconds to load a partition of the group coordinator, in the last minute; NaN without a load.";
+        "Average milliseconds to load a partition of the group coordinator, in the last minute; \
+         NaN without a load.";
     GROUP_LOAD_MAX Gauge "kafka.server:type=group-coordinator-metrics/partition-load-time-max" []
-        "Maximum milliseconds to load a partition of the group coordinator, in the last minute; NaN without a load.";
+        "Maximum milliseconds to load a partition of the group coordinator, in the last minute; \
+         NaN without a load.";
     TRANSACTION_LOAD_AVG Gauge "kafka.server:type=transaction-coordinator-metrics/partition-load-time-avg" []
-        "Average milliseconds to load a partition of the transaction coordinator, in the last minute; NaN without a load.";
+        "Average milliseconds to load a partition of the transaction coordinator, in the last \
+         minute; NaN without a load.";
     TRANSACTION_LOAD_MAX Gauge "kafka.server:type=transaction-coordinator-metrics/partition-load-time-max" []
-        "Maximum milliseconds to load a partition of the transaction coordinator, in the last minute; NaN without a load.";
+        "Maximum milliseconds to load a partition of the transaction coordinator, in the last \
+         minute; NaN without a load.";
     FAILED_VERIFICATIONS Meter "kafka.server:type=AddPartitionsToTxnManager,name=VerificationFailureRate" []
         "Failed attempts to verify that a partition is part of a transaction.";
     GROUPS_LEFT_OUT Gauge "ottla_consumergroups_left_out" []
         "Groups omitted from the output after 100,000 committed offsets.";
     ACKNOWLEDGEMENTS Meter "kafka.server:type=ShareGroupMetrics,name=RecordAcknowledgementsPerSec" ["ackType"]
-        "Records that members of share groups have acknowledged with Accept, Release, Reject or Renew.";
+        "Records that members of share groups have acknowledged with Accept, Release, Reject or \
+         Renew.";
     DEAD_LETTER_RECORDS Meter "kafka.server:type=ShareGroupMetrics,name=DeadLetterQueueRecordCount" ["group"]
         "Records that this node has written to the dead-letter queue of a share group.";
     DEAD_LETTER_REQUESTS Meter "kafka.server:type=ShareGroupMetrics,name=DeadLetterQueueTotalProduceRequestsPerSec" ["group"]
@@ -351,7 +379,8 @@ families! {
     DEAD_LETTER_FAILURES Meter "kafka.server:type=ShareGroupMetrics,name=DeadLetterQueueFailedProduceRequestsPerSec" ["group"]
         "Batches for the dead-letter queue whose last attempt has failed.";
     DEAD_LETTERS_DROPPED Counter "ottla_deadletterqueue_dropped_records_total" ["group"]
-        "Records that were archived without reaching the dead-letter queue, including those for a missing or unsuitable topic.";
+        "Records that were archived without reaching the dead-letter queue, including those for a \
+         missing or unsuitable topic.";
 
     REMOTE_COPY_LAG_BYTES Gauge "kafka.server:type=BrokerTopicMetrics,name=RemoteCopyLagBytes" ["topic"]
         "Size of the segments that are due to be copied to remote storage.";
@@ -386,10 +415,13 @@ families! {
     REMOTE_FOLLOWER_START_ERRORS Meter "kafka.server:type=BrokerTopicMetrics,name=BuildRemoteLogAuxStateErrorsPerSec" ["topic"]
         "Failed attempts to start a follower after the remote segments.";
     REMOTE_WAITS Gauge "ottla_tiered_waiting_partitions" ["topic" "kind"]
-        "Partitions whose work has waited for more than 5 seconds: a copy, deletion, read or follower for the object store, a quota, memory or the metadata topic, or a copy for a transaction.";
+        "Partitions whose work has waited for more than 5 seconds: a copy, deletion, read or \
+         follower for the object store, a quota, memory or the metadata topic, or a copy for a \
+         transaction.";
 
     REQUEST_ERRORS Meter "kafka.network:type=RequestMetrics,name=ErrorsPerSec" ["request" "error"]
-        "Error codes in responses, other than NONE. Each partition or group of a response counts. ShareFetch responses with records do not count.";
+        "Error codes in responses, other than NONE. Each partition or group of a response counts. \
+         ShareFetch responses with records do not count.";
     FAILED_AUTHENTICATIONS Total "kafka.server:type=socket-server-metrics/failed-authentication" ["listener" "networkProcessor=0"]
         "Failed SASL authentications and TLS handshakes.";
     AUTHENTICATIONS Total "kafka.server:type=socket-server-metrics/successful-authentication" ["listener" "networkProcessor=0"]
@@ -405,23 +437,29 @@ families! {
     INVALID_CHECKSUMS Meter "kafka.server:type=BrokerTopicMetrics,name=InvalidMessageCrcRecordsPerSec" []
         "Produced batches with a wrong checksum.";
     INVALID_OFFSETS Meter "kafka.server:type=BrokerTopicMetrics,name=InvalidOffsetOrSequenceRecordsPerSec" []
-        "Produced batches with invalid offsets or a negative sequence number, and control batches of clients.";
+        "Produced batches with invalid offsets or a negative sequence number, and control batches \
+         of clients.";
     MISSING_KEYS Meter "kafka.server:type=BrokerTopicMetrics,name=NoKeyCompactedTopicRecordsPerSec" []
         "Records without a key that a compacted topic has rejected.";
     PRODUCE_QUOTA_RATE Gauge "kafka.server:type=Produce/byte-rate" ["user" "client-id"]
-        "Produced bytes per second. This and the next five families cover the quota windows, for up to 500 clients with such a quota, throttled ones first.";
+        "Produced bytes per second. This and the next five families cover the quota windows, for \
+         up to 500 clients with such a quota, throttled ones first.";
     PRODUCE_QUOTA_THROTTLE Gauge "kafka.server:type=Produce/throttle-time" ["user" "client-id"]
-        "Average throttle time in milliseconds because of producer_byte_rate; NaN without throttling.";
+        "Average throttle time in milliseconds because of producer_byte_rate; NaN without \
+         throttling.";
     FETCH_QUOTA_RATE Gauge "kafka.server:type=Fetch/byte-rate" ["user" "client-id"]
         "Fetched bytes per second.";
     FETCH_QUOTA_THROTTLE Gauge "kafka.server:type=Fetch/throttle-time" ["user" "client-id"]
-        "Average throttle time in milliseconds because of consumer_byte_rate; NaN without throttling.";
+        "Average throttle time in milliseconds because of consumer_byte_rate; NaN without \
+         throttling.";
     REQUEST_QUOTA_RATE Gauge "kafka.server:type=Request/request-time" ["user" "client-id"]
         "Time spent on requests, in percent of one thread.";
     REQUEST_QUOTA_THROTTLE Gauge "kafka.server:type=Request/throttle-time" ["user" "client-id"]
-        "Average throttle time in milliseconds because of request_percentage, or from the controller; NaN without throttling.";
+        "Average throttle time in milliseconds because of request_percentage, or from the \
+         controller; NaN without throttling.";
     EXEMPT_REQUEST_TIME Gauge "kafka.server:type=Request/exempt-request-time" []
-        "Time spent on the requests of other nodes, in percent of one thread. It is measured while any client quota is set.";
+        "Time spent on the requests of other nodes, in percent of one thread. It is measured while \
+         any client quota is set.";
     THROTTLED_REQUESTS Counter "ottla_throttled_requests_total" ["request"]
         "Requests after which the client was throttled, because it exceeded a quota.";
     THROTTLE_TIME Counter "ottla_throttle_time_seconds_total" ["request"]
@@ -434,7 +472,8 @@ families! {
         "Free space of that file system for unprivileged users.";
 
     BALANCER_ACTIVE Gauge "ottla_balancer_active" []
-        "1 while the balancer has work and runs on this node. Otherwise the next six families are 0.";
+        "1 while the balancer has work and runs on this node. Otherwise the next six families are \
+         0.";
     BALANCER_FAILING Gauge "ottla_balancer_failing" []
         "1 if the last round of the balancer has failed.";
     BALANCER_MOVES Gauge "ottla_balancer_moves" ["state"]
@@ -444,12 +483,14 @@ families! {
     BALANCER_BLOCKED Gauge "ottla_balancer_blocked_partitions" ["reason"]
         "Partitions that should move but cannot.";
     BALANCER_DEVIATION Gauge "ottla_balancer_deviation_percent" []
-        "Largest deviation of an active broker from its share of the disk usage, the traffic, the replicas or the leaders.";
+        "Largest deviation of an active broker from its share of the disk usage, the traffic, the \
+         replicas or the leaders.";
     BALANCER_PLANNING_TIME Gauge "ottla_balancer_planning_seconds" []
         "Time for which the last round has planned.";
 
     CLIENT_REQUESTS Counter "ottla_client_requests_total" ["principal" "client_id"]
-        "Requests of clients. This and the next five families have the label client_id only on request.";
+        "Requests of clients. This and the next five families have the label client_id only on \
+         request.";
     CLIENT_RECORDS_IN Counter "ottla_client_produced_records_total" ["principal" "client_id"]
         "Records that clients have written.";
     CLIENT_BYTES_IN Counter "ottla_client_produced_bytes_total" ["principal" "client_id"]

@@ -29,7 +29,14 @@ static PROTOCOLS: [(&str, &Family, &[&str]); 4] = [
     (
         "streams",
         &STREAMS_GROUPS,
-        &["Empty", "Stable", "Dead", "Assigning", "Reconciling", "NotReady"],
+        &[
+            "Empty",
+            "Stable",
+            "Dead",
+            "Assigning",
+            "Reconciling",
+            "NotReady",
+        ],
     ),
 ];
 
@@ -50,17 +57,26 @@ pub(super) fn write(page: &mut Page<'_>, node: &Node, coordinated: &Coordinated)
     page.one(&OFFSET_COUNT, coordinated.offset_count);
     let mut partitions = page.family(&COORDINATOR_PARTITIONS);
     for state in ["active", "loading", "failed"] {
-        partitions.with(&[state], coordinated.partitions.get(state).copied().unwrap_or(0));
+        partitions.with(
+            &[state],
+            coordinated.partitions.get(state).copied().unwrap_or(0),
+        );
     }
     let mut members = page.family(&GROUP_MEMBERS);
     for group in groups {
         members.with(&[&group.group.group_id], group.members);
     }
     let image = node.image.load_full();
-    let offsets: Vec<Offset<'_>> = groups.iter().flat_map(|group| offsets(&image, group)).collect();
+    let offsets: Vec<Offset<'_>> = groups
+        .iter()
+        .flat_map(|group| offsets(&image, group))
+        .collect();
     let mut samples = page.family(&GROUP_OFFSET);
     for offset in &offsets {
-        samples.with(&[offset.group, offset.topic, &offset.partition], offset.committed);
+        samples.with(
+            &[offset.group, offset.topic, &offset.partition],
+            offset.committed,
+        );
     }
     let mut samples = page.family(&GROUP_LAG);
     for offset in &offsets {
@@ -88,14 +104,17 @@ fn states(page: &mut Page<'_>, coordinated: &Coordinated) {
             .states
             .iter()
             .filter(|((own_protocol, own_state), _)| {
-                own_protocol.eq_ignore_ascii_case(protocol) && state.is_none_or(|state| state == *own_state)
+                own_protocol.eq_ignore_ascii_case(protocol)
+                    && state.is_none_or(|state| state == *own_state)
             });
         selected.map(|(_, count)| count).sum()
     };
     for (protocol, family, states) in PROTOCOLS {
-        page.family(&GROUP_COUNT).with(&[protocol], count(protocol, None));
+        page.family(&GROUP_COUNT)
+            .with(&[protocol], count(protocol, None));
         for state in states {
-            page.family(family).with(&[state], count(protocol, Some(state)));
+            page.family(family)
+                .with(&[state], count(protocol, Some(state)));
         }
     }
     for (family, state) in [

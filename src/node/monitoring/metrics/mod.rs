@@ -1,8 +1,9 @@
-//! `/metrics`: Apache Kafka's metrics, under the names that the rules of the JMX exporter give them, so
-//! that existing dashboards and alerts continue to work. `docs/operating/metrics.md` contains the table.
+//! `/metrics`: Apache Kafka's metrics, under the names that the rules of the JMX exporter give
+//! them, so that existing dashboards and alerts continue to work. `docs/operating/metrics.md`
+//! contains the table.
 //!
-//! Nearly all values are calculated during the scrape, from offsets, logs and the cluster metadata. Request handling
-//! only updates a few counters. A scrape holds locks of requests only briefly.
+//! Nearly all values are calculated during the scrape, from offsets, logs and the cluster metadata.
+//! Request handling only updates a few counters. A scrape holds locks of requests only briefly.
 
 mod balancer;
 mod disks;
@@ -47,8 +48,8 @@ pub use self::request_handler_idle::Idle;
 use self::rule_sets::RuleSets;
 pub use self::sources::Sources;
 
-/// Maximum wait for the group metrics. If a coordinator is blocked on disk I/O, the scrape omits them and still returns
-/// the other metrics, which are especially important then.
+/// Maximum wait for the group metrics. If a coordinator is blocked on disk I/O, the scrape omits
+/// them and still returns the other metrics, which are especially important then.
 const GROUPS_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Maximum number of concurrent scrapes. Further ones wait, and their addresses take turns.
@@ -88,11 +89,13 @@ impl Scraper {
         }
     }
 
-    /// Returns all metrics in the text format, or `None` if the rules cannot be loaded or a part of the calculation panicked.
+    /// Returns all metrics in the text format, or `None` if the rules cannot be loaded or a part of
+    /// the calculation panicked.
     pub async fn scrape(self: Arc<Self>, client: &Owner, options: Options) -> Option<String> {
         let permit = self.permits.acquire(client).await;
         let scrape_started = Instant::now();
-        let (groups, spaces) = tokio::join!(groups_with_lag(&self.sources.node), self.disks.read(client));
+        let (groups, spaces) =
+            tokio::join!(groups_with_lag(&self.sources.node), self.disks.read(client));
         let page = permit.run(move || {
             let (sources, node) = (&self.sources, &self.sources.node);
             let (rule_sets, rates) = &mut *self.state.lock();
@@ -119,7 +122,10 @@ impl Scraper {
             principals::write(&mut page, node, options.client_ids);
             process::write(&mut page, node);
             page.one(&families::SCRAPE_ERROR, u8::from(groups.is_none()));
-            page.one(&families::SCRAPE_DURATION, scrape_started.elapsed().as_secs_f64());
+            page.one(
+                &families::SCRAPE_DURATION,
+                scrape_started.elapsed().as_secs_f64(),
+            );
             Some(page.into_text(&self.allowlist))
         });
         page.await?

@@ -1,5 +1,5 @@
-//! One scrape in Prometheus' text format. The Prometheus client libraries are not used, because they store the values
-//! themselves, while the values here are calculated during the scrape.
+//! One scrape in Prometheus' text format. The Prometheus client libraries are not used, because
+//! they store the values themselves, while the values here are calculated during the scrape.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt::Write;
@@ -22,7 +22,12 @@ pub const PERCENTILES: [(f64, &str); 6] = [
     (0.99, "99thPercentile"),
     (0.999, "999thPercentile"),
 ];
-const RATES: [&str; 4] = ["MeanRate", "OneMinuteRate", "FiveMinuteRate", "FifteenMinuteRate"];
+const RATES: [&str; 4] = [
+    "MeanRate",
+    "OneMinuteRate",
+    "FiveMinuteRate",
+    "FifteenMinuteRate",
+];
 
 pub struct Page<'a> {
     exporter: &'a mut Exporter,
@@ -48,7 +53,8 @@ pub struct Samples<'p, 'a> {
     object: Option<ObjectName<'static>>,
     attribute: &'static str,
     label_names: Vec<String>,
-    /// Results of built-in rules, which are the same for all samples, in the order of the attributes.
+    /// Results of built-in rules, which are the same for all samples, in the order of the
+    /// attributes.
     built_in: Vec<Option<Arc<Series>>>,
 }
 
@@ -61,13 +67,17 @@ impl<'a> Page<'a> {
         }
     }
 
-    /// Returns whether the rules are those of an operator's file, so that the page replaces that of the JMX exporter.
+    /// Returns whether the rules are those of an operator's file, so that the page replaces that of
+    /// the JMX exporter.
     pub fn has_rule_file(&self) -> bool {
         self.exporter.dialect != Dialect::BuiltIn
     }
 
     pub fn family(&mut self, family: &'static Family) -> Samples<'_, 'a> {
-        let (name, attribute) = family.name.split_once('/').unwrap_or((family.name, "Value"));
+        let (name, attribute) = family
+            .name
+            .split_once('/')
+            .unwrap_or((family.name, "Value"));
         let object = ObjectName::parse(name);
         let label_name = |key: &&str| {
             if object.is_some() {
@@ -98,7 +108,13 @@ impl<'a> Page<'a> {
         samples.attributes(&[], [(samples.attribute, Value::Text(value))]);
     }
 
-    fn add(&mut self, name: &str, metric_type: Type, help: &'static str, add: impl FnOnce(&mut Metric)) {
+    fn add(
+        &mut self,
+        name: &str,
+        metric_type: Type,
+        help: &'static str,
+        add: impl FnOnce(&mut Metric),
+    ) {
         let name = match (metric_type, name.rsplit_once('_')) {
             (Type::Summary, Some((stem, "count" | "sum"))) if !self.has_rule_file() => stem,
             _ => name,
@@ -134,8 +150,9 @@ impl<'a> Page<'a> {
 
 impl Metric {
     fn write(self, text: &mut String, name: &str, dialect: Dialect) {
-        let needs_suffix =
-            dialect != Dialect::BuiltIn && self.metric_type == Type::Counter && !name.ends_with("_total");
+        let needs_suffix = dialect != Dialect::BuiltIn
+            && self.metric_type == Type::Counter
+            && !name.ends_with("_total");
         let declared = if needs_suffix {
             &format!("{name}_total")
         } else {
@@ -147,14 +164,20 @@ impl Metric {
             "# HELP {declared} {}\n# TYPE {declared} {metric_type}\n{}",
             self.help, self.lines
         );
-        let mut remaining: HashSet<_> = self.samples.iter().map(|(series, _)| &series.labels).collect();
+        let mut remaining: HashSet<_> = self
+            .samples
+            .iter()
+            .map(|(series, _)| &series.labels)
+            .collect();
         let has_duplicates = remaining.len() < self.samples.len();
         for (series, value) in &self.samples {
             if dialect == Dialect::Version1 {
-                let source = format_labels(has_duplicates.then_some(("_objectname", &*series.source)));
+                let source =
+                    format_labels(has_duplicates.then_some(("_objectname", &*series.source)));
                 write_sample(text, declared, [&source, &series.labels], *value);
             } else if remaining.remove(&series.labels) {
-                // Version 0 keeps one of the duplicates, and adds the suffix only in the declaration.
+                // Version 0 keeps one of the duplicates, and adds the suffix only in the
+                // declaration.
                 write_sample(text, name, ["", &series.labels], *value);
             }
         }
@@ -171,7 +194,8 @@ fn write_sample(text: &mut String, name: &str, labels: [&str; 2], value: f64) {
 }
 
 impl Samples<'_, '_> {
-    /// Writes the value of a gauge, or the count of a meter. `labels` has the values of the labels of the family, or of the first ones.
+    /// Writes the value of a gauge, or the count of a meter. `labels` has the values of the labels
+    /// of the family, or of the first ones.
     pub fn with(&mut self, labels: &[&str], value: impl AsPrimitive<f64>) {
         let (family, value, attribute) = (self.family, value.as_(), self.attribute);
         match family.kind {
@@ -181,7 +205,9 @@ impl Samples<'_, '_> {
                 let rates = self.page.rates.update(family.name, labels, value / unit);
                 self.numbers(
                     labels,
-                    [("Count", value)].into_iter().chain(RATES.into_iter().zip(rates)),
+                    [("Count", value)]
+                        .into_iter()
+                        .chain(RATES.into_iter().zip(rates)),
                 );
             }
             Kind::Total => {
@@ -216,11 +242,16 @@ impl Samples<'_, '_> {
             .chain(statistics)
             .chain(sum)
             .map(|(name, value)| (name, value / unit));
-        self.numbers(labels, [("Count", values.count as f64)].into_iter().chain(scaled));
+        self.numbers(
+            labels,
+            [("Count", values.count as f64)].into_iter().chain(scaled),
+        );
     }
 
     fn without_mbean(&mut self, labels: &[&str], value: f64) {
-        let Family { name, kind, help, .. } = *self.family;
+        let Family {
+            name, kind, help, ..
+        } = *self.family;
         // An existing setup gets these from kafka-exporter, and its sums would count them twice.
         if self.page.has_rule_file() && name.starts_with("kafka_") {
             return;
@@ -236,7 +267,11 @@ impl Samples<'_, '_> {
         });
     }
 
-    fn numbers<'v>(&mut self, labels: &[&str], attributes: impl IntoIterator<Item = (&'v str, f64)>) {
+    fn numbers<'v>(
+        &mut self,
+        labels: &[&str],
+        attributes: impl IntoIterator<Item = (&'v str, f64)>,
+    ) {
         self.attributes(
             labels,
             attributes
@@ -263,9 +298,10 @@ impl Samples<'_, '_> {
                 if let Some(series) = self.page.exporter.series(&object, name, value)
                     && let Some(value) = series.value(value)
                 {
-                    self.page.add(&series.name, series.metric_type, help, |metric| {
-                        metric.samples.push((series.clone(), value))
-                    });
+                    self.page
+                        .add(&series.name, series.metric_type, help, |metric| {
+                            metric.samples.push((series.clone(), value))
+                        });
                 }
             }
             return;
@@ -273,14 +309,21 @@ impl Samples<'_, '_> {
         let labels = self.format(labels);
         for (at, (name, value)) in attributes.into_iter().enumerate() {
             if at == self.built_in.len() {
-                self.built_in.push(self.page.exporter.series(object, name, value));
+                self.built_in
+                    .push(self.page.exporter.series(object, name, value));
             }
             if let Some(Some(series)) = self.built_in.get(at)
                 && let Some(value) = series.value(value)
             {
-                self.page.add(&series.name, series.metric_type, help, |metric| {
-                    write_sample(&mut metric.lines, &series.name, [&labels, &series.labels], value)
-                });
+                self.page
+                    .add(&series.name, series.metric_type, help, |metric| {
+                        write_sample(
+                            &mut metric.lines,
+                            &series.name,
+                            [&labels, &series.labels],
+                            value,
+                        )
+                    });
             }
         }
     }

@@ -37,8 +37,8 @@ pub struct PartitionMetrics {
 }
 
 impl PartitionMetrics {
-    /// Returns all replicas whose log could be opened, sorted by topic and partition, and the traffic of removed
-    /// replicas.
+    /// Returns all replicas whose log could be opened, sorted by topic and partition, and the
+    /// traffic of removed replicas.
     pub fn of_all(node: &Node) -> (Vec<Self>, TrafficCounts) {
         let image = node.image.load();
         let (partitions, deleted) = node.replicas.all_and_deleted();
@@ -88,8 +88,8 @@ impl PartitionMetrics {
         self.state.as_deref().is_some_and(is_under_replicated)
     }
 
-    /// Returns the required number of in-sync replicas. If `min.insync.replicas` exceeds the number of replicas, all of
-    /// them are sufficient.
+    /// Returns the required number of in-sync replicas. If `min.insync.replicas` exceeds the number
+    /// of replicas, all of them are sufficient.
     fn required_in_sync(&self) -> usize {
         self.min_isr.min(self.replicas())
     }
@@ -114,7 +114,8 @@ pub(super) fn write(page: &mut Page<'_>, node: &Node) {
     topics(page, &node.image.load(), node.config.node_id);
 }
 
-/// Writes the metrics of the producer states. Omits replicas whose append lock is held for long, as on a stalled disk.
+/// Writes the metrics of the producer states. Omits replicas whose append lock is held for long, as
+/// on a stalled disk.
 fn producers(page: &mut Page<'_>, node: &Node) {
     const LATE_MARGIN_MS: i64 = 300_000;
     const LOCK_WAITS_MAX: Duration = Duration::from_millis(200);
@@ -128,13 +129,16 @@ fn producers(page: &mut Page<'_>, node: &Node) {
         });
         let (count, oldest_ms) = read.unwrap_or_default();
         ids += count;
-        late += usize::from(oldest_ms.is_some_and(|at_ms| late_ms.contains(&at_ms)) && partition.is_leader());
+        late += usize::from(
+            oldest_ms.is_some_and(|at_ms| late_ms.contains(&at_ms)) && partition.is_leader(),
+        );
     }
     page.one(&PRODUCER_IDS, ids);
     page.one(&LATE_TRANSACTIONS, late);
 }
 
-/// Writes the traffic of each topic and the total. The total does not decrease when a topic is deleted.
+/// Writes the traffic of each topic and the total. The total does not decrease when a topic is
+/// deleted.
 fn traffic(page: &mut Page<'_>, partitions: &[PartitionMetrics], deleted: TrafficCounts) {
     let mut all = deleted;
     let mut topics: BTreeMap<&str, TrafficCounts> = BTreeMap::new();
@@ -157,7 +161,10 @@ fn traffic(page: &mut Page<'_>, partitions: &[PartitionMetrics], deleted: Traffi
     for (family, count) in families {
         let mut samples = page.family(family);
         samples.with(&[], count(&all));
-        for (topic, counts) in topics.iter().filter(|(_, counts)| count(counts) >= count_min) {
+        for (topic, counts) in topics
+            .iter()
+            .filter(|(_, counts)| count(counts) >= count_min)
+        {
             samples.with(&[topic], count(counts));
         }
     }
@@ -169,7 +176,10 @@ fn traffic(page: &mut Page<'_>, partitions: &[PartitionMetrics], deleted: Traffi
 fn counts(page: &mut Page<'_>, node: &Node, partitions: &[PartitionMetrics]) {
     let led = || partitions.iter().filter(|partition| partition.is_leader);
     let image = node.image.load();
-    let placed = image.topics.iter().flat_map(|topic| topic.partitions.values());
+    let placed = image
+        .topics
+        .iter()
+        .flat_map(|topic| topic.partitions.values());
     let placed = placed
         .filter(|state| state.replicas.contains(&node.config.node_id))
         .count();
@@ -183,11 +193,15 @@ fn counts(page: &mut Page<'_>, node: &Node, partitions: &[PartitionMetrics]) {
     );
     page.one(
         &UNDER_MIN_ISR,
-        led().filter(|row| row.isr() < row.required_in_sync()).count(),
+        led()
+            .filter(|row| row.isr() < row.required_in_sync())
+            .count(),
     );
     page.one(
         &AT_MIN_ISR,
-        led().filter(|row| row.isr() == row.required_in_sync()).count(),
+        led()
+            .filter(|row| row.isr() == row.required_in_sync())
+            .count(),
     );
     let is_moving = |state: &Arc<State>| !state.adding.is_empty() || !state.removing.is_empty();
     page.one(
@@ -246,7 +260,10 @@ fn led(page: &mut Page<'_>, rows: &[Row]) {
 
 fn followers(page: &mut Page<'_>, rows: &[Row]) {
     let (mut samples, mut lag_max) = (page.family(&FOLLOWER_LAG), 0);
-    for (index, row) in rows.iter().filter(|(_, row)| !row.is_leader && !row.is_offline) {
+    for (index, row) in rows
+        .iter()
+        .filter(|(_, row)| !row.is_leader && !row.is_offline)
+    {
         if let Some(state) = row.state.as_ref().filter(|state| state.has_leader()) {
             samples.with(
                 &[
@@ -275,8 +292,8 @@ fn purgatories(page: &mut Page<'_>, node: &Node) {
     }
 }
 
-/// Writes the metadata of kafka-exporter. Exactly one node reports a partition, so that the sum over all nodes is correct: its leader,
-/// or else the active broker with the lowest id.
+/// Writes the metadata of kafka-exporter. Exactly one node reports a partition, so that the sum
+/// over all nodes is correct: its leader, or else the active broker with the lowest id.
 fn topics(page: &mut Page<'_>, image: &Image, node_id: i32) {
     let lowest_id = image
         .brokers
@@ -284,11 +301,16 @@ fn topics(page: &mut Page<'_>, image: &Image, node_id: i32) {
         .filter(|broker| broker.is_active())
         .map(|broker| broker.id)
         .min();
-    let is_reported =
-        |state: &State| state.leader == node_id || (!state.has_leader() && lowest_id == Some(node_id));
+    let is_reported = |state: &State| {
+        state.leader == node_id || (!state.has_leader() && lowest_id == Some(node_id))
+    };
     let (mut samples, mut reported) = (page.family(&TOPIC_PARTITIONS), Vec::new());
     for topic in image.topics.iter() {
-        for (index, state) in topic.partitions.iter().filter(|(_, state)| is_reported(state)) {
+        for (index, state) in topic
+            .partitions
+            .iter()
+            .filter(|(_, state)| is_reported(state))
+        {
             if *index == 0 {
                 samples.with(&[&topic.name], topic.partitions.len());
             }
@@ -303,7 +325,9 @@ fn topics(page: &mut Page<'_>, image: &Image, node_id: i32) {
         }),
         (&TOPIC_REPLICAS, |state| state.replicas.len() as f64),
         (&TOPIC_ISR, |state| state.isr.len() as f64),
-        (&TOPIC_UNDER_REPLICATED, |state| is_under_replicated(state).into()),
+        (&TOPIC_UNDER_REPLICATED, |state| {
+            is_under_replicated(state).into()
+        }),
     ];
     for (family, value) in families {
         let mut samples = page.family(family);

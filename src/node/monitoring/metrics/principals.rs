@@ -12,7 +12,9 @@ pub(super) fn write(page: &mut Page<'_>, node: &Node, has_client_ids: bool) {
     for (principal, usage) in &principals {
         if has_client_ids {
             let by_client_id = usage.by_client_id.iter();
-            rows.extend(by_client_id.map(|(id, usage)| (vec![principal.as_str(), id.as_str()], usage)));
+            rows.extend(
+                by_client_id.map(|(id, usage)| (vec![principal.as_str(), id.as_str()], usage)),
+            );
         } else {
             rows.push((vec![principal.as_str()], &usage.total));
         }
@@ -24,7 +26,9 @@ pub(super) fn write(page: &mut Page<'_>, node: &Node, has_client_ids: bool) {
         (&CLIENT_BYTES_IN, |usage| usage.bytes_in as f64),
         (&CLIENT_BYTES_OUT, |usage| usage.bytes_out as f64),
         (&CLIENT_ERRORS, |usage| usage.errors as f64),
-        (&CLIENT_THROTTLE_TIME, |usage| usage.throttle_ms as f64 / 1000.0),
+        (&CLIENT_THROTTLE_TIME, |usage| {
+            usage.throttle_ms as f64 / 1000.0
+        }),
     ];
     for (family, value) in families {
         let mut samples = page.family(family);

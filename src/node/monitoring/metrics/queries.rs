@@ -1,6 +1,8 @@
-//! Finds the queries of alert rules and dashboards for which Ottla has no series, for `ottla check`.
+//! Finds the queries of alert rules and dashboards for which Ottla has no series, for
+//! `ottla check`.
 //!
-//! A PromQL parser would reject the variables of Grafana and the templates of Helm, so only the selectors are extracted.
+//! A PromQL parser would reject the variables of Grafana and the templates of Helm, so only the
+//! selectors are extracted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -18,7 +20,8 @@ use super::families::{ALL, Family, Kind};
 use super::page::{PERCENTILES, Page};
 use super::rates::Rates;
 
-/// Stands for any topic, partition or other value of a label. It consists of digits, so that `\d+` and `\w+` match it.
+/// Stands for any topic, partition or other value of a label. It consists of digits, so that `\d+`
+/// and `\w+` match it.
 const ANY: &str = "8675309";
 /// Substrings that identify the metrics of a Kafka node. Other metrics may come from other targets.
 const NODE_NAMES: [&str; 12] = [
@@ -61,7 +64,8 @@ pub struct Catalog {
 pub struct QueryReport {
     /// Number of queries that use metrics of a Kafka node.
     pub checked: usize,
-    /// The name of the alert or the panel of each query that lacks data, and its selectors without series.
+    /// The name of the alert or the panel of each query that lacks data, and its selectors without
+    /// series.
     pub without_data: Vec<(String, BTreeSet<String>)>,
     /// Metrics that Ottla does not serve, and that may come from other targets.
     pub other_metrics: BTreeSet<String>,
@@ -77,7 +81,11 @@ impl Catalog {
     /// Fails if the rules of the JMX exporter cannot be loaded. Blocks on disk I/O.
     pub fn of(config: &BrokerConfig) -> Result<Self> {
         let allowlist = ConsoleSettings::of(config).metrics_allowlist;
-        Self::of_page(&example_page(&mut Exporter::configured(config)?, ALL, &allowlist))
+        Self::of_page(&example_page(
+            &mut Exporter::configured(config)?,
+            ALL,
+            &allowlist,
+        ))
     }
 
     pub(super) fn of_page(page: &str) -> Result<Self> {
@@ -106,7 +114,8 @@ impl Catalog {
         self.series.keys().map(String::as_str)
     }
 
-    /// Checks each `expr` in a JSON or YAML file. Fails if the file is invalid or has no queries. Blocks on disk I/O.
+    /// Checks each `expr` in a JSON or YAML file. Fails if the file is invalid or has no queries.
+    /// Blocks on disk I/O.
     pub fn check_file(&self, path: &Path) -> Result<QueryReport> {
         self.check(&read_text(path)?)
     }
@@ -140,7 +149,9 @@ impl Catalog {
             }
             report.checked += usize::from(is_checked);
             if !missing.is_empty() {
-                report.without_data.push((title.replace('\n', " "), missing));
+                report
+                    .without_data
+                    .push((title.replace('\n', " "), missing));
             }
         }
         Ok(report)
@@ -177,7 +188,8 @@ impl Catalog {
         selectors.collect()
     }
 
-    /// Returns the part of a selector that no series matches. A label that the series lack may be one that Prometheus adds.
+    /// Returns the part of a selector that no series matches. A label that the series lack may be
+    /// one that Prometheus adds.
     fn unmatched(&self, Selector { name, matchers }: &Selector<'_>) -> Option<String> {
         let is_pattern = matchers
             .iter()
@@ -189,10 +201,14 @@ impl Catalog {
             return Some((*name).to_owned());
         }
         let has_variable = |value: &str| {
-            value.trim_end_matches('$').contains('$') || value.contains("[[") || value.contains("{{")
+            value.trim_end_matches('$').contains('$')
+                || value.contains("[[")
+                || value.contains("{{")
         };
         for [label, operator, value] in matchers.iter().filter(|[.., value]| !has_variable(value)) {
-            if !NODE_LABELS.contains(label) && series.iter().all(|labels| !labels.contains_key(*label)) {
+            if !NODE_LABELS.contains(label)
+                && series.iter().all(|labels| !labels.contains_key(*label))
+            {
                 continue;
             }
             let is_selected = value_filter(operator, value);
@@ -208,7 +224,8 @@ impl Catalog {
 
 /// Returns a filter for the values in the catalog that a matcher can select.
 fn value_filter(operator: &str, value: &str) -> impl Fn(&str) -> bool {
-    let pattern = (operator == "=~").then(|| JavaPattern::whole(&value.replace("\\\\", "\\"), Limits::NAMES));
+    let pattern =
+        (operator == "=~").then(|| JavaPattern::whole(&value.replace("\\\\", "\\"), Limits::NAMES));
     move |own| match &pattern {
         None => matches_wildcards(own, value),
         Some(Ok(pattern)) => own.starts_with('*') || pattern.is_match(own) != Ok(false),
@@ -240,7 +257,9 @@ fn find_queries(value: &Value, title: &str, queries: &mut Vec<(String, String)>)
                     .strip_prefix("label_values(")
                     .and_then(|rest| Some(rest.rsplit_once(',')?.0));
                 let query = of_labels.or(query.strip_prefix("query_result"));
-                queries.extend(query.map(|query| ("variable of the dashboard".to_owned(), query.to_owned())));
+                queries.extend(
+                    query.map(|query| ("variable of the dashboard".to_owned(), query.to_owned())),
+                );
             }
             // A ConfigMap contains files as strings.
             (_, Some(file)) if file.contains("expr:") || file.contains("\"expr\"") => find_queries(

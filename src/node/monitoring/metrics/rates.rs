@@ -1,4 +1,5 @@
-//! Moving averages of Kafka's meters. They are calculated from the counts in successive scrapes, so they cost nothing between scrapes.
+//! Moving averages of Kafka's meters. They are calculated from the counts in successive scrapes, so
+//! they cost nothing between scrapes.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -32,7 +33,8 @@ impl Rates {
     /// Returns the rates per second since the start of the node, and over 1, 5 and 15 minutes.
     pub fn update(&mut self, family: &'static str, labels: &[&str], count: f64) -> [f64; 4] {
         let (key, mean) = ((family, labels.join("\n")), count / self.uptime_s);
-        // In the first scrape, the averages start at the mean. Meters that appear later start at zero.
+        // In the first scrape, the averages start at the mean. Meters that appear later start at
+        // zero.
         let initial = if self.uptime_s > self.interval_s {
             0.0
         } else {

@@ -15,7 +15,9 @@ static COLUMNS: &[Column] = &[
     (&REMOTE_COPY_LAG_BYTES, |stats| stats.copy_lag_bytes),
     (&REMOTE_COPY_LAG_SEGMENTS, |stats| stats.copy_lag_segments),
     (&REMOTE_DELETE_LAG_BYTES, |stats| stats.delete_lag_bytes),
-    (&REMOTE_DELETE_LAG_SEGMENTS, |stats| stats.delete_lag_segments),
+    (&REMOTE_DELETE_LAG_SEGMENTS, |stats| {
+        stats.delete_lag_segments
+    }),
     (&REMOTE_SIZE, |stats| stats.size_bytes),
     (&REMOTE_SEGMENTS, |stats| stats.segments),
     (&REMOTE_COPY_BYTES, |stats| stats.copies.bytes),
@@ -26,7 +28,9 @@ static COLUMNS: &[Column] = &[
     (&REMOTE_FETCH_ERRORS, |stats| stats.fetches.errors),
     (&REMOTE_DELETE_REQUESTS, |stats| stats.deletes.requests),
     (&REMOTE_DELETE_ERRORS, |stats| stats.deletes.errors),
-    (&REMOTE_FOLLOWER_STARTS, |stats| stats.follower_starts.requests),
+    (&REMOTE_FOLLOWER_STARTS, |stats| {
+        stats.follower_starts.requests
+    }),
     (&REMOTE_FOLLOWER_START_ERRORS, |stats| {
         stats.follower_starts.errors
     }),
@@ -42,7 +46,8 @@ pub(super) fn write(page: &mut Page<'_>, node: &Node) {
                 .push(stats);
         }
     }
-    let has_totals = page.has_rule_file() && node.config.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE);
+    let has_totals =
+        page.has_rule_file() && node.config.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE);
     for (family, value) in COLUMNS {
         let mut samples = page.family(family);
         if has_totals {
@@ -54,7 +59,9 @@ pub(super) fn write(page: &mut Page<'_>, node: &Node) {
     }
     let mut waits = BTreeMap::<_, u64>::new();
     for wait in node.replicas.remote_waits() {
-        *waits.entry((wait.partition.topic, wait.kind.name())).or_default() += 1;
+        *waits
+            .entry((wait.partition.topic, wait.kind.name()))
+            .or_default() += 1;
     }
     let mut samples = page.family(&REMOTE_WAITS);
     for ((topic, kind), partitions) in waits {

@@ -1,5 +1,5 @@
-//! Idle time of the threads that handle requests. Kafka has separate network and request threads, with a metric for
-//! each; here the same threads do both.
+//! Idle time of the threads that handle requests. Kafka has separate network and request threads,
+//! with a metric for each; here the same threads do both.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! The loaded rules of a node. Like the JMX exporter, it reloads the file after a change, and keeps the previous rules if that fails.
+//! The loaded rules of a node. Like the JMX exporter, it reloads the file after a change, and keeps
+//! the previous rules if that fails.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -18,7 +19,8 @@ pub struct RuleSets {
 impl RuleSets {
     /// Returns the built-in rules of `names`, or else the configured ones. Blocks on disk I/O.
     ///
-    /// Fails for all names until the configured file has been loaded, because it may require authentication.
+    /// Fails for all names until the configured file has been loaded, because it may require
+    /// authentication.
     pub fn get(&mut self, config: &BrokerConfig, names: Option<Names>) -> Result<&mut Exporter> {
         let contents = std::fs::read(config.get(keys::OTTLA_METRICS_EXPORTER_FILE)).ok();
         let exporter = match self.configured.take() {
@@ -30,7 +32,9 @@ impl RuleSets {
             }),
         };
         let (configured, _) = self.configured.insert((exporter, contents));
-        let Some(names) = names else { return Ok(configured) };
+        let Some(names) = names else {
+            return Ok(configured);
+        };
         Ok(match self.built_in.entry(names) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => entry.insert(Exporter::built_in(names)?),

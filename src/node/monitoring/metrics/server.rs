@@ -1,5 +1,5 @@
-//! Metrics of the node: requests, connections, threads, log directories, log cleaner, and the controller's view of the
-//! cluster.
+//! Metrics of the node: requests, connections, threads, log directories, log cleaner, and the
+//! controller's view of the cluster.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -27,7 +27,10 @@ pub(super) fn write(page: &mut Page<'_>, sources: &Sources) {
         for (family, value) in [
             (&CONNECTIONS, stats.open),
             (&CREATED_CONNECTIONS, stats.accepted),
-            (&CLOSED_CONNECTIONS, stats.accepted.saturating_sub(stats.open)),
+            (
+                &CLOSED_CONNECTIONS,
+                stats.accepted.saturating_sub(stats.open),
+            ),
         ] {
             page.family(family).with(&[&listener.name], value);
         }
@@ -66,13 +69,19 @@ pub(super) fn write(page: &mut Page<'_>, sources: &Sources) {
         self::cleaner(page, &cleaner());
     }
     page.text(&CLUSTER_ID, &node.cluster_id);
-    page.one(&DROPPED_LOG_LINES, ottla_api::configs::loggers::dropped_lines());
+    page.one(
+        &DROPPED_LOG_LINES,
+        ottla_api::configs::loggers::dropped_lines(),
+    );
     page.family(&BUILD).with(&[env!("CARGO_PKG_VERSION")], 1);
 }
 
 fn broker(page: &mut Page<'_>, node: &Node) {
     let dirs = node.replicas.log_dirs().dirs();
-    page.one(&OFFLINE_DIRS, dirs.iter().filter(|dir| dir.is_offline()).count());
+    page.one(
+        &OFFLINE_DIRS,
+        dirs.iter().filter(|dir| dir.is_offline()).count(),
+    );
     for dir in dirs {
         page.family(&DIR_OFFLINE)
             .with(&[&dir.path().to_string_lossy()], u8::from(dir.is_offline()));
@@ -83,7 +92,10 @@ fn broker(page: &mut Page<'_>, node: &Node) {
     page.one(&FETCH_SESSION_EVICTIONS, sessions.evictions);
     page.one(
         &FAILED_VERIFICATIONS,
-        node.meters.events.failed_verifications.load(Ordering::Relaxed),
+        node.meters
+            .events
+            .failed_verifications
+            .load(Ordering::Relaxed),
     );
     for (average, max, times) in [
         (
@@ -104,7 +116,11 @@ fn broker(page: &mut Page<'_>, node: &Node) {
 }
 
 /// Writes the progress in the metadata log. Brokers and controllers have different names for it.
-fn metadata(page: &mut Page<'_>, node: &Node, [offset, timestamp, lag, errors]: [&'static Family; 4]) {
+fn metadata(
+    page: &mut Page<'_>,
+    node: &Node,
+    [offset, timestamp, lag, errors]: [&'static Family; 4],
+) {
     let metrics = node.controller.quorum().metrics;
     let applied_ms = metrics.applied_timestamp_ms;
     page.one(offset, node.image.load().offset);
@@ -117,7 +133,9 @@ fn metadata(page: &mut Page<'_>, node: &Node, [offset, timestamp, lag, errors]: 
 
 fn repairs(page: &mut Page<'_>, node: &Node) {
     let logs = node.replicas.log_dirs().logs();
-    let damaged = logs.iter().filter(|log| log.first_damaged_offset().is_some());
+    let damaged = logs
+        .iter()
+        .filter(|log| log.first_damaged_offset().is_some());
     page.one(&DAMAGED_REPLICAS, damaged.count());
     let partitions = node.replicas.all();
     page.one(
@@ -173,7 +191,10 @@ fn raft(page: &mut Page<'_>, node: &Node) {
     page.text(&RAFT_STATE, quorum.state);
     page.one(&CONTROLLER_ID, quorum.leader_id);
     let stored_voters = Some(node.image.load().voters.len()).filter(|count| *count > 0);
-    page.one(&RAFT_VOTERS, stored_voters.unwrap_or(node.config.voters.len()));
+    page.one(
+        &RAFT_VOTERS,
+        stored_voters.unwrap_or(node.config.voters.len()),
+    );
     page.one(&RAFT_VOTE, quorum.voted_id);
     let metrics = quorum.metrics;
     page.one(&RAFT_APPENDS, metrics.appended_records_per_second);
@@ -190,9 +211,15 @@ fn cluster(page: &mut Page<'_>, node: &Node) {
     let (image, id) = (node.image.load(), node.config.node_id);
     page.one(
         &BROKERS,
-        image.brokers.values().filter(|broker| broker.is_active()).count(),
+        image
+            .brokers
+            .values()
+            .filter(|broker| broker.is_active())
+            .count(),
     );
-    let Some(own) = image.brokers.get(&id) else { return };
+    let Some(own) = image.brokers.get(&id) else {
+        return;
+    };
     let state = if own.in_controlled_shutdown {
         PENDING_CONTROLLED_SHUTDOWN
     } else {
@@ -201,16 +228,25 @@ fn cluster(page: &mut Page<'_>, node: &Node) {
     page.one(&BROKER_STATE, state);
     if let Some(endpoint) = own.endpoints.first() {
         let address = format!("{}:{}", endpoint.host, endpoint.port);
-        page.family(&BROKER_INFO).with(&[&id.to_string(), &address], 1);
+        page.family(&BROKER_INFO)
+            .with(&[&id.to_string(), &address], 1);
     }
 }
 
 fn controller(page: &mut Page<'_>, node: &Node) {
     let (image, id) = (node.image.load(), node.config.node_id);
-    let partitions = || image.topics.iter().flat_map(|topic| topic.partitions.values());
+    let partitions = || {
+        image
+            .topics
+            .iter()
+            .flat_map(|topic| topic.partitions.values())
+    };
     let quorum = node.controller.quorum();
     page.one(&ACTIVE_CONTROLLERS, u8::from(quorum.leader_id == id));
-    page.one(&COMMITTED_OFFSET, image.offset.max(quorum.high_watermark - 1));
+    page.one(
+        &COMMITTED_OFFSET,
+        image.offset.max(quorum.high_watermark - 1),
+    );
 
     let leaderless = partitions().filter(|state| state.leader == NO_LEADER);
     page.one(&OFFLINE_PARTITIONS, leaderless.count());
@@ -218,7 +254,11 @@ fn controller(page: &mut Page<'_>, node: &Node) {
     page.one(&IMBALANCE, elsewhere.count());
     page.one(&GLOBAL_TOPICS, image.topics.len());
     page.one(&GLOBAL_PARTITIONS, partitions().count());
-    let fenced = image.brokers.values().filter(|broker| broker.fenced).count();
+    let fenced = image
+        .brokers
+        .values()
+        .filter(|broker| broker.fenced)
+        .count();
     page.one(&ACTIVE_BROKERS, image.brokers.len() - fenced);
     page.one(&FENCED_BROKERS, fenced);
     page.one(&UNCLEAN_ELECTIONS, node.unclean_elections.count());

@@ -1,4 +1,5 @@
-//! Tests of the rules and of the check of queries. `compat/monitoring` compares the rules with the real exporter.
+//! Tests of the rules and of the check of queries. `compat/monitoring` compares the rules with the
+//! real exporter.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -22,20 +23,33 @@ fn scrape(exporter: &mut Exporter, write: impl FnOnce(&mut Page<'_>)) -> Vec<Str
 }
 
 fn catalog(mut exporter: Exporter) -> Catalog {
-    Catalog::of_page(&example_page(&mut exporter, ALL, &MetricsAllowlist::default())).unwrap()
+    Catalog::of_page(&example_page(
+        &mut exporter,
+        ALL,
+        &MetricsAllowlist::default(),
+    ))
+    .unwrap()
 }
 
 #[test]
 fn the_version_of_the_exporter_decides_suffixes_and_duplicates() {
-    let rules = "rules: [{pattern: LeaderCount, name: a, type: COUNTER}, {pattern: PartitionCount, name: b_total}, {pattern: current-, name: c}]";
+    let rules = "rules: [{pattern: LeaderCount, name: a, type: COUNTER}, {pattern: \
+                 PartitionCount, name: b_total}, {pattern: current-, name: c}]";
     let write = |page: &mut Page<'_>| {
-        [&LEADER_COUNT, &PARTITION_COUNT, &RAFT_EPOCH, &RAFT_VOTE, &BROKERS]
-            .into_iter()
-            .for_each(|family| page.one(family, 1))
+        [
+            &LEADER_COUNT,
+            &PARTITION_COUNT,
+            &RAFT_EPOCH,
+            &RAFT_VOTE,
+            &BROKERS,
+        ]
+        .into_iter()
+        .for_each(|family| page.one(family, 1))
     };
     let lines = |dialect| scrape(&mut Exporter::parse(rules, dialect).unwrap(), write);
     assert_eq!(lines(Dialect::Version0), ["a 1", "b_total 1", "c 1"]);
-    let duplicate = |name| format!(r#"c{{_objectname="kafka.server<type=raft-metrics><>current-{name}"}} 1"#);
+    let duplicate =
+        |name| format!(r#"c{{_objectname="kafka.server<type=raft-metrics><>current-{name}"}} 1"#);
     assert_eq!(
         lines(Dialect::Version1),
         ["a_total 1", "b 1", &duplicate("epoch"), &duplicate("vote")]
@@ -91,7 +105,10 @@ fn invalid_and_unsupported_files_are_rejected() {
             .err()
             .unwrap()
             .to_string();
-        assert!(error.contains(expected) && !error.contains("secret"), "{error}");
+        assert!(
+            error.contains(expected) && !error.contains("secret"),
+            "{error}"
+        );
     }
 }
 
@@ -137,7 +154,10 @@ fn selectors_are_compared_with_names_and_labels() {
             r#"kafka_network_requestmetrics_errors_total{error="NONE"}"#,
             false,
         ),
-        (r#"kafka_server_replicamanager_leadercount{topic="t"}"#, false),
+        (
+            r#"kafka_server_replicamanager_leadercount{topic="t"}"#,
+            false,
+        ),
         (r#"{__name__=~"jvm_.*"}"#, false),
         (r#"{__name__=~"kafka_log_.*"}"#, true),
         (r#"{"cp_kafka_server_x"}"#, false),
@@ -174,7 +194,10 @@ fn our_alerts_and_our_dashboard_have_data() {
 fn metrics_page_matches_the_table() {
     const BEGIN: &str = "<!-- metrics: begin -->\n";
     const END: &str = "<!-- metrics: end -->";
-    let (mut exporter, mut all_names) = (Exporter::built_in(Names::JmxExporter).unwrap(), BTreeSet::new());
+    let (mut exporter, mut all_names) = (
+        Exporter::built_in(Names::JmxExporter).unwrap(),
+        BTreeSet::new(),
+    );
     let mut table = "| default name and type | labels | MBean | meaning |\n|-|-|-|-|\n".to_owned();
     for family in ALL {
         let page = example_page(&mut exporter, &[family], &MetricsAllowlist::default());

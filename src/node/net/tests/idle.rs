@@ -20,7 +20,10 @@ async fn idle_connections_are_closed_but_not_waiting_ones() {
     node.release();
     assert_eq!(receive(&mut waiting).await, b"hold");
     assert!(is_closed(&mut waiting).await);
-    assert!(released.elapsed() >= SHORT, "a response restarts the idle time");
+    assert!(
+        released.elapsed() >= SHORT,
+        "a response restarts the idle time"
+    );
 }
 
 #[tokio::test]

@@ -22,8 +22,8 @@ pub(super) fn listener(port: u16) -> Arc<Listener> {
     })
 }
 
-/// Listeners refuse connections until the node is ready. Otherwise clients would wait for this node instead of trying
-/// another one.
+/// Listeners refuse connections until the node is ready. Otherwise clients would wait for this node
+/// instead of trying another one.
 #[tokio::test]
 async fn a_bound_port_refuses_connections_until_it_is_served() {
     let service: Arc<dyn Service> = Arc::new(Words::default());

@@ -63,7 +63,9 @@ async fn unauthenticated_clients_have_a_memory_limit_of_their_own() {
 
     // At most two of these tokens fit into the limit.
     while incomplete.len() > 2 {
-        let closing = incomplete.iter_mut().map(|stream| is_closed(stream).boxed());
+        let closing = incomplete
+            .iter_mut()
+            .map(|stream| is_closed(stream).boxed());
         let (is_closed, index, _) = select_all(closing).await;
         assert!(is_closed);
         incomplete.remove(index);

@@ -4,13 +4,17 @@ use std::time::Instant;
 
 use super::*;
 
-/// Returns a node with this memory limit, and a large request that the service holds until the test releases it.
+/// Returns a node with this memory limit, and a large request that the service holds until the test
+/// releases it.
 async fn node_with_memory(all_request_bytes_max: usize) -> (Node, Vec<u8>) {
     let limits = NetLimits {
         all_request_bytes_max: Some(all_request_bytes_max),
         ..NetLimits::default()
     };
-    (node(limits).await, [b"keep".as_slice(), &[0; 100_000]].concat())
+    (
+        node(limits).await,
+        [b"keep".as_slice(), &[0; 100_000]].concat(),
+    )
 }
 
 #[tokio::test]
@@ -59,8 +63,8 @@ async fn throttled_connections_do_not_poll_for_memory() {
     let began = Instant::now();
     node.release();
     assert_eq!(receive(&mut throttled).await, b"hold, throttle");
-    // If the throttled connection polled for memory, it would block the only thread of this test, and this request
-    // would not be answered in time.
+    // If the throttled connection polled for memory, it would block the only thread of this test,
+    // and this request would not be answered in time.
     let mut word = node.connect().await;
     send(&mut word, &[b"word"]).await;
     assert_eq!(receive(&mut word).await, b"word");
@@ -74,8 +78,8 @@ async fn announced_requests_reserve_no_memory() {
     for _ in 0..10 {
         let mut stream = node.connect().await;
         stream.write_all(&framed(&[&large])[..4]).await.unwrap();
-        // The response on a connection that was opened later shows that the node has already read the size field of the
-        // large request.
+        // The response on a connection that was opened later shows that the node has already read
+        // the size field of the large request.
         let mut word = node.connect().await;
         send(&mut word, &[b"word"]).await;
         assert_eq!(receive(&mut word).await, b"word");

@@ -64,7 +64,11 @@ impl Service for Words {
     fn call(&self, _connection: &Arc<ConnectionInfo>, frame: Bytes) -> MaybeReady<Response> {
         self.started.fetch_add(1, Ordering::SeqCst);
         match &frame[..] {
-            b"hold" | b"alone, hold" | b"hold all" | b"hold, throttle" | [b'k', b'e', b'e', b'p', ..] => {
+            b"hold"
+            | b"alone, hold"
+            | b"hold all"
+            | b"hold, throttle"
+            | [b'k', b'e', b'e', b'p', ..] => {
                 let (release, released) = oneshot::channel();
                 self.held.lock().push(release);
                 let is_exclusive = frame.starts_with(b"alone") || frame.ends_with(b"all");
@@ -163,7 +167,9 @@ impl Node {
                 sleep(Duration::from_millis(2)).await;
             }
         };
-        timeout(LONG, reached).await.expect("the requests are started");
+        timeout(LONG, reached)
+            .await
+            .expect("the requests are started");
     }
 
     fn release(&self) {
@@ -461,10 +467,14 @@ async fn too_many_connections_are_refused() {
     let admitted = async {
         loop {
             let mut stream = node.connect().await;
-            if stream.write_all(&framed(&[b"word"])).await.is_ok() && stream.read_u32().await.is_ok() {
+            if stream.write_all(&framed(&[b"word"])).await.is_ok()
+                && stream.read_u32().await.is_ok()
+            {
                 break;
             }
         }
     };
-    timeout(LONG, admitted).await.expect("a place is free again");
+    timeout(LONG, admitted)
+        .await
+        .expect("a place is free again");
 }

@@ -15,7 +15,11 @@ async fn shutdown_completes_requests_in_flight() {
     let stop = tokio::spawn(node.server.shutdown());
     assert!(is_closed(&mut idle).await);
     send(&mut busy, &[b"late"]).await;
-    words.held.lock().drain(..).for_each(|held| _ = held.send(()));
+    words
+        .held
+        .lock()
+        .drain(..)
+        .for_each(|held| _ = held.send(()));
     assert_eq!(receive(&mut busy).await, b"hold");
     assert!(is_closed(&mut busy).await);
     timeout(LONG, stop).await.expect("the stop ends").unwrap();

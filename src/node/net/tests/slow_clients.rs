@@ -1,4 +1,5 @@
-//! Tests of clients that send or read slowly. They are closed only if they are idle, or if their memory is needed.
+//! Tests of clients that send or read slowly. They are closed only if they are idle, or if their
+//! memory is needed.
 
 use super::*;
 
@@ -98,7 +99,8 @@ async fn a_client_that_does_not_read_starts_few_requests() {
     node.until_started(1).await;
     sleep(SHORT).await;
 
-    // Each response exceeds the limit for pending bytes, so the next request starts only after the socket has accepted it.
+    // Each response exceeds the limit for pending bytes, so the next request starts only after the
+    // socket has accepted it.
     assert!(node.started() <= 4, "{} were started", node.started());
 }
 

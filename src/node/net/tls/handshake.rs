@@ -1,7 +1,8 @@
 //! TLS handshake, and the principal of the client certificate.
 //!
-//! The signature of the server takes up to several milliseconds, so it is computed on a blocking thread, for at most as
-//! many clients at once as there are cores. A thousand reconnecting clients therefore do not delay existing connections.
+//! The signature of the server takes up to several milliseconds, so it is computed on a blocking
+//! thread, for at most as many clients at once as there are cores. A thousand reconnecting clients
+//! therefore do not delay existing connections.
 
 use std::io;
 use std::sync::Arc;
@@ -28,7 +29,8 @@ const HANDSHAKE: u8 = 0x16;
 /// How long a rejected client may take to read the alert.
 const ALERT_WAIT_MAX: Duration = Duration::from_secs(1);
 const ALERT_DRAIN_BYTES_MAX: usize = 64 << 10;
-/// Estimated size of a TLS session with a partial record. rustls may also retain all bytes of the handshake.
+/// Estimated size of a TLS session with a partial record. rustls may also retain all bytes of the
+/// handshake.
 const SESSION_BYTES: usize = 32 << 10;
 
 /// Reason for a failed handshake.
@@ -49,8 +51,8 @@ pub enum HandshakeError {
 }
 
 impl HandshakeError {
-    /// Returns whether the failure should be reported to operators. Connections that close without sending data, such
-    /// as port checks, are harmless.
+    /// Returns whether the failure should be reported to operators. Connections that close without
+    /// sending data, such as port checks, are harmless.
     pub fn is_violation(&self) -> bool {
         !matches!(self, Self::Gone | Self::Io(_))
     }
@@ -62,13 +64,14 @@ pub struct ListenerTls {
     /// Permits for computing handshake signatures, shared by all listeners.
     pub signers: Arc<Semaphore>,
     pub buffers: Arc<BufferPool>,
-    /// Time limit for each of the two handshake steps that wait for the client: the ClientHello, and the rest of the
-    /// handshake.
+    /// Time limit for each of the two handshake steps that wait for the client: the ClientHello,
+    /// and the rest of the handshake.
     pub step_max: Duration,
 }
 
 impl ListenerTls {
-    /// Performs the handshake. Returns the connection, and the principal if the client sent a certificate.
+    /// Performs the handshake. Returns the connection, and the principal if the client sent a
+    /// certificate.
     pub async fn open(
         &self,
         stream: TcpStream,
@@ -87,7 +90,10 @@ impl ListenerTls {
             tls.flush()?;
             return Err(close_after_alert(tls.stream, refused).await);
         }
-        let certificate = tls.session.peer_certificates().and_then(|chain| chain.first());
+        let certificate = tls
+            .session
+            .peer_certificates()
+            .and_then(|chain| chain.first());
         let user = match certificate.filter(|_| protocol == SecurityProtocol::Ssl) {
             Some(certificate) => Some(identity.user(certificate)?),
             None => None,
@@ -95,7 +101,8 @@ impl ListenerTls {
         Ok((tls, user.map(|user| format!("User:{user}"))))
     }
 
-    /// Performs the handshake up to the server's response to the ClientHello, which is not sent yet.
+    /// Performs the handshake up to the server's response to the ClientHello, which is not sent
+    /// yet.
     async fn begin(
         &self,
         stream: &TcpStream,
@@ -153,8 +160,8 @@ async fn hello(stream: &TcpStream, claim: &mut LoginClaim) -> Result<Accepted, H
     }
 }
 
-/// Sends the TLS alert without waiting. It normally fits into the send buffer of a new socket; otherwise the client
-/// receives no alert.
+/// Sends the TLS alert without waiting. It normally fits into the send buffer of a new socket;
+/// otherwise the client receives no alert.
 fn refuse(stream: &TcpStream, error: rustls::Error, mut alert: AcceptedAlert) -> HandshakeError {
     let _ = alert.write_all(&mut Socket(stream));
     HandshakeError::Failed(error)
@@ -184,8 +191,8 @@ async fn finish(tls: &mut Tls, claim: &mut LoginClaim) -> Result<(), HandshakeEr
     }
 }
 
-/// Lets a rejected client read the alert. Closing a socket with unread data resets the connection and discards the
-/// alert; clients would then assume a network failure and retry forever.
+/// Lets a rejected client read the alert. Closing a socket with unread data resets the connection
+/// and discards the alert; clients would then assume a network failure and retry forever.
 async fn close_after_alert(mut stream: TcpStream, refused: HandshakeError) -> HandshakeError {
     let rest = async {
         stream.shutdown().await?;

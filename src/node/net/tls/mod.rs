@@ -1,8 +1,9 @@
-//! TLS connections: received data is decrypted into the frame buffer, responses are encrypted piece by piece as the
-//! socket accepts them.
+//! TLS connections: received data is decrypted into the frame buffer, responses are encrypted piece
+//! by piece as the socket accepts them.
 //!
-//! `sendfile` cannot encrypt, so file ranges are read: immediately if they are in the page cache, otherwise on a
-//! blocking thread. A connection holds a limited amount of encrypted data, and none while it is idle.
+//! `sendfile` cannot encrypt, so file ranges are read: immediately if they are in the page cache,
+//! otherwise on a blocking thread. A connection holds a limited amount of encrypted data, and none
+//! while it is idle.
 
 pub mod handshake;
 
@@ -21,7 +22,8 @@ use super::transport::{Transport, read_some};
 
 /// Maximum number of bytes to encrypt before yielding to other tasks: less than 0.1 ms of work.
 const TURN_BYTES: usize = 128 << 10;
-/// Minimum number of encrypted bytes to read at once, even if there is less space for the decrypted data.
+/// Minimum number of encrypted bytes to read at once, even if there is less space for the decrypted
+/// data.
 const READ_BYTES: usize = 16 << 10;
 
 pub struct Tls {
@@ -34,7 +36,8 @@ pub struct Tls {
 
 impl Tls {
     fn new(stream: TcpStream, mut session: ServerConnection, buffers: Arc<BufferPool>) -> Self {
-        // The session's own buffer limit is not needed, because `write` limits the amount of encrypted data.
+        // The session's own buffer limit is not needed, because `write` limits the amount of
+        // encrypted data.
         session.set_buffer_limit(None);
         Self {
             stream,
@@ -58,7 +61,8 @@ impl Tls {
         Ok(written)
     }
 
-    /// Decrypts everything that was read, because the socket does not become readable again for this data.
+    /// Decrypts everything that was read, because the socket does not become readable again for
+    /// this data.
     fn open(&mut self, mut encrypted: &[u8], buffer: &mut BytesMut) -> io::Result<()> {
         while !encrypted.is_empty() && self.session.read_tls(&mut encrypted)? > 0 {
             match self.session.process_new_packets() {
@@ -102,8 +106,8 @@ impl Transport for Tls {
 
     fn read(&mut self, buffer: &mut BytesMut, bytes_max: usize) -> io::Result<usize> {
         let before = buffer.len();
-        // The first request may have been decrypted together with the end of the handshake. This method is called for
-        // it because the socket still counts as readable.
+        // The first request may have been decrypted together with the end of the handshake. This
+        // method is called for it because the socket still counts as readable.
         self.take_decrypted(buffer)?;
         if buffer.len() > before {
             return Ok(buffer.len() - before);
@@ -164,7 +168,8 @@ impl Transport for Tls {
     }
 }
 
-/// A socket with the interface that rustls requires: it reads and writes immediately or returns `WouldBlock`.
+/// A socket with the interface that rustls requires: it reads and writes immediately or returns
+/// `WouldBlock`.
 struct Socket<'a>(&'a TcpStream);
 
 impl Read for Socket<'_> {

@@ -1,4 +1,5 @@
-//! Tests of TLS connections with rustls clients: complete responses from memory and files, and rejected clients.
+//! Tests of TLS connections with rustls clients: complete responses from memory and files, and
+//! rejected clients.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -15,7 +16,9 @@ use ottla_security::tls::Identity;
 use ottla_wire::service::{ConnectionInfo, Service};
 use ottla_wire::{Body, MaybeReady, Response};
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion};
+use rustls::{
+    ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion,
+};
 use tokio::runtime::Runtime;
 
 use crate::{NetLimits, Server};
@@ -111,7 +114,9 @@ impl Node {
 
     fn plain(&self) -> TcpStream {
         let stream = TcpStream::connect(self.address).unwrap();
-        stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+        stream
+            .set_read_timeout(Some(Duration::from_secs(20)))
+            .unwrap();
         stream
     }
 
@@ -122,7 +127,8 @@ impl Node {
     }
 }
 
-/// Creates a file with incompressible content that is not in the page cache, if the file system allows evicting it.
+/// Creates a file with incompressible content that is not in the page cache, if the file system
+/// allows evicting it.
 fn cold_file() -> (Vec<u8>, FileSlice) {
     let content: Vec<u8> = (0..FILE_BYTES)
         .map(|at| (at ^ (at >> 8) ^ (at >> 16)) as u8)
@@ -203,7 +209,8 @@ fn connections_without_a_handshake_are_closed() {
         let mut rest = Vec::new();
         let end = peer.read_to_end(&mut rest);
         assert!(
-            rest.len() <= 7 && !end.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock),
+            rest.len() <= 7
+                && !end.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock),
             "{what}"
         );
     }
@@ -232,7 +239,9 @@ fn large_incomplete_handshakes_count_towards_the_login_memory() {
         let mut stream = node.plain();
         stream.write_all(&hello).unwrap();
         let closed = closed.clone();
-        std::thread::spawn(move || closed.send(stream.read(&mut [0]).map_err(|error| error.kind())));
+        std::thread::spawn(move || {
+            closed.send(stream.read(&mut [0]).map_err(|error| error.kind()))
+        });
     }
 
     // An invalid handshake would get an alert.

@@ -1,8 +1,9 @@
 //! Moves a replica to another log directory of this node while it serves reads and writes.
 //!
-//! A copy of the log follows the original as a follower replicates its leader. When the copy has almost caught up,
-//! appends are blocked for a short time while the remaining records are copied and the copy replaces the original.
-//! The original is not compacted meanwhile; see [`ottla_storage::cleaner::next_log`].
+//! A copy of the log follows the original as a follower replicates its leader. When the copy has
+//! almost caught up, appends are blocked for a short time while the remaining records are copied
+//! and the copy replaces the original. The original is not compacted meanwhile; see
+//! [`ottla_storage::cleaner::next_log`].
 
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
@@ -21,10 +22,11 @@ use crate::partition::Partition;
 const CHUNK_BYTES: usize = 1 << 20;
 /// Maximum number of bytes left to copy when appends are blocked.
 const LAST_CHUNK_BYTES: usize = 1 << 20;
-/// Maximum sleep of a throttled move. Afterwards it checks whether it was cancelled or its limit was raised.
+/// Maximum sleep of a throttled move. Afterwards it checks whether it was cancelled or its limit
+/// was raised.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
-/// Maximum length of a directory name. While a replica is moved, the name of its new directory is the topic name with
-/// the suffix `-<partition>.<32 digits>-future`.
+/// Maximum length of a directory name. While a replica is moved, the name of its new directory is
+/// the topic name with the suffix `-<partition>.<32 digits>-future`.
 const DIR_NAME_BYTES_MAX: usize = 255;
 
 /// Reason why a replica cannot be moved.
@@ -65,9 +67,14 @@ pub struct Move {
 }
 
 impl ReplicaManager {
-    /// Starts moving a replica to the log directory `dir`. Returns `None` if it is already there or already moving
-    /// there. Cancels a move to a different directory. If this node has no such replica, a later one is created in `dir`.
-    pub fn start_move(self: &Arc<Self>, name: &TopicPartition, dir: Uuid) -> Result<Option<Move>, MoveError> {
+    /// Starts moving a replica to the log directory `dir`. Returns `None` if it is already there or
+    /// already moving there. Cancels a move to a different directory. If this node has no such
+    /// replica, a later one is created in `dir`.
+    pub fn start_move(
+        self: &Arc<Self>,
+        name: &TopicPartition,
+        dir: Uuid,
+    ) -> Result<Option<Move>, MoveError> {
         if name.topic.len() + format!("-{}.{}-future", name.partition, dir.simple()).len()
             > DIR_NAME_BYTES_MAX
         {
@@ -105,8 +112,8 @@ impl ReplicaManager {
         }))
     }
 
-    /// Restarts the moves that the previous process did not finish. Must be called once, after the partitions are
-    /// loaded.
+    /// Restarts the moves that the previous process did not finish. Must be called once, after the
+    /// partitions are loaded.
     pub fn resume_moves(self: &Arc<Self>) -> Vec<Move> {
         let interrupted = self.dirs.take_interrupted_moves().into_iter();
         let moves = interrupted.filter_map(|(name, dir)| {
@@ -145,7 +152,8 @@ impl Move {
         self.future.dir_id()
     }
 
-    /// Copies the log and replaces the original. Returns false if the move was cancelled. Blocks until finished.
+    /// Copies the log and replaces the original. Returns false if the move was cancelled. Blocks
+    /// until finished.
     pub fn run(&self) -> Result<bool, ReplicaError> {
         let outcome = self.copy();
         match outcome {
@@ -156,8 +164,8 @@ impl Move {
         outcome
     }
 
-    /// Checkpoints the high watermark and the recovery point in the new directory. Missing entries are safe, so this runs
-    /// after appends have resumed.
+    /// Checkpoints the high watermark and the recovery point in the new directory. Missing entries
+    /// are safe, so this runs after appends have resumed.
     fn checkpoint(&self) {
         let dirs = &self.manager.dirs;
         if let Some(dir) = dirs.dir(self.dir_id())
@@ -167,8 +175,8 @@ impl Move {
         }
     }
 
-    /// Deletes the partial copy after a failure. Otherwise it would waste disk space, and the next attempt would
-    /// mistake it for a move in progress.
+    /// Deletes the partial copy after a failure. Otherwise it would waste disk space, and the next
+    /// attempt would mistake it for a move in progress.
     fn delete_copy(&self) {
         let _no_changes = self.manager.changes.lock();
         // Once the original is closed, the copy is the only remaining log.
@@ -197,7 +205,8 @@ impl Move {
                 Ok(Step::Aborted) => return Ok(false),
                 // The original was truncated during the copy. Start again.
                 Err(_) if current.truncations() != truncations => {}
-                // Retention or DeleteRecords has advanced the log start offset past the read. Retry.
+                // Retention or DeleteRecords has advanced the log start offset past the read.
+                // Retry.
                 Err(ReplicaError::Read(ReadError::OffsetOutOfRange { .. } | ReadError::Tiered))
                     if current.local_start_offset() > local_start => {}
                 Err(error) if self.partition.awaits_repair(&error) => std::thread::sleep(PAUSE_MAX),
@@ -243,14 +252,20 @@ impl Move {
         }
     }
 
-    /// Returns whether the remaining records are few enough to copy while appends are blocked. Comparing the log sizes
-    /// would not work, because the copy keeps the records that retention has removed from the original.
+    /// Returns whether the remaining records are few enough to copy while appends are blocked.
+    /// Comparing the log sizes would not work, because the copy keeps the records that retention
+    /// has removed from the original.
     fn is_almost_copied(&self, current: &Log) -> Result<bool, ReplicaError> {
-        let from = self.future.log_end_offset().max(current.local_start_offset());
+        let from = self
+            .future
+            .log_end_offset()
+            .max(current.local_start_offset());
         // A read stops at the end of its segment, so later segments are counted separately.
         let next = current.read(&ReadOptions::new(from, LAST_CHUNK_BYTES, ReadBound::LogEnd))?;
         let segments = current.segments();
-        let later = segments.iter().filter(|segment| segment.base_offset() > from);
+        let later = segments
+            .iter()
+            .filter(|segment| segment.base_offset() > from);
         let later_bytes: u64 = later.map(|segment| segment.size_bytes()).sum();
         Ok(next.records_bytes() as u64 + later_bytes < LAST_CHUNK_BYTES as u64)
     }
@@ -266,7 +281,8 @@ impl Move {
             self.future.assign_epoch(epoch, end);
         }
         self.future.raise_high_watermark(current.high_watermark());
-        self.future.delete_records_before(current.log_start_offset())?;
+        self.future
+            .delete_records_before(current.log_start_offset())?;
         self.manager
             .dirs
             .promote_future(&self.future, current, self.manager.clock.now_ms())?;
@@ -274,7 +290,8 @@ impl Move {
         Ok(true)
     }
 
-    /// Empties the copy and lets it start at `offset`, with the state of the records that are only in remote storage.
+    /// Empties the copy and lets it start at `offset`, with the state of the records that are only
+    /// in remote storage.
     fn restart_copy(&self, current: &Log, offset: i64) -> Result<(), StorageError> {
         match current.log_start_offset() {
             log_start if log_start < offset => self
@@ -289,8 +306,8 @@ impl Move {
         // Configuration changes are applied only to the original.
         self.future.set_config(current.config());
         let copied_to = self.future.log_end_offset();
-        // `from` is beyond the end of the copy if the copy is new, or if the original's log start offset has passed
-        // everything that was copied.
+        // `from` is beyond the end of the copy if the copy is new, or if the original's log start
+        // offset has passed everything that was copied.
         let local_start = current.local_start_offset();
         let from = copied_to.max(local_start);
         let read = current.read(&ReadOptions {
@@ -420,7 +437,11 @@ mod tests {
         led.append_blocking(batch(10), AppendOrigin::Client, Acks::All, 0)
             .unwrap();
         let replica_move = node.manager.start_move(led.name(), node.dirs[1]);
-        replica_move.unwrap().unwrap().copy_chunk(&led.log()).unwrap();
+        replica_move
+            .unwrap()
+            .unwrap()
+            .copy_chunk(&led.log())
+            .unwrap();
         node.restart(node.image.clone());
         let resumed = node.manager.resume_moves();
         assert_eq!(resumed.len(), 1);
@@ -508,8 +529,8 @@ mod tests {
         );
     }
 
-    /// A transaction verification may start before the replica is moved, and the verified batch may be appended after
-    /// the move.
+    /// A transaction verification may start before the replica is moved, and the verified batch may
+    /// be appended after the move.
     #[test]
     fn a_transaction_that_is_being_verified_moves_along() {
         let mut node = TestNode::new(2);

@@ -1,12 +1,15 @@
-//! Replicas that cannot write although their log directory is online, usually because its disk is full.
+//! Replicas that cannot write although their log directory is online, usually because its disk is
+//! full.
 //!
-//! Apache Kafka takes such a directory offline until the broker restarts, so that other replicas take over. Here the
-//! directory stays online, and the broker assigns each affected replica to the reserved directory LOST (KIP-858). The
-//! controller then removes it from the ISR and elects another leader. When the replica can write again, the broker
-//! assigns it to its actual directory, and it catches up as a follower. See decision 19.
+//! Apache Kafka takes such a directory offline until the broker restarts, so that other replicas
+//! take over. Here the directory stays online, and the broker assigns each affected replica to the
+//! reserved directory LOST (KIP-858). The controller then removes it from the ISR and elects
+//! another leader. When the replica can write again, the broker assigns it to its actual directory,
+//! and it catches up as a follower. See decision 19.
 //!
-//! A broker without file descriptors does the same with all its replicas. See decision 25. A replica that lacks a segment does
-//! it until the repair ends, and continues to fetch. See decision 41.
+//! A broker without file descriptors does the same with all its replicas. See decision 25. A
+//! replica that lacks a segment does it until the repair ends, and continues to fetch. See decision
+//! 41.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +21,8 @@ use ottla_storage::AppendError;
 
 use crate::{Partition, ReplicaError, ReplicaManager};
 
-/// Size of the test write that must succeed before a replica is writable again: about the default `max.message.bytes`.
+/// Size of the test write that must succeed before a replica is writable again: about the default
+/// `max.message.bytes`.
 pub(crate) const WRITABLE_BYTES: usize = 1 << 20;
 
 /// Whether a write to the log of a replica has failed, and no later check has succeeded.
@@ -33,7 +37,9 @@ impl Partition {
     /// Marks the replica as unwritable if the disk has caused the error of a write.
     #[cold]
     pub(crate) fn record_failed_write(&self, error: &ReplicaError) {
-        let (ReplicaError::Storage(cause) | ReplicaError::Append(AppendError::Storage(cause))) = error else {
+        let (ReplicaError::Storage(cause) | ReplicaError::Append(AppendError::Storage(cause))) =
+            error
+        else {
             return;
         };
         // Offline log directories are excluded, because heartbeats already report them.
@@ -45,7 +51,8 @@ impl Partition {
 }
 
 impl ReplicaManager {
-    /// Waits until a replica has become unwritable or writable. Returns at once if that has happened since the last call.
+    /// Waits until a replica has become unwritable or writable. Returns at once if that has
+    /// happened since the last call.
     pub async fn writability_changed(&self) {
         self.cluster.writability_changed.notified().await;
     }
@@ -59,12 +66,15 @@ impl ReplicaManager {
         }
     }
 
-    /// Records the directories of the unwritable replicas for [`Self::full_dirs`]. Returns whether there are replicas for
-    /// [`Self::check_unwritable`].
+    /// Records the directories of the unwritable replicas for [`Self::full_dirs`]. Returns whether
+    /// there are replicas for [`Self::check_unwritable`].
     pub fn find_unwritable(&self) -> bool {
         let all = self.all().into_iter();
-        let unwritable = all.filter(|partition| partition.is_unwritable() && !partition.is_offline());
-        let dirs: HashSet<Uuid> = unwritable.map(|partition| partition.log().dir_id()).collect();
+        let unwritable =
+            all.filter(|partition| partition.is_unwritable() && !partition.is_offline());
+        let dirs: HashSet<Uuid> = unwritable
+            .map(|partition| partition.log().dir_id())
+            .collect();
         let is_any = !dirs.is_empty();
         self.capacity.lock().unwritable_dirs = dirs;
         is_any
@@ -73,7 +83,11 @@ impl ReplicaManager {
     /// Tests whether the unwritable replicas can write again. Blocks on disk I/O.
     pub fn check_unwritable(&self) {
         let mut exhausted_dirs = HashSet::new();
-        for partition in self.all().iter().filter(|partition| partition.is_unwritable()) {
+        for partition in self
+            .all()
+            .iter()
+            .filter(|partition| partition.is_unwritable())
+        {
             let log = partition.log();
             if exhausted_dirs.contains(&log.dir_id()) {
                 continue;
@@ -85,7 +99,8 @@ impl ReplicaManager {
                 Ok(()) => {
                     tracing::info!(partition = %partition.name(), "replica can write again");
                     partition.unwritable.0.store(false, Ordering::Release);
-                    // A coordinator may append nothing more until the records of a failed sync are committed.
+                    // A coordinator may append nothing more until the records of a failed sync are
+                    // committed.
                     if log.config().flush_messages < i64::MAX {
                         partition.sync();
                     }
@@ -104,20 +119,21 @@ impl ReplicaManager {
     }
 }
 
-/// Returns whether the partition keeps a leader without this broker. The last in-sync replica stays the leader: it still serves
-/// reads, and no other replica has all records.
+/// Returns whether the partition keeps a leader without this broker. The last in-sync replica stays
+/// the leader: it still serves reads, and no other replica has all records.
 pub(crate) fn has_successor(broker_id: i32, state: &image::Partition) -> bool {
     state.leader >= 0 && state.isr.iter().any(|id| *id != broker_id)
 }
 
-/// Returns the assignment that keeps a replica out of the ISR although it fetches, or `None` if the metadata has it.
+/// Returns the assignment that keeps a replica out of the ISR although it fetches, or `None` if the
+/// metadata has it.
 pub(crate) fn as_lost(broker_id: i32, state: &image::Partition) -> Option<Uuid> {
     (state.directory_of(broker_id)? != DIRECTORY_LOST || state.isr.contains(&broker_id))
         .then_some(DIRECTORY_LOST)
 }
 
-/// Returns the directory that a broker must report for its replica, or `None` if the metadata is correct. `actual` is the
-/// directory of the log, if it could be opened.
+/// Returns the directory that a broker must report for its replica, or `None` if the metadata is
+/// correct. `actual` is the directory of the log, if it could be opened.
 pub(crate) fn assignment(
     broker_id: i32,
     state: &image::Partition,
@@ -160,14 +176,18 @@ mod tests {
         assert_eq!(reported(2, &[1, 2], DIR, true), Some(DIRECTORY_LOST));
         assert_eq!(reported(2, &[2], DIRECTORY_LOST, true), None);
         // A leader of Apache Kafka may add the replica to the ISR again.
-        assert_eq!(reported(2, &[1, 2], DIRECTORY_LOST, true), Some(DIRECTORY_LOST));
+        assert_eq!(
+            reported(2, &[1, 2], DIRECTORY_LOST, true),
+            Some(DIRECTORY_LOST)
+        );
         assert_eq!(reported(2, &[2], DIRECTORY_LOST, false), Some(DIR));
     }
 
     #[test]
     fn unwritable_replicas_never_leave_a_partition_without_a_leader() {
         assert_eq!(reported(1, &[1], DIR, true), None);
-        // Both replicas have left the ISR at the same time, with and without eligible leader replicas.
+        // Both replicas have left the ISR at the same time, with and without eligible leader
+        // replicas.
         for isr in [&[][..], &[1], &[2]] {
             assert_eq!(reported(-1, isr, DIRECTORY_LOST, true), Some(DIR));
         }

@@ -10,8 +10,8 @@ use ottla_metadata::image::ConfigResource;
 use ottla_storage::batch::{Codec, Compression, CompressionType, TimestampType};
 use ottla_storage::{LogConfig, RemoteConfig};
 
-/// Returns the effective configuration of this node: its file, overridden by the dynamic cluster-wide and per-broker
-/// values in the image.
+/// Returns the effective configuration of this node: its file, overridden by the dynamic
+/// cluster-wide and per-broker values in the image.
 pub fn effective(file: &EffectiveConfig, image: &Image) -> EffectiveConfig {
     let node = file.node().clone();
     let values = |resource: ConfigResource| image.configs.get(&resource).clone();
@@ -46,8 +46,11 @@ pub fn log_config(broker: &EffectiveConfig, image: &Image, topic: &str) -> LogCo
         retention_ms: retention(keys::topic::RETENTION_MS),
         retention_bytes: retention(keys::topic::RETENTION_BYTES),
         cleanup_delete: policy.iter().any(|policy| policy == "delete"),
-        // A tiered topic can inherit this policy from a later change of the broker. It must not hide the remote records.
-        cleanup_compact: !is_tiered && !is_remote_metadata && policy.iter().any(|policy| policy == "compact"),
+        // A tiered topic can inherit this policy from a later change of the broker. It must not
+        // hide the remote records.
+        cleanup_compact: !is_tiered
+            && !is_remote_metadata
+            && policy.iter().any(|policy| policy == "compact"),
         flush_messages: topic.get(keys::topic::FLUSH_MESSAGES),
         flush_ms: topic.get(keys::topic::FLUSH_MS),
         file_delete_delay_ms: topic.get(keys::topic::FILE_DELETE_DELAY_MS),

@@ -1,15 +1,17 @@
 //! Log maintenance, with three tasks per log directory that sleep until they have work.
 //!
-//! - The periodic jobs are retention, checkpoints, `flush.ms`, producer id expiration and the limits of the quarantine.
-//!   They run one at a time, so that a checkpoint does not describe a removal of segments that is not durable yet.
+//! - The periodic jobs are retention, checkpoints, `flush.ms`, producer id expiration and the
+//!   limits of the quarantine. They run one at a time, so that a checkpoint does not describe a
+//!   removal of segments that is not durable yet.
 //! - The second task syncs rolled segments and new directories.
 //! - The third task unlinks deleted files.
 //!
-//! Syncs and unlinks take time in proportion to the written bytes. If retention waited for them on a saturated disk, each
-//! round would be longer than the previous one, and expired segments would fill the disk.
+//! Syncs and unlinks take time in proportion to the written bytes. If retention waited for them on
+//! a saturated disk, each round would be longer than the previous one, and expired segments would
+//! fill the disk.
 //!
-//! Each round runs on a blocking thread. An idle broker writes nothing, because unchanged checkpoints are not written
-//! again. A directory whose disk hangs blocks only its own tasks.
+//! Each round runs on a blocking thread. An idle broker writes nothing, because unchanged
+//! checkpoints are not written again. A directory whose disk hangs blocks only its own tasks.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,8 +24,9 @@ use ottla_tasks::{critical, critical_blocking, spawn_blocking};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// Time after which a checkpoint of the high watermarks stops writing `leader-epoch-checkpoint` files. Each needs two syncs, a
-/// failover can outdate thousands, and the other jobs of the directory wait.
+/// Time after which a checkpoint of the high watermarks stops writing `leader-epoch-checkpoint`
+/// files. Each needs two syncs, a failover can outdate thousands, and the other jobs of the
+/// directory wait.
 const EPOCH_WRITES_MAX: Duration = Duration::from_millis(250);
 
 /// Interval of each job, named after Kafka's broker settings, and the limits of the quarantine.
@@ -73,12 +76,23 @@ impl LogManager {
         )
     }
 
-    /// Starts only the syncs and deletions of files, for a directory that has just the metadata log.
+    /// Starts only the syncs and deletions of files, for a directory that has just the metadata
+    /// log.
     pub fn spawn_deferred_io(dirs: Arc<LogDirs>, clock: Arc<dyn Clock>) -> Self {
-        Self::spawn_tasks(&[Task::Syncs, Task::Unlinks], dirs, clock, Intervals::default())
+        Self::spawn_tasks(
+            &[Task::Syncs, Task::Unlinks],
+            dirs,
+            clock,
+            Intervals::default(),
+        )
     }
 
-    fn spawn_tasks(kinds: &[Task], dirs: Arc<LogDirs>, clock: Arc<dyn Clock>, intervals: Intervals) -> Self {
+    fn spawn_tasks(
+        kinds: &[Task],
+        dirs: Arc<LogDirs>,
+        clock: Arc<dyn Clock>,
+        intervals: Intervals,
+    ) -> Self {
         let (stop, stopped) = watch::channel(false);
         let (wake, woken) = watch::channel(());
         dirs.deferred_io()
@@ -94,8 +108,8 @@ impl LogManager {
         Self { stop, tasks }
     }
 
-    /// Waits for the current rounds and stops the tasks. Deleted files whose delay has not expired yet are unlinked at
-    /// the next startup.
+    /// Waits for the current rounds and stops the tasks. Deleted files whose delay has not expired
+    /// yet are unlinked at the next startup.
     pub async fn stop(self) {
         let _ = self.stop.send(true);
         for task in self.tasks {
@@ -161,15 +175,23 @@ struct JobSchedule {
     clock: Arc<dyn Clock>,
     intervals: Intervals,
     start: Instant,
-    /// Due times in ms since `start`, on a monotonic clock. With the system clock, setting it back would suspend all
-    /// maintenance.
+    /// Due times in ms since `start`, on a monotonic clock. With the system clock, setting it back
+    /// would suspend all maintenance.
     due: Vec<(MaintenanceJob, i64)>,
 }
 
 impl JobSchedule {
-    fn new(dirs: Arc<LogDirs>, dir: Arc<LogDir>, clock: Arc<dyn Clock>, intervals: Intervals) -> Self {
+    fn new(
+        dirs: Arc<LogDirs>,
+        dir: Arc<LogDir>,
+        clock: Arc<dyn Clock>,
+        intervals: Intervals,
+    ) -> Self {
         let due = vec![
-            (MaintenanceJob::Retention, intervals.log_initial_task_delay_ms),
+            (
+                MaintenanceJob::Retention,
+                intervals.log_initial_task_delay_ms,
+            ),
             (
                 MaintenanceJob::Checkpoints,
                 intervals.log_flush_offset_checkpoint_interval_ms,
@@ -252,17 +274,23 @@ impl JobSchedule {
         match job {
             MaintenanceJob::Retention => self.intervals.log_retention_check_interval_ms,
             MaintenanceJob::Checkpoints => self.intervals.log_flush_offset_checkpoint_interval_ms,
-            MaintenanceJob::LogStarts => self.intervals.log_flush_start_offset_checkpoint_interval_ms,
-            MaintenanceJob::HighWatermarks => self.intervals.replica_high_watermark_checkpoint_interval_ms,
+            MaintenanceJob::LogStarts => {
+                self.intervals.log_flush_start_offset_checkpoint_interval_ms
+            }
+            MaintenanceJob::HighWatermarks => {
+                self.intervals.replica_high_watermark_checkpoint_interval_ms
+            }
             MaintenanceJob::FlushByTime => self.flush_interval_ms(),
-            MaintenanceJob::ProducerExpiry => self.intervals.producer_id_expiration_check_interval_ms,
+            MaintenanceJob::ProducerExpiry => {
+                self.intervals.producer_id_expiration_check_interval_ms
+            }
             MaintenanceJob::ReleaseCold => RELEASE_COLD_INTERVAL_MS,
             MaintenanceJob::Quarantine | MaintenanceJob::MissingFiles => FILE_CHECK_INTERVAL_MS,
         }
     }
 
-    /// Returns the shortest `flush.ms` of all topics or, if no topic sets it, the interval at which the topics are
-    /// checked again.
+    /// Returns the shortest `flush.ms` of all topics or, if no topic sets it, the interval at which
+    /// the topics are checked again.
     fn flush_interval_ms(&self) -> i64 {
         let shortest = self
             .in_dir(self.dirs.logs_flushed_by_time())
@@ -276,8 +304,8 @@ impl JobSchedule {
 
     fn perform(&self, job: MaintenanceJob, now_ms: i64) {
         match job {
-            // Skip logs that are being cleaned: retention would delete segments that the cleaner is using. The cleaner
-            // applies retention to them itself.
+            // Skip logs that are being cleaned: retention would delete segments that the cleaner is
+            // using. The cleaner applies retention to them itself.
             MaintenanceJob::Retention => self.each_log("apply retention", |log| {
                 if log.is_being_cleaned() {
                     Ok(())
@@ -285,14 +313,18 @@ impl JobSchedule {
                     log.apply_retention(now_ms).map(drop)
                 }
             }),
-            MaintenanceJob::FlushByTime => self.each_of(self.dirs.logs_flushed_by_time(), "flush", |log| {
-                log.flush_if_due(now_ms)
-            }),
+            MaintenanceJob::FlushByTime => {
+                self.each_of(self.dirs.logs_flushed_by_time(), "flush", |log| {
+                    log.flush_if_due(now_ms)
+                })
+            }
             MaintenanceJob::ProducerExpiry => self.each_log("expire producers", |log| {
                 log.expire_producers(now_ms);
                 Ok(())
             }),
-            MaintenanceJob::ReleaseCold => self.each_log("release cold segments", Log::close_unused_files),
+            MaintenanceJob::ReleaseCold => {
+                self.each_log("release cold segments", Log::close_unused_files)
+            }
             MaintenanceJob::MissingFiles => self.each_log("replace missing files", |log| {
                 log.replace_missing_open_files().map(drop)
             }),
@@ -303,10 +335,13 @@ impl JobSchedule {
                     .disk()
                     .limit_quarantine(self.intervals.quarantine, now_ms),
             ),
-            MaintenanceJob::Checkpoints => report("write the checkpoints", self.dirs.checkpoint(&self.dir)),
-            MaintenanceJob::LogStarts => {
-                report("write the log starts", self.dirs.checkpoint_log_starts(&self.dir))
+            MaintenanceJob::Checkpoints => {
+                report("write the checkpoints", self.dirs.checkpoint(&self.dir))
             }
+            MaintenanceJob::LogStarts => report(
+                "write the log starts",
+                self.dirs.checkpoint_log_starts(&self.dir),
+            ),
             MaintenanceJob::HighWatermarks => {
                 let started_at = Instant::now();
                 let is_time_up = || started_at.elapsed() >= EPOCH_WRITES_MAX;
@@ -326,7 +361,12 @@ impl JobSchedule {
         self.each_of(self.dirs.logs(), what, act);
     }
 
-    fn each_of(&self, logs: Vec<Arc<Log>>, what: &str, act: impl Fn(&Log) -> Result<(), StorageError>) {
+    fn each_of(
+        &self,
+        logs: Vec<Arc<Log>>,
+        what: &str,
+        act: impl Fn(&Log) -> Result<(), StorageError>,
+    ) {
         for log in self.in_dir(logs).filter(|_| !self.dir.is_offline()) {
             if let Err(error) = act(&log) {
                 tracing::error!(partition = %log.topic_partition(), %error, "failed to {what}");
@@ -335,13 +375,16 @@ impl JobSchedule {
     }
 }
 
-/// Maximum time until deferred I/O repeats a failed sync of a directory, or notices a change of the system clock.
+/// Maximum time until deferred I/O repeats a failed sync of a directory, or notices a change of the
+/// system clock.
 const DEFERRED_IO_INTERVAL_MS: i64 = 5_000;
 
-/// Time without use after which the file descriptors of a segment are closed and its indexes are unmapped.
+/// Time without use after which the file descriptors of a segment are closed and its indexes are
+/// unmapped.
 const RELEASE_COLD_INTERVAL_MS: i64 = 120_000;
 
-/// Interval of the checks of the quarantine, and of the search for open segments that another process has removed.
+/// Interval of the checks of the quarantine, and of the search for open segments that another
+/// process has removed.
 const FILE_CHECK_INTERVAL_MS: i64 = 10_000;
 
 /// Lower limit for `flush.ms`, to limit the number of syncs.
@@ -454,8 +497,8 @@ mod tests {
         log_manager.stop().await;
     }
 
-    /// A truncation must lower the recovery point at once, because the records that are appended next at the same
-    /// offsets are not synced yet.
+    /// A truncation must lower the recovery point at once, because the records that are appended
+    /// next at the same offsets are not synced yet.
     #[tokio::test]
     async fn the_checkpoints_follow_a_truncation_at_once() {
         let dir = tempfile::tempdir().unwrap();
@@ -467,7 +510,11 @@ mod tests {
         (0..10).for_each(|n| append(&log, n));
         log.flush().unwrap();
         dirs.checkpoint(&dirs.dirs()[0]).unwrap();
-        let log_manager = LogManager::spawn(Arc::clone(&dirs), Arc::new(SystemClock), Intervals::default());
+        let log_manager = LogManager::spawn(
+            Arc::clone(&dirs),
+            Arc::new(SystemClock),
+            Intervals::default(),
+        );
         log.truncate_to(5).unwrap();
         let path = dir.path().join("recovery-point-offset-checkpoint");
         let text = || std::fs::read_to_string(&path).unwrap_or_default();
@@ -507,8 +554,14 @@ mod tests {
             .zip(dirs.dirs())
             .map(|(n, dir)| {
                 let partition = TopicPartition::new("t", n);
-                dirs.create_log(&partition, Uuid::from_u128(5), Some(dir.id()), config.clone(), 0)
-                    .unwrap()
+                dirs.create_log(
+                    &partition,
+                    Uuid::from_u128(5),
+                    Some(dir.id()),
+                    config.clone(),
+                    0,
+                )
+                .unwrap()
             })
             .collect();
         let (bad, good) = (&logs[0], &logs[1]);
@@ -528,7 +581,8 @@ mod tests {
         log_manager.stop().await;
     }
 
-    /// A disk on which an operation on the first segment of a log blocks until the sender is dropped.
+    /// A disk on which an operation on the first segment of a log blocks until the sender is
+    /// dropped.
     struct SlowSegment {
         op: DiskOp,
         is_reached: AtomicBool,
@@ -537,7 +591,8 @@ mod tests {
 
     impl Faults for SlowSegment {
         fn before(&self, op: DiskOp, path: &Path) -> io::Result<()> {
-            let is_slow = op == self.op && path.to_string_lossy().contains("00000000000000000000.log");
+            let is_slow =
+                op == self.op && path.to_string_lossy().contains("00000000000000000000.log");
             while is_slow && self.released.has_changed().is_ok() {
                 self.is_reached.store(true, Ordering::Release);
                 std::thread::sleep(Duration::from_millis(1));
@@ -556,7 +611,8 @@ mod tests {
                 is_reached: AtomicBool::new(false),
                 released,
             });
-            let dirs = test_dirs::open_on(&[dir.path()], |path| Disk::with_faults(path, slow.clone()));
+            let dirs =
+                test_dirs::open_on(&[dir.path()], |path| Disk::with_faults(path, slow.clone()));
             // Each segment holds one batch.
             let config = Arc::new(LogConfig {
                 segment_bytes: 500,
@@ -573,17 +629,26 @@ mod tests {
                 log_initial_task_delay_ms: 0,
                 ..Intervals::default()
             };
-            let log_manager = LogManager::spawn(Arc::clone(&dirs), Arc::new(SystemClock), intervals);
+            let log_manager =
+                LogManager::spawn(Arc::clone(&dirs), Arc::new(SystemClock), intervals);
             (0..3).for_each(|_| append(&log, 0));
             if op == DiskOp::Remove {
                 log.delete_records_before(1).unwrap();
             }
-            until("the slow operation", || slow.is_reached.load(Ordering::Acquire)).await;
+            until("the slow operation", || {
+                slow.is_reached.load(Ordering::Acquire)
+            })
+            .await;
 
             append(&log, 0);
             log.delete_records_before(3).unwrap();
-            let exists = |suffix| log.path().join(format!("00000000000000000002.{suffix}")).exists();
-            let (is_synced, is_unlinked) = (|| log.recovery_point() == 3, || !exists("log.deleted"));
+            let exists = |suffix| {
+                log.path()
+                    .join(format!("00000000000000000002.{suffix}"))
+                    .exists()
+            };
+            let (is_synced, is_unlinked) =
+                (|| log.recovery_point() == 3, || !exists("log.deleted"));
             until("retention", || !exists("log")).await;
             until("the other operation", || is_synced() || is_unlinked()).await;
             drop(release);

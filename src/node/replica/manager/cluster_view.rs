@@ -1,4 +1,5 @@
-//! Cluster state that the partitions of a node depend on. Partitions without other replicas never read it.
+//! Cluster state that the partitions of a node depend on. Partitions without other replicas never
+//! read it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -42,8 +43,8 @@ pub(crate) struct ClusterSnapshot {
     pub node_id: i32,
     /// Unlike a clone, the guard does not write the reference count that all partitions share.
     pub image: Guard<Arc<Image>>,
-    /// [`Clock::monotonic_ms`], so that changes of the system clock neither make followers appear to lag nor hide real
-    /// lag.
+    /// [`Clock::monotonic_ms`], so that changes of the system clock neither make followers appear
+    /// to lag nor hide real lag.
     pub now_ms: i64,
     pub lag_max_ms: i64,
 }
@@ -86,7 +87,8 @@ impl Cluster {
         }
     }
 
-    /// Returns whether this is the only broker, so that there are no followers that could fall behind.
+    /// Returns whether this is the only broker, so that there are no followers that could fall
+    /// behind.
     pub fn is_only_broker(&self) -> bool {
         !self.image.load().has_several_brokers()
     }
@@ -117,12 +119,14 @@ impl ClusterSnapshot {
     }
 }
 
-/// Brokers whose process may have ended, because they closed or refused the connection of a replica fetcher.
+/// Brokers whose process may have ended, because they closed or refused the connection of a replica
+/// fetcher.
 #[derive(Default)]
 pub(crate) struct DisconnectedLeaders(ReadMostly<BTreeMap<i32, i64>>);
 
 impl DisconnectedLeaders {
-    /// Records the result of a fetch request. The time of the first failure is kept until a request succeeds.
+    /// Records the result of a fetch request. The time of the first failure is kept until a request
+    /// succeeds.
     pub fn record<T>(&self, leader: i32, response: &Result<T, PeerError>, now_ms: i64) {
         let is_known = self.0.read().contains_key(&leader);
         match response {

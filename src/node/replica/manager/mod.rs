@@ -1,7 +1,8 @@
 //! Replica manager: the partitions that this node hosts, kept in sync with the cluster metadata.
 //!
-//! Locks: `changes` is held while a delta is applied and while a replica moves between log directories, `hosted` only
-//! to look up or replace an entry. Requests only take the read lock of `hosted`.
+//! Locks: `changes` is held while a delta is applied and while a replica moves between log
+//! directories, `hosted` only to look up or replace an entry. Requests only take the read lock of
+//! `hosted`.
 
 pub(crate) mod cluster_view;
 pub(crate) mod report;
@@ -49,7 +50,8 @@ pub struct ReplicaManager {
     pub(super) clock: Arc<dyn Clock>,
     hosted: ReadMostly<Hosted>,
     pub(super) changes: Mutex<()>,
-    /// Traffic of partitions that were removed from this node. It is included in the totals, which must never decrease.
+    /// Traffic of partitions that were removed from this node. It is included in the totals, which
+    /// must never decrease.
     deleted: Mutex<TrafficCounts>,
     /// Partitions that are offline because of a transient error.
     retries: Mutex<HashSet<TopicIdPartition>>,
@@ -61,7 +63,8 @@ struct Hosted {
     ids: HashMap<Arc<str>, Uuid>,
 }
 
-/// Hasher for the lookup in each request. The controller chooses topic ids at random, so clients cannot cause collisions.
+/// Hasher for the lookup in each request. The controller chooses topic ids at random, so clients
+/// cannot cause collisions.
 #[derive(Default)]
 struct TopicIdHasher(u64);
 
@@ -118,10 +121,13 @@ impl Hosted {
     /// Adds an entry and returns the previous one.
     fn put(&mut self, id: TopicIdPartition, name: &Arc<str>, entry: Entry) -> Option<Entry> {
         self.ids.insert(name.clone(), id.topic_id);
-        let topic = self.topics.entry(id.topic_id).or_insert_with(|| HostedTopic {
-            name: name.clone(),
-            partitions: BTreeMap::new(),
-        });
+        let topic = self
+            .topics
+            .entry(id.topic_id)
+            .or_insert_with(|| HostedTopic {
+                name: name.clone(),
+                partitions: BTreeMap::new(),
+            });
         topic.partitions.insert(id.partition, entry)
     }
 
@@ -163,9 +169,9 @@ impl ReplicaManager {
         })
     }
 
-    /// Loads the logs of all directories, using the image at startup. Logs of unknown partitions, or of partitions that
-    /// are not assigned to this node, are set aside as strays. Must be called once, before the first image is applied.
-    /// Blocks.
+    /// Loads the logs of all directories, using the image at startup. Logs of unknown partitions,
+    /// or of partitions that are not assigned to this node, are set aside as strays. Must be called
+    /// once, before the first image is applied. Blocks.
     pub fn load(&self, image: &Image) -> Result<(), StorageError> {
         let config = effective(&self.config.load(), image);
         startup::with_load_options(&config, image, self.clock.now_ms(), |options| {
@@ -180,14 +186,14 @@ impl ReplicaManager {
         self.cluster.node_id
     }
 
-    /// Returns the brokers whose process may have ended, because they closed or refused the connection of a replica
-    /// fetcher, with the monotonic time of the first failure.
+    /// Returns the brokers whose process may have ended, because they closed or refused the
+    /// connection of a replica fetcher, with the monotonic time of the first failure.
     pub fn disconnected_leaders(&self) -> BTreeMap<i32, i64> {
         self.cluster.disconnected_leaders.since_ms()
     }
 
-    /// Returns the image from which the replicas take their roles. Request handlers receive it only after all replicas have
-    /// applied it.
+    /// Returns the image from which the replicas take their roles. Request handlers receive it only
+    /// after all replicas have applied it.
     pub fn image(&self) -> Arc<Image> {
         self.cluster.image()
     }
@@ -215,17 +221,31 @@ impl ReplicaManager {
         self.find_by_name(topic, partition).ok()
     }
 
-    pub(crate) fn find_by_name(&self, topic: &str, partition: i32) -> Result<Arc<Partition>, ReplicaError> {
-        // A request can contain a million partitions for one long name, which must not be hashed for each of them.
+    pub(crate) fn find_by_name(
+        &self,
+        topic: &str,
+        partition: i32,
+    ) -> Result<Arc<Partition>, ReplicaError> {
+        // A request can contain a million partitions for one long name, which must not be hashed
+        // for each of them.
         if topic.len() > TOPIC_NAME_LENGTH_MAX {
             return Err(ReplicaError::NotLeader);
         }
 
-        let topic_id = *self.hosted.read().ids.get(topic).ok_or(ReplicaError::NotLeader)?;
-        self.find(&TopicIdPartition { topic_id, partition })
+        let topic_id = *self
+            .hosted
+            .read()
+            .ids
+            .get(topic)
+            .ok_or(ReplicaError::NotLeader)?;
+        self.find(&TopicIdPartition {
+            topic_id,
+            partition,
+        })
     }
 
-    /// Returns the partition, or the reason why this node cannot serve it although it exists in the cluster.
+    /// Returns the partition, or the reason why this node cannot serve it although it exists in the
+    /// cluster.
     pub fn find(&self, id: &TopicIdPartition) -> Result<Arc<Partition>, ReplicaError> {
         match self.hosted.read().entry(id) {
             Some(Entry::Online(partition)) if partition.is_offline() => Err(ReplicaError::Offline),
@@ -246,7 +266,11 @@ impl ReplicaManager {
     /// Returns all online partitions.
     pub fn all(&self) -> Vec<Arc<Partition>> {
         let hosted = self.hosted.read();
-        hosted.topics.values().flat_map(HostedTopic::online).collect()
+        hosted
+            .topics
+            .values()
+            .flat_map(HostedTopic::online)
+            .collect()
     }
 
     /// Returns the online partitions of a topic.
@@ -256,13 +280,15 @@ impl ReplicaManager {
         topic.into_iter().flat_map(HostedTopic::online).collect()
     }
 
-    /// Returns all online partitions and the traffic of removed ones. Every partition is in exactly one of the two.
+    /// Returns all online partitions and the traffic of removed ones. Every partition is in exactly
+    /// one of the two.
     pub fn all_and_deleted(&self) -> (Vec<Arc<Partition>>, TrafficCounts) {
         let deleted = self.deleted.lock();
         (self.all(), *deleted)
     }
 
-    /// Returns the bytes per second of throttled replicas: those sent as the leader, and those fetched as a follower.
+    /// Returns the bytes per second of throttled replicas: those sent as the leader, and those
+    /// fetched as a follower.
     pub fn throttled_rates(&self) -> (f64, f64) {
         let throttles = &self.cluster.throttles;
         (
@@ -275,8 +301,8 @@ impl ReplicaManager {
         &self.cluster.isr_counts
     }
 
-    /// Applies a metadata delta: deletes and creates partitions, changes leaders and followers, and updates log
-    /// configurations. Blocks on disk I/O.
+    /// Applies a metadata delta: deletes and creates partitions, changes leaders and followers, and
+    /// updates log configurations. Blocks on disk I/O.
     pub fn apply(&self, image: &Image, delta: &Delta) {
         let _one_at_a_time = self.changes.lock();
         self.cluster.update(image);
@@ -289,8 +315,10 @@ impl ReplicaManager {
         self.delete_logs(&Vec::from_iter(deleted));
         self.apply_configs(image, delta);
         tiered::log_hosted_topics(image, delta, self.config.load().node());
-        let (with_log, without_log): (Vec<_>, Vec<_>) =
-            self.changes_of(image, delta).into_iter().partition(|change| {
+        let (with_log, without_log): (Vec<_>, Vec<_>) = self
+            .changes_of(image, delta)
+            .into_iter()
+            .partition(|change| {
                 let name = TopicPartition::new(change.topic.name.clone(), change.index);
                 self.dirs.get(&name).is_some()
             });
@@ -298,14 +326,16 @@ impl ReplicaManager {
             self.follow(self.apply_partition(change, image))
         });
         let followers = Mutex::new(Vec::new());
-        // Creating a log does not wait for a sync. More threads would only spin on the kernel's lock of the log directory.
+        // Creating a log does not wait for a sync. More threads would only spin on the kernel's
+        // lock of the log directory.
         let threads = io_threads(without_log.len()).min(self.dirs.dirs().len());
         parallel::for_each(&without_log, threads, |change| {
             let follower = self.apply_partition(change, image);
             followers.lock().extend(follower);
         });
-        // The leaders create their logs at the same time, and reject fetches until then. As in Kafka, the followers start
-        // after the last creation. Otherwise, each would retry on its own schedule, with its own requests.
+        // The leaders create their logs at the same time, and reject fetches until then. As in
+        // Kafka, the followers start after the last creation. Otherwise, each would retry on its
+        // own schedule, with its own requests.
         self.follow(followers.into_inner());
         self.dirs.deferred_io().start_dir_syncs();
     }
@@ -314,13 +344,17 @@ impl ReplicaManager {
         let Some(fetchers) = self.fetchers.get() else {
             return;
         };
-        for Follower { partition, leader_id } in followers {
+        for Follower {
+            partition,
+            leader_id,
+        } in followers
+        {
             fetchers.follow(partition, leader_id);
         }
     }
 
-    /// Returns the partitions that are offline because disk space, file descriptors or memory were exhausted. Applying
-    /// this delta tries to open them again.
+    /// Returns the partitions that are offline because disk space, file descriptors or memory were
+    /// exhausted. Applying this delta tries to open them again.
     pub fn partitions_to_retry(&self) -> Delta {
         let mut delta = Delta::default();
         for id in self.retries.lock().iter() {
@@ -358,8 +392,12 @@ impl ReplicaManager {
             topic,
             partition: index,
         } = partition.name();
-        partition.throttled.update(image, topic, *index, self.node_id());
-        if partition.moving.update(image, partition.id(), self.node_id())
+        partition
+            .throttled
+            .update(image, topic, *index, self.node_id());
+        if partition
+            .moving
+            .update(image, partition.id(), self.node_id())
             && let Some(fetchers) = self.fetchers.get()
         {
             fetchers.reassign(partition);
@@ -397,7 +435,10 @@ impl ReplicaManager {
             }
         });
         match applied {
-            Ok((leader, partition)) => leader.map(|leader_id| Follower { partition, leader_id }),
+            Ok((leader, partition)) => leader.map(|leader_id| Follower {
+                partition,
+                leader_id,
+            }),
             Err(error) => {
                 if is_retry && error.is_transient() {
                     tracing::debug!(topic = &*topic.name, partition = index, %error, "partition still offline");
@@ -431,7 +472,8 @@ impl ReplicaManager {
         Ok(partition)
     }
 
-    /// Adds or replaces a partition. The traffic of a partition whose disk has failed stays in the totals.
+    /// Adds or replaces a partition. The traffic of a partition whose disk has failed stays in the
+    /// totals.
     fn host(&self, id: TopicIdPartition, name: &Arc<str>, entry: Entry) {
         let mut deleted = self.deleted.lock();
         let before = self.hosted.write().put(id, name, entry);
@@ -447,8 +489,8 @@ impl ReplicaManager {
         state: &image::Partition,
         config: &Arc<LogConfig>,
     ) -> Result<Arc<Log>, ReplicaError> {
-        // This is the log of a previous topic with the same name. The metadata contained no deletion for it, so its
-        // records are kept as a stray.
+        // This is the log of a previous topic with the same name. The metadata contained no
+        // deletion for it, so its records are kept as a stray.
         if let Some(other) = self.dirs.get(partition) {
             self.dirs.set_stray(&other)?;
         }
@@ -463,7 +505,8 @@ impl ReplicaManager {
     fn remove(&self, topic: &Topic, index: i32) -> Option<Arc<Log>> {
         self.retries.lock().remove(&id_of(topic, index));
         let mut deleted = self.deleted.lock();
-        // Release `hosted` at once: every request needs it, and `retire` waits for an append whose disk may hang.
+        // Release `hosted` at once: every request needs it, and `retire` waits for an append whose
+        // disk may hang.
         let entry = self.hosted.write().remove(&id_of(topic, index));
         match entry {
             Some(Entry::Online(partition)) => {
@@ -473,11 +516,14 @@ impl ReplicaManager {
                 self.cancel_move(partition.name());
                 Some(partition.log())
             }
-            // An offline partition has a log if only its truncation failed. A partition without an entry has one if it was
-            // deleted after the log was loaded at startup, but before this node registered.
+            // An offline partition has a log if only its truncation failed. A partition without an
+            // entry has one if it was deleted after the log was loaded at startup, but before this
+            // node registered.
             Some(Entry::Offline) | None => {
                 let name = TopicPartition::new(topic.name.clone(), index);
-                self.dirs.get(&name).filter(|log| log.topic_id() == topic.id)
+                self.dirs
+                    .get(&name)
+                    .filter(|log| log.topic_id() == topic.id)
             }
         }
     }
@@ -488,14 +534,20 @@ impl ReplicaManager {
         }
     }
 
-    /// Returns the replicas whose log directory differs from the one in the image, with the actual directory, even if it has failed.
-    /// Checks the partitions in the delta, and all partitions if the registration of this broker has changed: registrations contain log
-    /// directories only since `metadata.version` 3.7-IV2.
+    /// Returns the replicas whose log directory differs from the one in the image, with the actual
+    /// directory, even if it has failed. Checks the partitions in the delta, and all partitions if
+    /// the registration of this broker has changed: registrations contain log directories only
+    /// since `metadata.version` 3.7-IV2.
     pub fn misplaced(&self, image: &Image, delta: &Delta) -> Vec<(TopicIdPartition, Uuid)> {
         let changed = delta.topics.iter();
         let changed = changed.filter_map(|(id, changed)| Some((image.topics.by_id(*id)?, changed)));
         let mut ids: HashSet<TopicIdPartition> = changed
-            .flat_map(|(topic, changed)| changed.partitions.iter().map(move |index| id_of(topic, *index)))
+            .flat_map(|(topic, changed)| {
+                changed
+                    .partitions
+                    .iter()
+                    .map(move |index| id_of(topic, *index))
+            })
             .collect();
         if delta.brokers.contains(&self.node_id()) {
             ids.extend(self.all().iter().map(|partition| partition.id()));
@@ -503,8 +555,8 @@ impl ReplicaManager {
         self.assignments(image, ids.into_iter())
     }
 
-    /// Returns the directory assignments of these replicas that the controller must change. A replica whose log could not
-    /// be opened counts as [unwritable](crate::log_dirs::unwritable).
+    /// Returns the directory assignments of these replicas that the controller must change. A
+    /// replica whose log could not be opened counts as [unwritable](crate::log_dirs::unwritable).
     pub(super) fn assignments(
         &self,
         image: &Image,
@@ -514,14 +566,21 @@ impl ReplicaManager {
             return Vec::new();
         }
         let assignments = ids.filter_map(|id| {
-            let state = image.topics.by_id(id.topic_id)?.partitions.get(&id.partition)?;
+            let state = image
+                .topics
+                .by_id(id.topic_id)?
+                .partitions
+                .get(&id.partition)?;
             let (actual, is_unwritable) = match self.hosted.read().entry(&id)? {
                 Entry::Online(partition)
-                    if partition.is_incomplete(state) && unwritable::has_successor(self.node_id(), state) =>
+                    if partition.is_incomplete(state)
+                        && unwritable::has_successor(self.node_id(), state) =>
                 {
                     return unwritable::as_lost(self.node_id(), state).map(|lost| (id, lost));
                 }
-                Entry::Online(partition) => (Some(partition.log().dir_id()), partition.is_unwritable()),
+                Entry::Online(partition) => {
+                    (Some(partition.log().dir_id()), partition.is_unwritable())
+                }
                 Entry::Offline => (None, true),
             };
             Some((
@@ -532,7 +591,8 @@ impl ReplicaManager {
         assignments.collect()
     }
 
-    /// Applies only configuration changes, for nodes that host no partitions. [`Self::apply`] includes this.
+    /// Applies only configuration changes, for nodes that host no partitions. [`Self::apply`]
+    /// includes this.
     pub fn apply_configs(&self, image: &Image, delta: &Delta) {
         let own_name = self.node_id().to_string();
         let is_ours = |name: &str| name.is_empty() || name == own_name;
@@ -554,7 +614,9 @@ impl ReplicaManager {
                 .configs
                 .iter()
                 .filter(|resource| resource.kind == ConfigKind::Topic);
-            topics.map(|resource| resource.name.as_str().into()).collect()
+            topics
+                .map(|resource| resource.name.as_str().into())
+                .collect()
         };
         for name in changed {
             let config = LazyCell::new(|| Arc::new(log_config(&broker, image, &name)));
@@ -574,8 +636,8 @@ fn id_of(topic: &Topic, partition: i32) -> TopicIdPartition {
     }
 }
 
-/// Returns the number of threads that apply the changes of partitions. They wait for the disk, not for a core. For fewer than
-/// four partitions, a thread costs more than it saves.
+/// Returns the number of threads that apply the changes of partitions. They wait for the disk, not
+/// for a core. For fewer than four partitions, a thread costs more than it saves.
 fn io_threads(partitions: usize) -> usize {
     (partitions / 4).min(16)
 }

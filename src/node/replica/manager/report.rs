@@ -1,4 +1,5 @@
-//! The report about the replicas of this node that each heartbeat sends to the controller (decision 31).
+//! The report about the replicas of this node that each heartbeat sends to the controller (decision
+//! 31).
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -11,12 +12,13 @@ use ottla_storage::dirs::LogDir;
 use crate::log_dirs::unwritable::WRITABLE_BYTES;
 use crate::{Partition, ReplicaManager};
 
-/// Number of leader epochs that the logs of a report share. They take 850 KB of a heartbeat. The controller cannot compare
-/// a log with one that ends before its reported epochs.
+/// Number of leader epochs that the logs of a report share. They take 850 KB of a heartbeat. The
+/// controller cannot compare a log with one that ends before its reported epochs.
 const REPORT_EPOCHS: usize = 1 << 16;
 /// Minimum share of one log in [`REPORT_EPOCHS`].
 const LOG_EPOCHS_MIN: usize = 8;
-/// A log directory hangs if one write takes this long. A saturated disk usually delays a write for less than a second.
+/// A log directory hangs if one write takes this long. A saturated disk usually delays a write for
+/// less than a second.
 const HANGING_AFTER: Duration = Duration::from_secs(5);
 
 /// The limits of this broker for further replicas and records.
@@ -56,11 +58,13 @@ impl ReplicaManager {
     pub fn full_dirs(&self) -> impl Iterator<Item = &LogDir> {
         self.online_dirs().filter(|dir| {
             let capacity = self.capacity.lock();
-            capacity.unwritable_dirs.contains(&dir.id()) || capacity.dirs_without_space.contains(&dir.id())
+            capacity.unwritable_dirs.contains(&dir.id())
+                || capacity.dirs_without_space.contains(&dir.id())
         })
     }
 
-    /// Returns the online log directories in which a write has not returned for several seconds. Does not wait for a disk.
+    /// Returns the online log directories in which a write has not returned for several seconds.
+    /// Does not wait for a disk.
     pub fn hanging_dirs(&self) -> impl Iterator<Item = &LogDir> {
         let (dir_io, now) = (&self.threads.dir_io, Instant::now());
         self.online_dirs()
@@ -69,7 +73,8 @@ impl ReplicaManager {
 
     fn online_dirs(&self) -> impl Iterator<Item = &LogDir> {
         let dirs = self.dirs.dirs().iter();
-        dirs.map(AsRef::as_ref).filter(|dir: &&LogDir| !dir.is_offline())
+        dirs.map(AsRef::as_ref)
+            .filter(|dir: &&LogDir| !dir.is_offline())
     }
 
     /// Returns the current report. Does not wait for a disk.
@@ -86,7 +91,11 @@ impl ReplicaManager {
         let image = self.image();
         let replicated = |partition: &Partition| {
             let id = partition.id();
-            let state = image.topics.by_id(id.topic_id)?.partitions.get(&id.partition)?;
+            let state = image
+                .topics
+                .by_id(id.topic_id)?
+                .partitions
+                .get(&id.partition)?;
             (state.replicas.len() > 1 && !partition.is_offline()).then_some(state)
         };
         let leaderless: Vec<_> = image
@@ -104,11 +113,17 @@ impl ReplicaManager {
         }
         for log in self.dirs.damaged_logs() {
             let (topic_id, partition) = (log.topic_id(), log.topic_partition().partition);
-            let hosted = self.get(&TopicIdPartition { topic_id, partition });
+            let hosted = self.get(&TopicIdPartition {
+                topic_id,
+                partition,
+            });
             if log.first_damaged_offset().is_some()
                 && hosted.is_some_and(|hosted| replicated(&hosted).is_some())
             {
-                report.damaged.push(DamagedReplica { topic_id, partition });
+                report.damaged.push(DamagedReplica {
+                    topic_id,
+                    partition,
+                });
             }
         }
         report
@@ -116,14 +131,18 @@ impl ReplicaManager {
 }
 
 fn reported_log(partition: &Partition, epochs_max: usize, appears_intact: bool) -> ReportedLog {
-    // Read the epoch of the role first, not that of the image: the log can grow until the partition has applied the image.
+    // Read the epoch of the role first, not that of the image: the log can grow until the partition
+    // has applied the image.
     let (leader_epoch, log) = (partition.leader_epoch(), partition.log());
     let (end_offset, mut entries) = (log.log_end_offset(), log.epoch_entries());
-    // After a crash, the log may start with deleted records again. The leader epochs still start after them.
+    // After a crash, the log may start with deleted records again. The leader epochs still start
+    // after them.
     let first_epoch_start = entries.first().map_or(0, |first| first.start_offset);
     let start_offset = log.log_start_offset().max(first_epoch_start);
     entries.retain(|entry| entry.start_offset < end_offset || start_offset >= end_offset);
-    let latest = entries.iter().skip(entries.len().saturating_sub(epochs_max));
+    let latest = entries
+        .iter()
+        .skip(entries.len().saturating_sub(epochs_max));
     let epochs = latest.map(|entry| ReportedEpoch {
         epoch: entry.epoch,
         start_offset: entry.start_offset,

@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 use crate::log_maintenance::log_config::log_config;
 use crate::remote::tiered;
 
-/// Calls `load` with the options for loading or inspecting the logs, unless a replica needs tiered storage that is not configured,
-/// or a feature of another distribution.
+/// Calls `load` with the options for loading or inspecting the logs, unless a replica needs tiered
+/// storage that is not configured, or a feature of another distribution.
 pub fn with_load_options<T>(
     config: &EffectiveConfig,
     image: &Image,
@@ -30,7 +30,8 @@ pub fn with_load_options<T>(
     let node_id = config.node().node_id;
     let configs = Mutex::new(HashMap::new());
     load(&LoadOptions {
-        threads_per_dir: usize::try_from(config.get(keys::NUM_RECOVERY_THREADS_PER_DATA_DIR)).unwrap_or(1),
+        threads_per_dir: usize::try_from(config.get(keys::NUM_RECOVERY_THREADS_PER_DATA_DIR))
+            .unwrap_or(1),
         now_ms,
         config_of: &|TopicPartition { topic, .. }| {
             let of_topic = || Arc::new(log_config(config, image, topic));
@@ -59,10 +60,14 @@ pub fn with_load_options<T>(
     })
 }
 
-/// Returns a replicated partition whose log is missing or has lost records, although this broker is an eligible leader. The
-/// broker must then not report a clean shutdown, because it would stay in the ELR and could be elected without the
-/// records (KIP-966).
-pub fn incomplete_eligible_replica(dirs: &LogDirs, image: &Image, node_id: i32) -> Option<TopicPartition> {
+/// Returns a replicated partition whose log is missing or has lost records, although this broker is
+/// an eligible leader. The broker must then not report a clean shutdown, because it would stay in
+/// the ELR and could be elected without the records (KIP-966).
+pub fn incomplete_eligible_replica(
+    dirs: &LogDirs,
+    image: &Image,
+    node_id: i32,
+) -> Option<TopicPartition> {
     image.topics.iter().find_map(|topic| {
         let shared = topic.partitions.iter().filter(|(_, state)| {
             state.replicas.len() > 1 && eligible_replicas(state).any(|id| id == node_id)
@@ -75,9 +80,14 @@ pub fn incomplete_eligible_replica(dirs: &LogDirs, image: &Image, node_id: i32) 
     })
 }
 
-/// Returns the replicas in an ISR or ELR that appear to have lost nothing in the crash of the previous process (decision 31). Any other
-/// replica may have lost records before that process started.
-pub(super) fn intact_replicas(dirs: &LogDirs, image: &Image, node_id: i32) -> HashSet<TopicIdPartition> {
+/// Returns the replicas in an ISR or ELR that appear to have lost nothing in the crash of the
+/// previous process (decision 31). Any other replica may have lost records before that process
+/// started.
+pub(super) fn intact_replicas(
+    dirs: &LogDirs,
+    image: &Image,
+    node_id: i32,
+) -> HashSet<TopicIdPartition> {
     let Some(broker) = image.brokers.get(&node_id) else {
         return HashSet::new();
     };
@@ -89,14 +99,18 @@ pub(super) fn intact_replicas(dirs: &LogDirs, image: &Image, node_id: i32) -> Ha
         let state = image.topics.by_id(topic_id)?.partitions.get(&partition)?;
 
         let is_eligible = state.isr.contains(&node_id) || state.elr.contains(&node_id);
-        let is_intact = !log.has_lost_its_end() && dirs.appears_intact_since_crash(log, broker.epoch);
-        (is_eligible && is_intact).then_some(TopicIdPartition { topic_id, partition })
+        let is_intact =
+            !log.has_lost_its_end() && dirs.appears_intact_since_crash(log, broker.epoch);
+        (is_eligible && is_intact).then_some(TopicIdPartition {
+            topic_id,
+            partition,
+        })
     });
     intact.collect()
 }
 
-/// Returns whether another replica would be elected if this one lost its log. The last leader is elected if all eligible replicas
-/// return from an unclean shutdown.
+/// Returns whether another replica would be elected if this one lost its log. The last leader is
+/// elected if all eligible replicas return from an unclean shutdown.
 fn is_replaceable(state: &Partition, node_id: i32) -> bool {
     let is_last_leader = state.leader == node_id || state.last_known_elr == [node_id];
     !is_last_leader && eligible_replicas(state).any(|id| id != node_id)
@@ -108,7 +122,12 @@ fn eligible_replicas(state: &Partition) -> impl Iterator<Item = i32> {
         .last_known_elr
         .iter()
         .filter(|_| state.lacks_eligible_replicas());
-    state.isr.iter().chain(&state.elr).chain(last_leader).copied()
+    state
+        .isr
+        .iter()
+        .chain(&state.elr)
+        .chain(last_leader)
+        .copied()
 }
 
 #[cfg(test)]
@@ -126,9 +145,11 @@ mod tests {
             overrides: &[],
             environment: &|_| None,
         };
-        let config = EffectiveConfig::of_file(Arc::new(ottla_config::BrokerConfig::load(&source).unwrap()));
-        let apply =
-            |image: &mut Image, record: Record| image.apply(&record, 0, &mut Delta::default()).unwrap();
+        let config =
+            EffectiveConfig::of_file(Arc::new(ottla_config::BrokerConfig::load(&source).unwrap()));
+        let apply = |image: &mut Image, record: Record| {
+            image.apply(&record, 0, &mut Delta::default()).unwrap()
+        };
 
         for (kind, name) in [(ConfigKind::Topic, "t"), (ConfigKind::Broker, "")] {
             let setting = |value: Option<&str>| ConfigRecord {
@@ -142,9 +163,14 @@ mod tests {
 
             // A snapshot must not remove the setting.
             let mut loaded = Image::empty();
-            image.records().for_each(|record| apply(&mut loaded, record));
+            image
+                .records()
+                .for_each(|record| apply(&mut loaded, record));
             let error = with_load_options(&config, &loaded, 0, |_| Ok(())).unwrap_err();
-            assert!(error.to_string().contains("confluent.tier.enable"), "{error}");
+            assert!(
+                error.to_string().contains("confluent.tier.enable"),
+                "{error}"
+            );
             assert!(loaded.check_for_controller().is_err());
 
             apply(&mut loaded, setting(None).into());

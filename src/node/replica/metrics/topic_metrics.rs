@@ -1,8 +1,8 @@
 //! Traffic counters of a partition on this node, equivalent to Kafka's BrokerTopicMetrics.
 //!
-//! Updating them costs one or two additions per request. Records are not counted at all: their number is calculated
-//! from the offsets when the metrics are read. The average rates are updated after each MiB and when they are read,
-//! so idle partitions cost nothing.
+//! Updating them costs one or two additions per request. Records are not counted at all: their
+//! number is calculated from the offsets when the metrics are read. The average rates are updated
+//! after each MiB and when they are read, so idle partitions cost nothing.
 
 use std::iter::Sum;
 use std::ops::{AddAssign, Range};
@@ -14,7 +14,8 @@ use parking_lot::Mutex;
 
 use crate::metrics::traffic_average::{ClientBytes, TrafficAverage, TrafficRates};
 
-/// The average is updated when a counter passes a multiple of this. The exact time of fewer bytes changes it by at most 1 KiB/s.
+/// The average is updated when a counter passes a multiple of this. The exact time of fewer bytes
+/// changes it by at most 1 KiB/s.
 const AVERAGE_STEP_BYTES: u64 = 1 << 20;
 const UNKNOWN_OFFSET: i64 = -1;
 
@@ -38,8 +39,8 @@ pub struct TrafficCounters {
     clock: Arc<dyn Clock>,
 }
 
-/// Number of records received as the leader. Only leaders receive records from producers, so each leadership counts
-/// from the log end offset at its start.
+/// Number of records received as the leader. Only leaders receive records from producers, so each
+/// leadership counts from the log end offset at its start.
 #[derive(Debug, Default)]
 struct LeaderTraffic {
     before: u64,
@@ -73,7 +74,8 @@ fn add(counter: &AtomicU64, more: usize) {
 
 /// Like [`add`]. Returns whether the average must be updated.
 fn add_averaged(counter: &AtomicU64, more: usize) -> bool {
-    counter.fetch_add(more as u64, Ordering::Relaxed) % AVERAGE_STEP_BYTES + more as u64 >= AVERAGE_STEP_BYTES
+    counter.fetch_add(more as u64, Ordering::Relaxed) % AVERAGE_STEP_BYTES + more as u64
+        >= AVERAGE_STEP_BYTES
 }
 
 impl TrafficCounters {
@@ -95,13 +97,15 @@ impl TrafficCounters {
         }
     }
 
-    /// Starts counting at this offset when the node becomes the leader. Has no effect if it already is the leader.
+    /// Starts counting at this offset when the node becomes the leader. Has no effect if it already
+    /// is the leader.
     pub(crate) fn lead(&self, log_end: i64) {
         self.update_average(0, 0);
         self.led.lock().since_offset.get_or_insert(log_end);
     }
 
-    /// Stops counting when the node is no longer the leader. Must be called before the log is truncated.
+    /// Stops counting when the node is no longer the leader. Must be called before the log is
+    /// truncated.
     pub(crate) fn resign(&self, log_end: i64) {
         self.update_average(0, 0);
         let mut led = self.led.lock();
@@ -109,7 +113,8 @@ impl TrafficCounters {
         led.since_offset = None;
     }
 
-    /// Returns the number of offsets by which a follower with this log end offset was behind its leader at its last append.
+    /// Returns the number of offsets by which a follower with this log end offset was behind its
+    /// leader at its last append.
     pub fn follower_lag(&self, log_end: i64) -> i64 {
         self.leader_end
             .load(Ordering::Relaxed)
@@ -150,8 +155,8 @@ impl TrafficCounters {
         }
     }
 
-    /// Counts bytes that were sent to a consumer or a share group member. Kafka has a separate counter for share fetches,
-    /// but counts their bytes together with other fetches.
+    /// Counts bytes that were sent to a consumer or a share group member. Kafka has a separate
+    /// counter for share fetches, but counts their bytes together with other fetches.
     pub fn consumed(&self, bytes: usize) {
         if add_averaged(&self.bytes_out, bytes) {
             self.update_average(0, bytes);
@@ -160,8 +165,8 @@ impl TrafficCounters {
 
     /// Counts an append as a follower.
     ///
-    /// While the follower is catching up, it estimates the writes of producers from the growth of the leader's high watermark
-    /// and the average size of the appended records.
+    /// While the follower is catching up, it estimates the writes of producers from the growth of
+    /// the leader's high watermark and the average size of the appended records.
     pub(crate) fn replicated(&self, bytes: usize, offsets: Range<i64>, high_watermark: i64) {
         add(&self.replication_bytes_in, bytes);
         let end = offsets.end.max(high_watermark);
@@ -169,8 +174,8 @@ impl TrafficCounters {
             UNKNOWN_OFFSET => offsets.start.max(high_watermark),
             known_end => known_end,
         };
-        let share =
-            end.saturating_sub(known_end) as f64 / offsets.end.saturating_sub(offsets.start).max(1) as f64;
+        let share = end.saturating_sub(known_end) as f64
+            / offsets.end.saturating_sub(offsets.start).max(1) as f64;
         let produced = (bytes as f64 * share).round() as u32 as usize;
         if add_averaged(&self.followed_bytes_in, produced) {
             self.update_average(produced, 0);
@@ -209,8 +214,8 @@ impl TrafficCounters {
         );
     }
 
-    /// Counts a failed request. Errors that are part of normal cluster operation, or that the client detects itself,
-    /// are not failures.
+    /// Counts a failed request. Errors that are part of normal cluster operation, or that the
+    /// client detects itself, are not failures.
     fn record_failure(&self, counter: &AtomicU64, error: ErrorCode) {
         let is_expected = matches!(
             error,
@@ -247,7 +252,9 @@ impl TrafficCounters {
 
 impl LeaderTraffic {
     fn count(&self, log_end: i64) -> u64 {
-        let now = self.since_offset.map_or(0, |since| log_end.saturating_sub(since));
+        let now = self
+            .since_offset
+            .map_or(0, |since| log_end.saturating_sub(since));
         self.before + u64::try_from(now).unwrap_or(0)
     }
 }
@@ -296,7 +303,8 @@ mod tests {
         node.create_topic("t", TOPIC_ID, vec![partition(&[NODE_ID, 2], &[NODE_ID])]);
         let led = node.partition(0);
         let append = |records| {
-            let appended = led.append_blocking(batch(records), AppendOrigin::Client, Acks::Leader, 0);
+            let appended =
+                led.append_blocking(batch(records), AppendOrigin::Client, Acks::Leader, 0);
             appended.map(|_| ()).map_err(|error| error.code())
         };
         append(10).unwrap();
@@ -313,7 +321,10 @@ mod tests {
         });
         append(1).unwrap();
         let counts = led.traffic_counts();
-        let bytes: usize = [10, 5, 1].map(|records| batch(records).size_bytes()).iter().sum();
+        let bytes: usize = [10, 5, 1]
+            .map(|records| batch(records).size_bytes())
+            .iter()
+            .sum();
         assert_eq!(
             counts,
             TrafficCounts {
@@ -352,7 +363,10 @@ mod tests {
         assert!(append().is_err());
         node.lead_by(2);
         let (left, deleted) = node.manager.all_and_deleted();
-        let left: TrafficCounts = left.iter().map(|partition| partition.traffic_counts()).sum();
+        let left: TrafficCounts = left
+            .iter()
+            .map(|partition| partition.traffic_counts())
+            .sum();
         assert_eq!(left.messages_in + deleted.messages_in, 10);
     }
 
@@ -360,7 +374,8 @@ mod tests {
     fn a_new_leader_knows_the_write_rate_but_does_not_count_the_records_that_it_has_copied() {
         let clock = Arc::new(ManualClock::default());
         let traffic = TrafficCounters::new(clock.clone());
-        // Records have 100 bytes. Producers write 1,000 per second, and the follower copies 11,000 until it has caught up.
+        // Records have 100 bytes. Producers write 1,000 per second, and the follower copies 11,000
+        // until it has caught up.
         let (mut own_end, mut leader_end) = (0, 1_000_000);
         traffic.replicated(100, own_end..1, leader_end);
         for second in 1..=200 {

@@ -1,13 +1,15 @@
-//! Average client traffic of a partition, for the balancer. The caller passes the time and the byte counters in.
+//! Average client traffic of a partition, for the balancer. The caller passes the time and the byte
+//! counters in.
 //!
-//! Followers also measure the write rate, so a partition does not appear idle after a leader change.
+//! Followers also measure the write rate, so a partition does not appear idle after a leader
+//! change.
 
 /// Bytes lose 63 % of their weight in this time.
 const DECAY_S: f64 = 900.0;
 /// A shorter measurement counts as this long, so that one batch does not result in a huge rate.
 const MEASURED_MIN_S: f64 = 1.0;
-/// Only the leader sees the consumers. For the part of this time that it has not measured yet, it assumes that they read each
-/// record once.
+/// Only the leader sees the consumers. For the part of this time that it has not measured yet, it
+/// assumes that they read each record once.
 const CONSUMERS_MEASURED_MIN_S: f64 = 10.0;
 
 /// Client traffic of a partition, averaged over about 15 minutes.
@@ -32,7 +34,8 @@ pub(crate) struct TrafficAverage {
     consumed: Average,
 }
 
-/// Bytes, and the time during which they were measured. Both decay, so their ratio is correct from the start.
+/// Bytes, and the time during which they were measured. Both decay, so their ratio is correct from
+/// the start.
 #[derive(Debug, Default)]
 struct Average {
     bytes: f64,
@@ -49,9 +52,16 @@ impl TrafficAverage {
         }
     }
 
-    /// Adds the growth of the counters. `latest` is the part that was transferred at `now_ms`; the rest is spread over the time
-    /// since the last update. `was_leader` applies to all of that time.
-    pub fn update(&mut self, totals: ClientBytes, latest: ClientBytes, was_leader: bool, now_ms: i64) {
+    /// Adds the growth of the counters. `latest` is the part that was transferred at `now_ms`; the
+    /// rest is spread over the time since the last update. `was_leader` applies to all of that
+    /// time.
+    pub fn update(
+        &mut self,
+        totals: ClientBytes,
+        latest: ClientBytes,
+        was_leader: bool,
+        now_ms: i64,
+    ) {
         let elapsed_s = now_ms.saturating_sub(self.updated_ms).max(0) as f64 / 1000.0;
         let before = std::mem::replace(&mut self.totals, totals);
         self.updated_ms = now_ms;
@@ -89,7 +99,8 @@ impl TrafficAverage {
     pub fn rates(&self) -> TrafficRates {
         let produced = self.produced.bytes / self.produced.measured_s.max(MEASURED_MIN_S);
         let assumed_s = (CONSUMERS_MEASURED_MIN_S - self.consumed.measured_s).max(0.0);
-        let consumed = (self.consumed.bytes + produced * assumed_s) / (self.consumed.measured_s + assumed_s);
+        let consumed =
+            (self.consumed.bytes + produced * assumed_s) / (self.consumed.measured_s + assumed_s);
         TrafficRates {
             produced_bytes_per_s: produced.round() as u64,
             consumed_bytes_per_s: consumed.round() as u64,
@@ -102,7 +113,12 @@ mod tests {
     use super::*;
 
     /// Runs for `seconds` at these rates with a single update, and returns the averages.
-    fn run(average: &mut TrafficAverage, seconds: u64, rates: (u64, u64), is_leader: bool) -> (u64, u64) {
+    fn run(
+        average: &mut TrafficAverage,
+        seconds: u64,
+        rates: (u64, u64),
+        is_leader: bool,
+    ) -> (u64, u64) {
         let totals = ClientBytes {
             produced: average.totals.produced + seconds * rates.0,
             consumed: average.totals.consumed + seconds * rates.1,

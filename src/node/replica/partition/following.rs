@@ -1,11 +1,13 @@
 //! Follower part of replication: fetches records from the leader and appends them unchanged.
 //!
-//! The leader's log is authoritative (KIP-101, KIP-595). A follower sends the epoch of its last batch. If the logs
-//! diverge, the leader responds with the diverging epoch, and the follower truncates its log and fetches again. Batches
-//! are never modified, so the logs of all replicas are identical up to the high watermark.
+//! The leader's log is authoritative (KIP-101, KIP-595). A follower sends the epoch of its last
+//! batch. If the logs diverge, the leader responds with the diverging epoch, and the follower
+//! truncates its log and fetches again. Batches are never modified, so the logs of all replicas are
+//! identical up to the high watermark.
 //!
-//! All changes are made under the read lock of `role` and only in the leader epoch of the request. Responses that
-//! arrive after this node has become the leader, or follows a different leader, are ignored.
+//! All changes are made under the read lock of `role` and only in the leader epoch of the request.
+//! Responses that arrive after this node has become the leader, or follows a different leader, are
+//! ignored.
 
 use std::sync::Arc;
 
@@ -35,7 +37,8 @@ pub struct LeaderData {
 }
 
 impl Partition {
-    /// Returns the position for the next fetch from `leader`, or `None` if this node does not follow it.
+    /// Returns the position for the next fetch from `leader`, or `None` if this node does not
+    /// follow it.
     pub fn fetch_position(&self, leader: i32) -> Option<FetchPosition> {
         let role = self.read_role();
         let Role::Follower {
@@ -55,8 +58,8 @@ impl Partition {
         })
     }
 
-    /// Whether this replica must wait while the follower throttle of this node is exceeded. In-sync replicas are never
-    /// throttled.
+    /// Whether this replica must wait while the follower throttle of this node is exceeded. In-sync
+    /// replicas are never throttled.
     pub(crate) fn is_throttled(&self) -> bool {
         self.throttled.as_follower() && !self.is_in_isr()
     }
@@ -75,8 +78,8 @@ impl Partition {
         state.is_some_and(|state| state.isr.contains(&self.cluster.node_id))
     }
 
-    /// Truncates records that this node must not keep as a follower. Without leader epochs, the point of divergence is
-    /// unknown, so everything above the high watermark is removed.
+    /// Truncates records that this node must not keep as a follower. Without leader epochs, the
+    /// point of divergence is unknown, so everything above the high watermark is removed.
     pub(super) fn prepare_to_follow(&self) -> Result<(), StorageError> {
         self.traffic.follow();
         let log = self.log.load();
@@ -86,8 +89,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Appends fetched records and applies the leader's high watermark and log start offset. Returns `None` if there
-    /// were no records or if the response is outdated. Blocks on disk I/O.
+    /// Appends fetched records and applies the leader's high watermark and log start offset.
+    /// Returns `None` if there were no records or if the response is outdated. Blocks on disk I/O.
     pub(crate) fn append_fetched(
         &self,
         position: &FetchPosition,
@@ -103,7 +106,8 @@ impl Partition {
                     log.truncate_to(position.offset)?;
                 }
                 if ends_in_dropped_range(position, data) && !self.is_in_isr() {
-                    // The range can start with transaction markers, and the log may contain other dropped ranges.
+                    // The range can start with transaction markers, and the log may contain other
+                    // dropped ranges.
                     tracing::warn!(partition = %self.name, "log ends in a range that the leader has dropped as lost; fetching it again");
                     return Ok(log.truncate_to(log.local_start_offset()).map(|()| None)?);
                 }
@@ -126,15 +130,19 @@ impl Partition {
 
     fn record_later_epoch(&self, position: &FetchPosition, data: &LeaderData) {
         let first_epoch = AnyBatch::parse(&data.records).map(|first| first.leader_epoch());
-        if let Some(epoch) = first_epoch.ok().filter(|epoch| *epoch > position.leader_epoch) {
+        if let Some(epoch) = first_epoch
+            .ok()
+            .filter(|epoch| *epoch > position.leader_epoch)
+        {
             let offset = position.offset;
             self.stall
                 .record(position, StallCause::LaterEpoch { offset, epoch });
         }
     }
 
-    /// Truncates the records that the leader does not have. `diverging` is the largest epoch in the leader's log that
-    /// is at most the follower's last epoch, with its end offset. Blocks on disk I/O.
+    /// Truncates the records that the leader does not have. `diverging` is the largest epoch in the
+    /// leader's log that is at most the follower's last epoch, with its end offset. Blocks on disk
+    /// I/O.
     pub(crate) fn truncate_diverging(
         &self,
         position: &FetchPosition,
@@ -166,8 +174,8 @@ impl Partition {
         .map(|_| ())
     }
 
-    /// Moves the log end into the leader's range of offsets after an out-of-range error. Returns false if it
-    /// is already in that range. Blocks on disk I/O.
+    /// Moves the log end into the leader's range of offsets after an out-of-range error. Returns
+    /// false if it is already in that range. Blocks on disk I/O.
     pub(crate) fn move_into_leader_range(
         &self,
         position: &FetchPosition,
@@ -186,7 +194,8 @@ impl Partition {
         Ok(changed != Some(false))
     }
 
-    /// Replaces the log by an empty one after the records that the leader has moved to remote storage. Blocks on disk I/O.
+    /// Replaces the log by an empty one after the records that the leader has moved to remote
+    /// storage. Blocks on disk I/O.
     pub(crate) fn restart_after_remote(
         &self,
         position: &FetchPosition,
@@ -195,7 +204,8 @@ impl Partition {
     ) -> Result<(), ReplicaError> {
         self.if_unchanged(position, |log| {
             tracing::info!(partition = %self.name, from = position.offset, to = prefix.end_offset, "skipping the records in remote storage");
-            // This replica may have the only copy of records that the leader has lost before their upload.
+            // This replica may have the only copy of records that the leader has lost before their
+            // upload.
             log.keep_committed_records(log.tiered_end().max(leader_start))?;
             Ok(log.restart_after(leader_start.max(0), prefix)?)
         })
@@ -224,12 +234,14 @@ impl Partition {
         Ok(Some(done))
     }
 
-    /// Whether the append at `position` may sync files, so that it must not run on a runtime thread.
+    /// Whether the append at `position` may sync files, so that it must not run on a runtime
+    /// thread.
     pub(crate) fn append_may_sync(&self, position: &FetchPosition, data: &LeaderData) -> bool {
         let log = self.log.load();
         log.has_outdated_checkpoints()
             || (!data.records.is_empty() && log.precedes_removed_epoch(position.last_fetched_epoch))
-            || AnyBatch::parse(&data.records).is_ok_and(|first| log.is_epoch_reset(first.leader_epoch()))
+            || AnyBatch::parse(&data.records)
+                .is_ok_and(|first| log.is_epoch_reset(first.leader_epoch()))
             || data.log_start_offset > log.log_start_offset()
             || position.offset < log.log_end_offset()
             || ends_in_dropped_range(position, data)
@@ -245,21 +257,31 @@ impl Partition {
     }
 }
 
-/// Returns the last leader epoch and the end offset of the log. A follower never appends batches of a later epoch than `leader_epoch`, so
-/// such an epoch is damaged: the checksum does not cover it. That batch is fetched again, and stays until its replacement arrives.
+/// Returns the last leader epoch and the end offset of the log. A follower never appends batches of
+/// a later epoch than `leader_epoch`, so such an epoch is damaged: the checksum does not cover it.
+/// That batch is fetched again, and stays until its replacement arrives.
 fn fetched_end(log: &Log, leader_epoch: i32) -> (i32, i64) {
     let latest = log.latest_epoch().unwrap_or(NO_EPOCH);
     let before_damage = (latest > leader_epoch).then(|| log.end_offset_for_epoch(leader_epoch));
-    before_damage.flatten().unwrap_or((latest, log.log_end_offset()))
+    before_damage
+        .flatten()
+        .unwrap_or((latest, log.log_end_offset()))
 }
 
-fn append(log: &Log, data: &LeaderData, leader_epoch: i32, now_ms: i64) -> Result<AppendInfo, ReplicaError> {
+fn append(
+    log: &Log,
+    data: &LeaderData,
+    leader_epoch: i32,
+    now_ms: i64,
+) -> Result<AppendInfo, ReplicaError> {
     let (end, records) = (log.log_end_offset(), &data.records);
     let appended = match log.append_as_follower(records, leader_epoch, now_ms) {
-        // The leader's log starts in the middle of a batch, and the leader sends that batch completely. The follower has
-        // no later records, so its log must start at the first offset of the batch.
+        // The leader's log starts in the middle of a batch, and the leader sends that batch
+        // completely. The follower has no later records, so its log must start at the first offset
+        // of the batch.
         Err(AppendError::NotAtLogEnd { found, log_end })
-            if log_end <= log.log_start_offset().max(data.log_start_offset) && reaches(records, log_end) =>
+            if log_end <= log.log_start_offset().max(data.log_start_offset)
+                && reaches(records, log_end) =>
         {
             log.truncate_fully_and_start_at(found)?;
             log.append_as_follower(records, leader_epoch, now_ms)
@@ -273,13 +295,15 @@ fn append(log: &Log, data: &LeaderData, leader_epoch: i32, now_ms: i64) -> Resul
     }
 }
 
-/// Returns whether the follower's log ends inside an empty batch, with which the leader has replaced lost records.
+/// Returns whether the follower's log ends inside an empty batch, with which the leader has
+/// replaced lost records.
 fn ends_in_dropped_range(position: &FetchPosition, data: &LeaderData) -> bool {
     let records = &data.records;
     let is_dropped = |first: BatchHeader| {
         first.record_count == 0
             && first.last_offset() >= position.offset
-            && AnyBatch::Current(first).crc_is_valid(records.get(..first.size_bytes()).unwrap_or_default())
+            && AnyBatch::Current(first)
+                .crc_is_valid(records.get(..first.size_bytes()).unwrap_or_default())
     };
     records
         .first_chunk()

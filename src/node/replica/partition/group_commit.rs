@@ -1,9 +1,10 @@
 //! Group commit: appends that must be durable before they are acknowledged share their syncs.
 //!
-//! A sync that is in progress may have started before an append, so the append waits for the next sync, together with
-//! all appends that arrive in the meantime ([`GroupCommit`]). Syncs run on blocking threads, with a limit for each log
-//! directory ([`Syncers`]): concurrent syncs of several files share one commit of the file system's journal, and a
-//! directory whose disk hangs blocks only its own threads.
+//! A sync that is in progress may have started before an append, so the append waits for the next
+//! sync, together with all appends that arrive in the meantime ([`GroupCommit`]). Syncs run on
+//! blocking threads, with a limit for each log directory ([`Syncers`]): concurrent syncs of several
+//! files share one commit of the file system's journal, and a directory whose disk hangs blocks
+//! only its own threads.
 
 use std::collections::{HashMap, VecDeque};
 use std::pin::pin;
@@ -16,16 +17,16 @@ use tokio::sync::Notify;
 
 use crate::partition::Partition;
 
-/// Maximum number of concurrent syncs per log directory. Twice as many would share the same disk flushes and finish no
-/// earlier.
+/// Maximum number of concurrent syncs per log directory. Twice as many would share the same disk
+/// flushes and finish no earlier.
 const THREADS_PER_DIR_MAX: usize = 32;
 
 /// Sync rounds of one partition. They run one after the other and are numbered.
 #[derive(Default)]
 pub(crate) struct GroupCommit {
     rounds: Mutex<Rounds>,
-    /// Notifies when a round ends. Even and odd rounds have separate notifiers, so that waiters for the next round are
-    /// not woken by the end of the current one.
+    /// Notifies when a round ends. Even and odd rounds have separate notifiers, so that waiters for
+    /// the next round are not woken by the end of the current one.
     round_ends: [Notify; 2],
 }
 
@@ -39,8 +40,8 @@ struct Rounds {
     is_scheduled: bool,
 }
 
-/// A round that has not started yet. When it succeeds, everything that was in the log when the round was requested is
-/// on disk.
+/// A round that has not started yet. When it succeeds, everything that was in the log when the
+/// round was requested is on disk.
 #[derive(Clone, Copy)]
 pub(crate) struct Round {
     number: u64,
@@ -130,8 +131,8 @@ impl Syncers {
         }
     }
 
-    /// Returns the next partition to sync. A partition that needs another round (`again`) goes to the end of the queue.
-    /// If the queue is empty, the calling thread must stop.
+    /// Returns the next partition to sync. A partition that needs another round (`again`) goes to
+    /// the end of the queue. If the queue is empty, the calling thread must stop.
     fn next(&self, dir_id: Uuid, again: Option<Arc<Partition>>) -> Option<Arc<Partition>> {
         let mut dirs = self.dirs.lock();
         let syncer = dirs.entry(dir_id).or_default();

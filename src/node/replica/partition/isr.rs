@@ -1,10 +1,10 @@
-//! State machine of a leader for its followers: which replicas are in sync, how far the high watermark may advance, and
-//! which ISR changes to request from the controller.
+//! State machine of a leader for its followers: which replicas are in sync, how far the high
+//! watermark may advance, and which ISR changes to request from the controller.
 //!
-//! Only the controller changes an ISR (AlterPartition). While a request is in flight, the leader must be correct for
-//! both outcomes, so the high watermark waits for followers that are about to join the ISR as well as for those that
-//! are about to leave it (`Isr::counts`). Everything below the high watermark is on all of these replicas, so any of
-//! them can be elected without data loss.
+//! Only the controller changes an ISR (AlterPartition). While a request is in flight, the leader
+//! must be correct for both outcomes, so the high watermark waits for followers that are about to
+//! join the ISR as well as for those that are about to leave it (`Isr::counts`). Everything below
+//! the high watermark is on all of these replicas, so any of them can be elected without data loss.
 //!
 //! This module does no I/O. Fetches, responses, metadata and the time are passed in.
 
@@ -36,8 +36,8 @@ pub struct FollowerFetch {
 #[derive(Clone, Copy, Debug)]
 pub struct LeaderEnd {
     pub log_end: i64,
-    /// Leader's end offset for computing the high watermark. Excludes records that await an fsync required by `flush.messages`;
-    /// see `Log::replicated_end`.
+    /// Leader's end offset for computing the high watermark. Excludes records that await an fsync
+    /// required by `flush.messages`; see `Log::replicated_end`.
     pub settled: i64,
 }
 
@@ -81,8 +81,8 @@ pub struct FollowerProgress {
 /// How to proceed after the controller's response to an ISR change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IsrChangeResult {
-    /// The change is finished: applied, rejected permanently, or superseded by a newer state that will arrive with the
-    /// metadata.
+    /// The change is finished: applied, rejected permanently, or superseded by a newer state that
+    /// will arrive with the metadata.
     Settled,
     Retry,
 }
@@ -105,8 +105,8 @@ impl Follower {
         if fetch.offset >= leader_end {
             self.caught_up_ms = self.caught_up_ms.max(now_ms);
         } else if fetch.offset >= self.seen_end {
-            // The follower has everything that the leader had at the previous fetch. If records are appended
-            // continuously, a follower never gets closer to the log end than that.
+            // The follower has everything that the leader had at the previous fetch. If records are
+            // appended continuously, a follower never gets closer to the log end than that.
             self.caught_up_ms = self.caught_up_ms.max(self.fetched_ms);
         }
         self.log_end = fetch.offset;
@@ -120,22 +120,26 @@ impl Follower {
         self.log_end == leader_end || moment.now_ms - self.caught_up_ms <= moment.lag_max_ms
     }
 
-    /// Whether the broker is active and the process that fetched is the registered one. A different process may have
-    /// lost records. A fetch can also be older than the failure of the follower's log directory, and if the partition is idle,
-    /// nothing would remove that replica from the ISR again.
+    /// Whether the broker is active and the process that fetched is the registered one. A different
+    /// process may have lost records. A fetch can also be older than the failure of the follower's
+    /// log directory, and if the partition is idle, nothing would remove that replica from the ISR
+    /// again.
     fn may_join(&self, moment: &ClusterSnapshot) -> bool {
         let broker = moment.image.active_broker(self.id);
         broker.is_some_and(|broker| {
             let is_registered = |epoch| epoch == UNKNOWN_BROKER_EPOCH || epoch == broker.epoch;
             self.broker_epoch.is_some_and(is_registered)
-                && self.directory.is_none_or(|dir| broker.has_online_directory(dir))
+                && self
+                    .directory
+                    .is_none_or(|dir| broker.has_online_directory(dir))
         })
     }
 }
 
 impl Isr {
-    /// Creates the state at the start of a leader epoch. The offsets of followers are unknown, unless this node was
-    /// also the leader in the previous epoch: then `before` contains them and they are still valid.
+    /// Creates the state at the start of a leader epoch. The offsets of followers are unknown,
+    /// unless this node was also the leader in the previous epoch: then `before` contains them and
+    /// they are still valid.
     pub fn new(
         own_id: i32,
         state: &image::Partition,
@@ -154,8 +158,9 @@ impl Isr {
         };
         isr.assign(state);
         for follower in &mut isr.followers {
-            // In-sync followers count as caught up at the start of the epoch, so that they are not removed from the ISR
-            // before they can fetch. Other followers do not hold back the high watermark.
+            // In-sync followers count as caught up at the start of the epoch, so that they are not
+            // removed from the ISR before they can fetch. Other followers do not hold back the high
+            // watermark.
             let in_sync_ms = if isr.members.contains(&follower.id) {
                 now_ms
             } else {
@@ -173,22 +178,25 @@ impl Isr {
         if state.partition_epoch < self.partition_epoch {
             return;
         }
-        // A request based on an older partition epoch will be rejected. With the same partition epoch it may still be
-        // applied.
+        // A request based on an older partition epoch will be rejected. With the same partition
+        // epoch it may still be applied.
         if state.partition_epoch > self.partition_epoch {
             self.proposed = None;
         }
         self.partition_epoch = state.partition_epoch;
         let before = std::mem::replace(&mut self.members, state.isr.clone());
 
-        // A follower that the controller has removed, or that cannot write, is not about to join the ISR, so the high watermark
-        // must not wait for it. Its broker may be unfenced (decision 13).
+        // A follower that the controller has removed, or that cannot write, is not about to join
+        // the ISR, so the high watermark must not wait for it. Its broker may be unfenced (decision
+        // 13).
         for follower in self
             .followers
             .iter_mut()
             .filter(|follower| !state.isr.contains(&follower.id))
         {
-            if before.contains(&follower.id) || state.directory_of(follower.id) == Some(DIRECTORY_LOST) {
+            if before.contains(&follower.id)
+                || state.directory_of(follower.id) == Some(DIRECTORY_LOST)
+            {
                 *follower = Follower::new(follower.id);
             }
         }
@@ -197,7 +205,8 @@ impl Isr {
 
     fn assign(&mut self, state: &image::Partition) {
         let replicas = &state.replicas;
-        self.followers.retain(|follower| replicas.contains(&follower.id));
+        self.followers
+            .retain(|follower| replicas.contains(&follower.id));
         for id in replicas {
             if *id != self.own_id && self.follower(*id).is_none() {
                 self.followers.push(Follower::new(*id));
@@ -217,13 +226,16 @@ impl Isr {
         self.followers.is_empty() && self.members == [self.own_id]
     }
 
-    /// Returns an error if the replica is not assigned to the partition, as far as this leader knows.
+    /// Returns an error if the replica is not assigned to the partition, as far as this leader
+    /// knows.
     pub fn check_replica(&self, id: i32) -> Result<(), ReplicaError> {
-        self.follower(id).map(|_| ()).ok_or(ReplicaError::UnknownReplica)
+        self.follower(id)
+            .map(|_| ())
+            .ok_or(ReplicaError::UnknownReplica)
     }
 
-    /// Updates a follower's state from its fetch. `leader_end` is the leader's log end offset when the data for this
-    /// fetch was read.
+    /// Updates a follower's state from its fetch. `leader_end` is the leader's log end offset when
+    /// the data for this fetch was read.
     pub fn fetched(
         &mut self,
         fetch: &FollowerFetch,
@@ -231,7 +243,8 @@ impl Isr {
         moment: &ClusterSnapshot,
     ) -> Result<FollowerProgress, ReplicaError> {
         let registered = moment.image.brokers.get(&fetch.replica_id);
-        let is_newer = |epoch: i64| fetch.broker_epoch != UNKNOWN_BROKER_EPOCH && epoch > fetch.broker_epoch;
+        let is_newer =
+            |epoch: i64| fetch.broker_epoch != UNKNOWN_BROKER_EPOCH && epoch > fetch.broker_epoch;
         if registered.is_some_and(|broker| !broker.fenced && is_newer(broker.epoch)) {
             return Err(ReplicaError::NotLeader);
         }
@@ -251,7 +264,8 @@ impl Isr {
         self.members.contains(&id) || self.proposed.as_ref().is_some_and(|isr| isr.contains(&id))
     }
 
-    /// Required number of in-sync replicas: `min.insync.replicas`, or the number of replicas if that is lower.
+    /// Required number of in-sync replicas: `min.insync.replicas`, or the number of replicas if
+    /// that is lower.
     fn required_in_sync(&self, min_insync_replicas: i32) -> usize {
         let min_isr = usize::try_from(min_insync_replicas).unwrap_or(0);
         min_isr.min(self.followers.len() + 1)
@@ -259,18 +273,27 @@ impl Isr {
 
     /// Returns an error if there are too few in-sync replicas for an append with `acks=all`.
     pub fn check_min_isr(&self, min_insync_replicas: i32) -> Result<(), ReplicaError> {
-        compare_with_min_isr(self.members.len(), self.required_in_sync(min_insync_replicas))
+        compare_with_min_isr(
+            self.members.len(),
+            self.required_in_sync(min_insync_replicas),
+        )
     }
 
-    /// Like [`Self::check_min_isr`], but for records that are already committed. Also counts followers with a pending
-    /// ISR change.
+    /// Like [`Self::check_min_isr`], but for records that are already committed. Also counts
+    /// followers with a pending ISR change.
     pub fn check_min_isr_after_append(&self, min_insync_replicas: i32) -> Result<(), ReplicaError> {
-        let others = self.followers.iter().filter(|follower| self.counts(follower.id));
-        compare_with_min_isr(others.count() + 1, self.required_in_sync(min_insync_replicas))
+        let others = self
+            .followers
+            .iter()
+            .filter(|follower| self.counts(follower.id));
+        compare_with_min_isr(
+            others.count() + 1,
+            self.required_in_sync(min_insync_replicas),
+        )
     }
 
-    /// Returns the highest possible high watermark, or `None` if it must not advance because there are too few in-sync
-    /// replicas.
+    /// Returns the highest possible high watermark, or `None` if it must not advance because there
+    /// are too few in-sync replicas.
     pub fn high_watermark(
         &self,
         own: LeaderEnd,
@@ -286,18 +309,25 @@ impl Isr {
     }
 
     fn awaits(&self, follower: &Follower, leader_end: i64, moment: &ClusterSnapshot) -> bool {
-        // A follower that has caught up is about to join the ISR. It could not join if the high watermark moved past
-        // its log end.
-        self.counts(follower.id) || (follower.is_caught_up(leader_end, moment) && follower.may_join(moment))
+        // A follower that has caught up is about to join the ISR. It could not join if the high
+        // watermark moved past its log end.
+        self.counts(follower.id)
+            || (follower.is_caught_up(leader_end, moment) && follower.may_join(moment))
     }
 
-    /// Proposes adding a follower to the ISR. Returns false if it has not caught up or is not eligible.
-    pub fn propose_joining(&mut self, id: i32, high_watermark: i64, moment: &ClusterSnapshot) -> bool {
+    /// Proposes adding a follower to the ISR. Returns false if it has not caught up or is not
+    /// eligible.
+    pub fn propose_joining(
+        &mut self,
+        id: i32,
+        high_watermark: i64,
+        moment: &ClusterSnapshot,
+    ) -> bool {
         if self.proposed.is_some() || self.members.contains(&id) {
             return false;
         }
-        // The follower must have all records from before this leader epoch. Otherwise it could be elected without some
-        // of the committed records.
+        // The follower must have all records from before this leader epoch. Otherwise it could be
+        // elected without some of the committed records.
         let joins = self.follower(id).is_some_and(|follower| {
             follower.log_end >= high_watermark.max(self.epoch_start) && follower.may_join(moment)
         });
@@ -308,7 +338,8 @@ impl Isr {
         joins
     }
 
-    /// Proposes removing followers that have lagged for too long from the ISR. Returns false if there are none.
+    /// Proposes removing followers that have lagged for too long from the ISR. Returns false if
+    /// there are none.
     pub fn propose_leaving(&mut self, leader_end: i64, moment: &ClusterSnapshot) -> bool {
         if self.proposed.is_some() {
             return false;
@@ -330,13 +361,17 @@ impl Isr {
     }
 
     /// Returns the pending ISR change as an AlterPartition request.
-    pub fn request(&self, id: TopicIdPartition, moment: &ClusterSnapshot) -> Option<AlterPartition> {
+    pub fn request(
+        &self,
+        id: TopicIdPartition,
+        moment: &ClusterSnapshot,
+    ) -> Option<AlterPartition> {
         let member = |id: &i32| IsrMember {
             broker_id: *id,
             broker_epoch: match self.follower(*id) {
                 None => moment.broker_epoch(),
-                // This follower has not fetched yet, so its broker epoch is unknown. If it has restarted, the
-                // controller has a newer partition epoch and rejects the request.
+                // This follower has not fetched yet, so its broker epoch is unknown. If it has
+                // restarted, the controller has a newer partition epoch and rejects the request.
                 Some(follower) => follower.broker_epoch.unwrap_or(UNKNOWN_BROKER_EPOCH),
             },
         };
@@ -366,14 +401,17 @@ impl Isr {
         }
         match response {
             Ok(state) => {
-                if state.leader_epoch == self.leader_epoch && state.partition_epoch >= self.partition_epoch {
+                if state.leader_epoch == self.leader_epoch
+                    && state.partition_epoch >= self.partition_epoch
+                {
                     self.members.clone_from(&state.isr);
                     self.partition_epoch = state.partition_epoch;
                     self.proposed = None;
                 }
                 IsrChangeResult::Settled
             }
-            // Only these errors guarantee that no controller has applied the change or will apply it.
+            // Only these errors guarantee that no controller has applied the change or will apply
+            // it.
             Err(ErrorCode::IneligibleReplica | ErrorCode::OperationNotAttempted) => {
                 self.proposed = None;
                 IsrChangeResult::Settled
@@ -402,14 +440,23 @@ impl Isr {
 
     /// Returns the lowest log start offset of this replica and the followers that are alive.
     pub fn low_watermark(&self, own_log_start: i64, is_alive: impl Fn(i32) -> bool) -> i64 {
-        let alive = self.followers.iter().filter(|follower| is_alive(follower.id));
-        alive.fold(own_log_start, |least, follower| least.min(follower.log_start))
+        let alive = self
+            .followers
+            .iter()
+            .filter(|follower| is_alive(follower.id));
+        alive.fold(own_log_start, |least, follower| {
+            least.min(follower.log_start)
+        })
     }
 
-    /// Returns the in-sync follower in the given rack that has `offset` and the highest log end offset (KIP-392).
+    /// Returns the in-sync follower in the given rack that has `offset` and the highest log end
+    /// offset (KIP-392).
     pub fn nearest(&self, offset: i64, is_in_rack: impl Fn(i32) -> bool) -> Option<i32> {
         let has_offset = |f: &&Follower| f.log_start <= offset && offset <= f.log_end;
-        let in_sync = self.followers.iter().filter(|f| self.members.contains(&f.id));
+        let in_sync = self
+            .followers
+            .iter()
+            .filter(|f| self.members.contains(&f.id));
         in_sync
             .filter(has_offset)
             .filter(|follower| is_in_rack(follower.id))

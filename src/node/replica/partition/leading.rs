@@ -1,5 +1,5 @@
-//! Leader part of replication: handles fetches of followers and requests ISR changes from the controller, which alone
-//! changes the ISR.
+//! Leader part of replication: handles fetches of followers and requests ISR changes from the
+//! controller, which alone changes the ISR.
 
 use std::sync::Arc;
 
@@ -17,7 +17,8 @@ use crate::partition::purgatory::{Change, PartitionWatcher, Registration};
 use crate::replication::TOMBSTONES_RETAINED_MS;
 
 impl Partition {
-    /// Returns an error if this node is not the leader, or if the replica is not assigned to the partition.
+    /// Returns an error if this node is not the leader, or if the replica is not assigned to the
+    /// partition.
     pub fn check_replica(&self, replica_id: i32) -> Result<(), ReplicaError> {
         self.read_role()
             .leadership()?
@@ -26,17 +27,18 @@ impl Partition {
             .check_replica(replica_id)
     }
 
-    /// Returns whether the leader temporarily sends no records to a follower, because the follower is out of sync and
-    /// the leader throttle is exceeded.
+    /// Returns whether the leader temporarily sends no records to a follower, because the follower
+    /// is out of sync and the leader throttle is exceeded.
     pub fn is_follower_throttled(&self, replica_id: i32) -> bool {
-        let is_in_sync = |leadership: &Leadership| leadership.isr.lock().members().contains(&replica_id);
+        let is_in_sync =
+            |leadership: &Leadership| leadership.isr.lock().members().contains(&replica_id);
         self.throttled.as_leader()
             && self.cluster.throttles.sent.closed_until().is_some()
             && !self.read_role().leadership().is_ok_and(is_in_sync)
     }
 
-    /// Returns the time until which the leader sends no records to a follower, because a move of the balancer has exceeded
-    /// its rate.
+    /// Returns the time until which the leader sends no records to a follower, because a move of
+    /// the balancer has exceeded its rate.
     pub fn move_paused_until(&self, replica_id: i32) -> Option<Instant> {
         if self.moving.is_source() && self.is_follower_throttled(replica_id) {
             self.cluster.throttles.sent.closed_until()
@@ -52,9 +54,9 @@ impl Partition {
         }
     }
 
-    /// Updates the state of a follower from its fetch: it has all records below the fetch offset. `leader_end` is the
-    /// log end offset when the data was read, and `leader_epoch` the epoch at that time. In a later epoch the follower
-    /// may have truncated its log.
+    /// Updates the state of a follower from its fetch: it has all records below the fetch offset.
+    /// `leader_end` is the log end offset when the data was read, and `leader_epoch` the epoch at
+    /// that time. In a later epoch the follower may have truncated its log.
     pub fn follower_fetched(
         self: &Arc<Self>,
         fetch: &FollowerFetch,
@@ -68,7 +70,10 @@ impl Partition {
         let mut isr = leadership.isr.lock();
         let moved = isr.fetched(fetch, leader_end, &moment)?;
         let high_watermark = self.log.load().high_watermark();
-        if moved.log_end && fetch.offset < high_watermark && !isr.members().contains(&fetch.replica_id) {
+        if moved.log_end
+            && fetch.offset < high_watermark
+            && !isr.members().contains(&fetch.replica_id)
+        {
             let until_ms = self.cluster.wall_ms() + TOMBSTONES_RETAINED_MS;
             self.log.load().retain_tombstones_until(until_ms);
         }
@@ -91,8 +96,9 @@ impl Partition {
         Ok(())
     }
 
-    /// Reports changes after the read with this `result` to `watcher`. Returns `None` if the partition has changed
-    /// already. Also returns `None` if the follower is not in the ISR, because only its fetches make it join.
+    /// Reports changes after the read with this `result` to `watcher`. Returns `None` if the
+    /// partition has changed already. Also returns `None` if the follower is not in the ISR,
+    /// because only its fetches make it join.
     pub fn watch_for_follower(
         &self,
         watcher: &Arc<PartitionWatcher>,
@@ -111,11 +117,13 @@ impl Partition {
         (is_unchanged && is_in_sync).then_some(registration)
     }
 
-    /// Requests the removal of followers that have fallen behind from the ISR. If all are in sync, expired tombstones
-    /// may be removed again.
+    /// Requests the removal of followers that have fallen behind from the ISR. If all are in sync,
+    /// expired tombstones may be removed again.
     pub(crate) fn check_isr(self: &Arc<Self>) {
         let role = self.read_role();
-        let Role::Leader(leadership) = &*role else { return };
+        let Role::Leader(leadership) = &*role else {
+            return;
+        };
         let isr = leadership.isr.lock();
         if isr.is_complete() {
             self.log.load().retain_tombstones_until(i64::MIN);
@@ -170,7 +178,8 @@ impl Partition {
         result
     }
 
-    /// Deletes all records before `offset`; −1 means the high watermark. Returns the new log start offset.
+    /// Deletes all records before `offset`; −1 means the high watermark. Returns the new log start
+    /// offset.
     pub fn delete_records_before(&self, offset: i64) -> Result<i64, ReplicaError> {
         let role = self.role.read();
         role.leadership()?;
@@ -185,8 +194,13 @@ impl Partition {
         Ok(start)
     }
 
-    /// Moves the log of a leader to the end of restored remote segments. Does nothing if the log has local records. Blocks.
-    pub fn continue_after_remote(&self, log_start: i64, prefix: &LogPrefix) -> Result<(), ReplicaError> {
+    /// Moves the log of a leader to the end of restored remote segments. Does nothing if the log
+    /// has local records. Blocks.
+    pub fn continue_after_remote(
+        &self,
+        log_start: i64,
+        prefix: &LogPrefix,
+    ) -> Result<(), ReplicaError> {
         // The write lock excludes appends.
         let role = self.role.write();
         let (epoch, log) = (role.leadership()?.epoch, self.log.load());
@@ -222,7 +236,8 @@ impl Partition {
         Ok(leadership.isr.lock().low_watermark(log_start, is_alive))
     }
 
-    /// Waits until all live replicas have deleted the records before `offset`. Returns the low watermark.
+    /// Waits until all live replicas have deleted the records before `offset`. Returns the low
+    /// watermark.
     pub async fn wait_deleted(&self, offset: i64, deadline: Instant) -> Result<i64, ReplicaError> {
         let waiter = Arc::new(Notify::new());
         let _registration = self.register(&waiter);
@@ -241,8 +256,8 @@ impl Partition {
         }
     }
 
-    /// Returns the preferred read replica for a consumer in `rack`, or `None` if that is this one (KIP-392). The consumer
-    /// can reach only brokers that have its `listener`.
+    /// Returns the preferred read replica for a consumer in `rack`, or `None` if that is this one
+    /// (KIP-392). The consumer can reach only brokers that have its `listener`.
     pub fn preferred_replica(&self, rack: &str, listener: &str, offset: i64) -> Option<i32> {
         let role = self.read_role();
         let leadership = role

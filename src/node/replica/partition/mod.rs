@@ -1,11 +1,14 @@
-//! A partition on this node: its log, its role as leader or follower, and the requests that wait for changes.
+//! A partition on this node: its log, its role as leader or follower, and the requests that wait
+//! for changes.
 //!
-//! Locks: appends and reads take the read lock of `role`, metadata changes take the write lock. While it is held, only
-//! the locks of the log and of the ISR may be taken, and nothing is awaited. Therefore the leadership cannot change
-//! during an append. Anything that takes the log's lock may wait for the disk, so it goes through the I/O queue of the
-//! log directory ([`crate::log_dirs::dir_io`]).
+//! Locks: appends and reads take the read lock of `role`, metadata changes take the write lock.
+//! While it is held, only the locks of the log and of the ISR may be taken, and nothing is awaited.
+//! Therefore the leadership cannot change during an append. Anything that takes the log's lock may
+//! wait for the disk, so it goes through the I/O queue of the log directory
+//! ([`crate::log_dirs::dir_io`]).
 //!
-//! The leader's part of replication is in `leading`, the follower's part in `following`, and reads are in `reading`.
+//! The leader's part of replication is in `leading`, the follower's part in `following`, and reads
+//! are in `reading`.
 
 mod following;
 pub(crate) mod group_commit;
@@ -65,7 +68,8 @@ pub struct Partition {
     /// Replaced when the replica moves to another log directory.
     log: ArcSwap<Log>,
     role: RwLock<Role>,
-    /// Held while a response of the leader is applied, after `role`. Two fetchers may have one if the partition has changed fetchers.
+    /// Held while a response of the leader is applied, after `role`. Two fetchers may have one if
+    /// the partition has changed fetchers.
     fetched_changes: Mutex<()>,
     waiters: Arc<Purgatory>,
     queued_jobs: QueuedJobs,
@@ -166,8 +170,8 @@ impl Partition {
         self.read_role().leadership().is_ok()
     }
 
-    /// Applies the partition's state from the metadata. Returns the leader if this node has started to follow it.
-    /// Ignores states with an older leader epoch.
+    /// Applies the partition's state from the metadata. Returns the leader if this node has started
+    /// to follow it. Ignores states with an older leader epoch.
     pub(super) fn apply(&self, state: &image::Partition) -> Result<Option<i32>, ReplicaError> {
         let mut role = self.role.write();
         if state.leader_epoch < role.epoch() {
@@ -178,9 +182,12 @@ impl Partition {
             self.traffic.resign(self.log.load().log_end_offset());
         }
         if state.leader == NO_LEADER {
-            if state.isr.is_empty() && state.replicas.len() > 1 && !state.elr.contains(&self.cluster.node_id)
+            if state.isr.is_empty()
+                && state.replicas.len() > 1
+                && !state.elr.contains(&self.cluster.node_id)
             {
-                // The controller may elect a replica by the leader epochs that it reports (decision 31).
+                // The controller may elect a replica by the leader epochs that it reports (decision
+                // 31).
                 self.log.load().verify_epochs(i32::MIN, Blocking::Allowed)?;
             }
             *role = Role::Idle {
@@ -200,7 +207,11 @@ impl Partition {
         Ok(follows)
     }
 
-    fn apply_as_leader(&self, role: &mut Role, state: &image::Partition) -> Result<(), ReplicaError> {
+    fn apply_as_leader(
+        &self,
+        role: &mut Role,
+        state: &image::Partition,
+    ) -> Result<(), ReplicaError> {
         match role {
             Role::Leader(leadership) if leadership.epoch == state.leader_epoch => {
                 let isr = leadership.isr.get_mut();
@@ -210,8 +221,8 @@ impl Partition {
             }
             Role::Leader(leadership) => {
                 let since = leadership.since;
-                // If an epoch was skipped, another node was the leader in between, and followers may have truncated
-                // their logs.
+                // If an epoch was skipped, another node was the leader in between, and followers
+                // may have truncated their logs.
                 let is_next = state.leader_epoch == leadership.epoch + 1;
                 let next = self.lead(state, is_next.then_some(&*leadership.isr.get_mut()))?;
                 *role = Role::Leader(Leadership { since, ..next });
@@ -224,11 +235,16 @@ impl Partition {
         Ok(())
     }
 
-    fn lead(&self, state: &image::Partition, before: Option<&Isr>) -> Result<Leadership, ReplicaError> {
+    fn lead(
+        &self,
+        state: &image::Partition,
+        before: Option<&Isr>,
+    ) -> Result<Leadership, ReplicaError> {
         let log = self.log.load();
         let epoch_start = log.log_end_offset();
         if log.replicated_end() < epoch_start {
-            // Flush records that a crash left unsynced. Otherwise they would be invisible until the next append.
+            // Flush records that a crash left unsynced. Otherwise they would be invisible until the
+            // next append.
             log.flush()?;
         }
         log.try_lower_checkpoints();
@@ -245,7 +261,8 @@ impl Partition {
         })
     }
 
-    /// Marks the partition as removed from this node and wakes all waiting requests, which then fail.
+    /// Marks the partition as removed from this node and wakes all waiting requests, which then
+    /// fail.
     pub(super) fn retire(&self, is_topic_deleted: bool) {
         let mut role = self.role.write();
         *role = Role::Gone { is_topic_deleted };
@@ -268,13 +285,15 @@ impl Partition {
         Ok(is_done)
     }
 
-    /// Takes the read lock of `role` for a short time. Does not queue behind a pending write lock, because the writer
-    /// may be waiting for an append whose disk hangs, and the caller must not wait for a disk.
+    /// Takes the read lock of `role` for a short time. Does not queue behind a pending write lock,
+    /// because the writer may be waiting for an append whose disk hangs, and the caller must not
+    /// wait for a disk.
     fn read_role(&self) -> RwLockReadGuard<'_, Role> {
         self.role.read_recursive()
     }
 
-    /// Returns an error if this node is not the leader or if the leader epoch of a request does not match.
+    /// Returns an error if this node is not the leader or if the leader epoch of a request does not
+    /// match.
     pub fn check_leader(&self, current_leader_epoch: i32) -> Result<(), ReplicaError> {
         let role = self.read_role();
         check_epoch(&role, current_leader_epoch)?;
@@ -286,8 +305,8 @@ impl Partition {
         check_epoch(&self.read_role(), current_leader_epoch)
     }
 
-    /// Like [`Self::append_blocking`], but appends in the order of the calls, and runs on the current thread only if
-    /// the partition has no queued work and its disk does not hang.
+    /// Like [`Self::append_blocking`], but appends in the order of the calls, and runs on the
+    /// current thread only if the partition has no queued work and its disk does not hang.
     pub fn append(
         self: &Arc<Self>,
         batch: ValidBatch,
@@ -299,7 +318,8 @@ impl Partition {
         self.run_in_dir_queue(move || partition.append_blocking(batch, origin, acks, now_ms))
     }
 
-    /// Like [`Self::append`], but never runs on the current thread. For tasks that other tasks wait for.
+    /// Like [`Self::append`], but never runs on the current thread. For tasks that other tasks wait
+    /// for.
     pub fn append_queued(
         self: &Arc<Self>,
         batch: ValidBatch,
@@ -312,9 +332,9 @@ impl Partition {
         async move { queued.await.unwrap_or(Err(ReplicaError::Offline)) }
     }
 
-    /// Appends a batch as the leader. If no other replica is in the ISR, the batch is visible to readers when this
-    /// returns. If [`AppendInfo::flush_due`] is set, the caller must await [`Self::sync_if_required`] before acknowledging
-    /// the append.
+    /// Appends a batch as the leader. If no other replica is in the ISR, the batch is visible to
+    /// readers when this returns. If [`AppendInfo::flush_due`] is set, the caller must await
+    /// [`Self::sync_if_required`] before acknowledging the append.
     pub fn append_blocking(
         &self,
         batch: ValidBatch,
@@ -361,9 +381,9 @@ impl Partition {
         Ok(info)
     }
 
-    /// Returns the guard for the first batch of a producer's transaction in this partition, or `None` if the log
-    /// already contains data of the transaction. Must be called before the coordinator verifies that the transaction
-    /// is open.
+    /// Returns the guard for the first batch of a producer's transaction in this partition, or
+    /// `None` if the log already contains data of the transaction. Must be called before the
+    /// coordinator verifies that the transaction is open.
     pub fn start_verification(
         self: &Arc<Self>,
         start: TransactionStart,
@@ -377,8 +397,8 @@ impl Partition {
         })
     }
 
-    /// Makes an append durable if `flush.messages` requires it. Concurrent appends share one sync. The sync is
-    /// requested immediately, even if the future is polled later.
+    /// Makes an append durable if `flush.messages` requires it. Concurrent appends share one sync.
+    /// The sync is requested immediately, even if the future is polled later.
     pub fn sync_if_required(
         self: &Arc<Self>,
         info: &AppendInfo,
@@ -390,7 +410,10 @@ impl Partition {
     pub fn sync_if_only_replica(
         self: &Arc<Self>,
     ) -> impl Future<Output = Result<(), ReplicaError>> + Send + use<> {
-        let is_only_replica = self.read_role().leadership().is_ok_and(|it| it.is_only_replica);
+        let is_only_replica = self
+            .read_role()
+            .leadership()
+            .is_ok_and(|it| it.is_only_replica);
         self.sync_before(self.log.load().log_end_offset(), is_only_replica)
     }
 
@@ -410,15 +433,15 @@ impl Partition {
             if partition.log.load().recovery_point() >= end {
                 return Ok(());
             }
-            // The append is still not on disk. Either this node is no longer the leader and the records may have been
-            // truncated, or the sync has failed.
+            // The append is still not on disk. Either this node is no longer the leader and the
+            // records may have been truncated, or the sync has failed.
             partition.read_role().leadership()?;
             Err(ReplicaError::Offline)
         }
     }
 
-    /// Runs one sync for all waiting appends and raises the high watermark. Returns true if another sync is requested.
-    /// Blocks.
+    /// Runs one sync for all waiting appends and raises the high watermark. Returns true if another
+    /// sync is requested. Blocks.
     pub(super) fn sync_round(&self) -> bool {
         self.commits.start_round();
         self.sync();
@@ -438,8 +461,8 @@ impl Partition {
         self.waiters.wake();
     }
 
-    /// Raises the high watermark after a configuration change. A new `min.insync.replicas` may permit this, and there
-    /// may be no later append or fetch that would do it.
+    /// Raises the high watermark after a configuration change. A new `min.insync.replicas` may
+    /// permit this, and there may be no later append or fetch that would do it.
     pub(super) fn settings_changed(&self) {
         let role = self.read_role();
         let has_moved = role
@@ -451,8 +474,9 @@ impl Partition {
         }
     }
 
-    /// Raises the high watermark as far as the ISR and the leader's own log permit. Records that must be durable before
-    /// they are visible count after their sync. Returns true if it has changed.
+    /// Raises the high watermark as far as the ISR and the leader's own log permit. Records that
+    /// must be durable before they are visible count after their sync. Returns true if it has
+    /// changed.
     fn raise_high_watermark(&self, leadership: &Leadership) -> bool {
         let log = self.log.load();
         if leadership.is_only_replica {
@@ -471,8 +495,8 @@ impl Partition {
         allowed.is_some_and(|to| self.lift_high_watermark(&log, to))
     }
 
-    /// Raises the high watermark without waiting for the disk. The caller may be a runtime thread that handles a
-    /// follower's fetch, while an append whose disk hangs holds the log's lock.
+    /// Raises the high watermark without waiting for the disk. The caller may be a runtime thread
+    /// that handles a follower's fetch, while an append whose disk hangs holds the log's lock.
     fn lift_high_watermark(&self, log: &Arc<Log>, to: i64) -> bool {
         let before = log.high_watermark();
         let (after, is_settled) = log.lift_high_watermark(to);
@@ -499,7 +523,8 @@ impl Partition {
         if log.high_watermark() <= appended.last_offset {
             return Ok(false);
         }
-        // The ISR may have shrunk since the append. The records are committed, but on fewer replicas than required.
+        // The ISR may have shrunk since the append. The records are committed, but on fewer
+        // replicas than required.
         let enough = if leadership.is_only_replica {
             Ok(())
         } else {
@@ -513,7 +538,11 @@ impl Partition {
     }
 
     /// Waits until all in-sync replicas have the appended records and everything before them.
-    pub async fn wait_committed(&self, appended: &AppendInfo, deadline: Instant) -> Result<(), ErrorCode> {
+    pub async fn wait_committed(
+        &self,
+        appended: &AppendInfo,
+        deadline: Instant,
+    ) -> Result<(), ErrorCode> {
         if self.is_committed(appended)? {
             return Ok(());
         }
@@ -545,18 +574,22 @@ impl Partition {
         self.run_in_dir_queue(move || partition.log.load().active_producers())
     }
 
-    /// Runs a lookup in the log on a blocking thread. Lookups that decompress batches are limited in number.
+    /// Runs a lookup in the log on a blocking thread. Lookups that decompress batches are limited
+    /// in number.
     pub async fn cold_read<T: Send + 'static>(
         &self,
         lookup: impl FnOnce(&Log) -> T + Send + 'static,
     ) -> Option<T> {
         let log = self.log();
         let dir = log.dir_id();
-        self.threads.dir_io.cold_read(dir, move || lookup(&log)).await
+        self.threads
+            .dir_io
+            .cold_read(dir, move || lookup(&log))
+            .await
     }
 
-    /// Runs `work` through the I/O queue of the log directory. Required for everything that takes the log's lock,
-    /// because an append may hold that lock while it waits for the disk.
+    /// Runs `work` through the I/O queue of the log directory. Required for everything that takes
+    /// the log's lock, because an append may hold that lock while it waits for the disk.
     pub(super) fn run_in_dir_queue<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -565,9 +598,12 @@ impl Partition {
         self.threads.dir_io.run(dir, &self.queued_jobs, work)
     }
 
-    /// Like [`Self::run_in_dir_queue`], but never runs on the current thread. For work that always waits for the
-    /// disk, and for tasks that other tasks wait for.
-    pub(crate) fn queue<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Queued<T> {
+    /// Like [`Self::run_in_dir_queue`], but never runs on the current thread. For work that always
+    /// waits for the disk, and for tasks that other tasks wait for.
+    pub(crate) fn queue<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Queued<T> {
         let dir = self.log.load().dir_id();
         self.threads.dir_io.queue(dir, &self.queued_jobs, work)
     }

@@ -1,19 +1,23 @@
-//! Notification of requests that wait for a partition: fetches wait for bytes, produce requests for replicas, and
-//! coordinators for their own records.
+//! Notification of requests that wait for a partition: fetches wait for bytes, produce requests for
+//! replicas, and coordinators for their own records.
 //!
-//! A waiter is registered with every partition that it waits for. An append or a new high watermark wakes only the waiters
-//! that depend on it, and any other change wakes all of them. Each waiter then checks its own condition and continues to
-//! wait if it is not met. This needs no polling, and a partition without waiters only checks an empty list.
+//! A waiter is registered with every partition that it waits for. An append or a new high watermark
+//! wakes only the waiters that depend on it, and any other change wakes all of them. Each waiter
+//! then checks its own condition and continues to wait if it is not met. This needs no polling, and
+//! a partition without waiters only checks an empty list.
 //!
-//! To avoid lost wakeups, callers must register first, then check the condition, then wait. A change between the check
-//! and the wait leaves a permit in the `Notify`, and the wait returns immediately.
+//! To avoid lost wakeups, callers must register first, then check the condition, then wait. A
+//! change between the check and the wait leaves a permit in the `Notify`, and the wait returns
+//! immediately.
 //!
-//! A fetch that waits at the log end is about to send the next batch. Therefore an append passes the batch to it in
-//! memory ([`WaitingReader`]): locating it in the file and reading it back would take longer than the rest of the
-//! fetch. This is only an optimization. A reader that receives no batch, or not the one it needs, reads from the log.
+//! A fetch that waits at the log end is about to send the next batch. Therefore an append passes
+//! the batch to it in memory ([`WaitingReader`]): locating it in the file and reading it back would
+//! take longer than the rest of the fetch. This is only an optimization. A reader that receives no
+//! batch, or not the one it needs, reads from the log.
 //!
-//! After a small append, the fetches of the followers wake each other in a chain. If the append woke them all at once,
-//! the runtime would wake other threads for them, which takes more CPU time than sending the responses in sequence.
+//! After a small append, the fetches of the followers wake each other in a chain. If the append
+//! woke them all at once, the runtime would wake other threads for them, which takes more CPU time
+//! than sending the responses in sequence.
 
 use std::collections::HashSet;
 use std::sync::atomic::Ordering;
@@ -25,15 +29,16 @@ use ottla_storage::batch::ValidBatch;
 
 use super::sync::{AtomicUsize, Mutex, Notify};
 
-/// Maximum size of a batch that the followers receive one after another. Larger ones are worth sending in parallel.
+/// Maximum size of a batch that the followers receive one after another. Larger ones are worth
+/// sending in parallel.
 const CHAINED_BYTES_MAX: usize = 32 << 10;
 
 /// Waiters of one partition.
 #[derive(Debug, Default)]
 pub struct Purgatory {
     list: Mutex<Vec<Waiter>>,
-    /// Number of waiters in `list` that receive batches. An outdated value is harmless, because readers that receive no
-    /// batch read from the log.
+    /// Number of waiters in `list` that receive batches. An outdated value is harmless, because
+    /// readers that receive no batch read from the log.
     readers: AtomicUsize,
 }
 
@@ -77,19 +82,22 @@ pub struct WaitingReader {
 struct ReaderState {
     /// The batch that was appended last, until the reader takes it.
     batch: Option<NewBatch>,
-    /// Whether [`WaitingReader::woken`] is in progress. Otherwise, the reader may be waiting for a disk.
+    /// Whether [`WaitingReader::woken`] is in progress. Otherwise, the reader may be waiting for a
+    /// disk.
     is_waiting: bool,
     /// The reader that this one wakes when its wait ends.
     next: Option<Arc<WaitingReader>>,
 }
 
-/// A wait in progress. It wakes the next reader of the chain however it ends, also by a timeout or a closed connection.
+/// A wait in progress. It wakes the next reader of the chain however it ends, also by a timeout or
+/// a closed connection.
 struct Wait<'a>(&'a WaitingReader);
 
 /// The first reader of a chain, which is woken after the chain is complete.
 type ChainHead = Option<Arc<WaitingReader>>;
 
-/// Collects the partitions that change. Unlike a reader, it stays registered between the fetches of a session.
+/// Collects the partitions that change. Unlike a reader, it stays registered between the fetches of
+/// a session.
 #[derive(Debug, Default)]
 pub struct PartitionWatcher {
     changed: Mutex<HashSet<TopicIdPartition>>,
@@ -118,7 +126,8 @@ impl WaitingReader {
         self.woken.notify_one();
     }
 
-    /// Waits until one of the partitions changes. Returns the batch that was appended last, if it was passed on.
+    /// Waits until one of the partitions changes. Returns the batch that was appended last, if it
+    /// was passed on.
     pub async fn woken(&self) -> Option<NewBatch> {
         self.state.lock().is_waiting = true;
         let _wait = Wait(self);
@@ -126,7 +135,8 @@ impl WaitingReader {
         self.state.lock().batch.take()
     }
 
-    /// Wakes the reader, or adds it to the chain, if the change makes records readable for it. Returns whether it does.
+    /// Wakes the reader, or adds it to the chain, if the change makes records readable for it.
+    /// Returns whether it does.
     fn notify(self: &Arc<Self>, change: Change<'_>, head: &mut ChainHead) -> bool {
         let is_readable = match self.bound {
             ReadBound::LogEnd => change.is_append,
@@ -176,7 +186,12 @@ impl PartitionWatcher {
         std::mem::take(&mut self.changed.lock())
     }
 
-    fn notify(&self, partition: TopicIdPartition, change: Change<'_>, head: &mut ChainHead) -> bool {
+    fn notify(
+        &self,
+        partition: TopicIdPartition,
+        change: Change<'_>,
+        head: &mut ChainHead,
+    ) -> bool {
         self.changed.lock().insert(partition);
         let reader = self.reader.lock().upgrade();
         reader.is_some_and(|reader| reader.notify(change, head))
@@ -190,7 +205,11 @@ impl Purgatory {
     }
 
     /// Like [`Self::register`], but ignores appends, and high watermarks that do not pass `offset`.
-    pub(crate) fn register_commit(self: &Arc<Self>, waiter: &Arc<Notify>, offset: i64) -> Registration {
+    pub(crate) fn register_commit(
+        self: &Arc<Self>,
+        waiter: &Arc<Notify>,
+        offset: i64,
+    ) -> Registration {
         self.add(Waiter::Commit(waiter.clone(), offset))
     }
 
@@ -199,7 +218,8 @@ impl Purgatory {
         self.add(Waiter::Reader(reader.clone()))
     }
 
-    /// Reports changes to `watcher` with the id `partition`, up to the first one that wakes followers.
+    /// Reports changes to `watcher` with the id `partition`, up to the first one that wakes
+    /// followers.
     pub(crate) fn register_watcher(
         self: &Arc<Self>,
         watcher: &Arc<PartitionWatcher>,
@@ -244,7 +264,9 @@ impl Purgatory {
                     true
                 }
                 Waiter::Reader(reader) => reader.notify(change, &mut head),
-                Waiter::Watcher(watcher, partition) => watcher.notify(*partition, change, &mut head),
+                Waiter::Watcher(watcher, partition) => {
+                    watcher.notify(*partition, change, &mut head)
+                }
             };
             // A watcher needs no further reports, and its session may have been abandoned.
             let has_ended = change.is_append && matches!(waiter, Waiter::Watcher(..));

@@ -1,4 +1,5 @@
-//! Reads from a partition. Fetches that wait at the log end receive the new batch directly from memory.
+//! Reads from a partition. Fetches that wait at the log end receive the new batch directly from
+//! memory.
 
 use ottla_storage::batch::ValidBatch;
 use ottla_storage::log::BatchComparison;
@@ -8,8 +9,8 @@ use super::{NO_EPOCH, Partition, Role, check_epoch};
 use crate::error::ReplicaError;
 use crate::partition::purgatory::NewBatch;
 
-/// Maximum size of a batch that readers receive from memory. A socket accepts about this much at once. For larger
-/// batches, `sendfile` is just as fast.
+/// Maximum size of a batch that readers receive from memory. A socket accepts about this much at
+/// once. For larger batches, `sendfile` is just as fast.
 const SHARED_BATCH_BYTES_MAX: usize = 256 << 10;
 
 /// Parameters of a read.
@@ -17,7 +18,8 @@ const SHARED_BATCH_BYTES_MAX: usize = 256 << 10;
 pub struct ReadRequest<'a> {
     pub options: ReadOptions<'a>,
     pub current_leader_epoch: i32,
-    /// Leader epoch of the reader's last batch. If it conflicts with this log's history, the reader must truncate.
+    /// Leader epoch of the reader's last batch. If it conflicts with this log's history, the reader
+    /// must truncate.
     pub last_fetched_epoch: i32,
     pub leader_only: bool,
 }
@@ -35,8 +37,8 @@ impl<'a> ReadRequest<'a> {
 }
 
 impl Partition {
-    /// Returns the largest leader epoch in the log that is at most `epoch`, and its end offset. `None` if there is
-    /// none.
+    /// Returns the largest leader epoch in the log that is at most `epoch`, and its end offset.
+    /// `None` if there is none.
     pub fn end_offset_for_epoch(
         &self,
         current_leader_epoch: i32,
@@ -49,8 +51,8 @@ impl Partition {
         Ok(self.log.load().end_offset_for_epoch(epoch))
     }
 
-    /// Returns an error until the high watermark reaches the start of this leader epoch. Before that, clients could see
-    /// offsets go backwards.
+    /// Returns an error until the high watermark reaches the start of this leader epoch. Before
+    /// that, clients could see offsets go backwards.
     pub fn check_offsets_available(&self) -> Result<(), ReplicaError> {
         let role = self.read_role();
         let leadership = role.leadership()?;
@@ -60,13 +62,13 @@ impl Partition {
         Ok(())
     }
 
-    /// Reads from the log if this replica may serve the request. If the reader's log diverges from this one, the result
-    /// contains the diverging epoch and no data.
+    /// Reads from the log if this replica may serve the request. If the reader's log diverges from
+    /// this one, the result contains the diverging epoch and no data.
     pub fn read(&self, request: &ReadRequest<'_>) -> Result<ReadResult, ReplicaError> {
         let role = self.read_role();
         check_epoch(&role, request.current_leader_epoch)?;
-        // If the partition has no leader, reject the read: after a crash, the local high watermark can be several
-        // seconds old.
+        // If the partition has no leader, reject the read: after a crash, the local high watermark
+        // can be several seconds old.
         if request.leader_only || matches!(*role, Role::Idle { .. }) {
             role.leadership()?;
         }
@@ -78,8 +80,8 @@ impl Partition {
             (options.offset, options.max_bytes) = (log.log_end_offset(), 0);
             options.min_one_batch = false;
         }
-        // Within a leader epoch, the log is never truncated and each offset is assigned only once. A batch in memory is
-        // therefore still valid if it has the current epoch.
+        // Within a leader epoch, the log is never truncated and each offset is assigned only once.
+        // A batch in memory is therefore still valid if it has the current epoch.
         options.new_batch = options
             .new_batch
             .filter(|new| new.header.leader_epoch == role.epoch());
@@ -87,9 +89,10 @@ impl Partition {
             ReadBound::LastStable => self.repair.verified_aborts.read(&log, &options)?,
             _ => log.read(&options)?,
         };
-        // Verify committed batches before a follower copies them: the follower cannot detect a corrupt offset, and may be
-        // replacing an intact replica. In-sync followers read above the high watermark and skip this. The first read
-        // avoids verifying a batch that does not fit into the response.
+        // Verify committed batches before a follower copies them: the follower cannot detect a
+        // corrupt offset, and may be replacing an intact replica. In-sync followers read above the
+        // high watermark and skip this. The first read avoids verifying a batch that does not fit
+        // into the response.
         if options.bound == ReadBound::LogEnd
             && options.offset < result.high_watermark
             && !result.first_batch_too_large
@@ -111,7 +114,8 @@ impl Partition {
         })
     }
 
-    /// Like [`Self::read`], for consumers. While damaged records are being repaired, the result is empty, so the request waits.
+    /// Like [`Self::read`], for consumers. While damaged records are being repaired, the result is
+    /// empty, so the request waits.
     pub fn read_or_wait(&self, request: &ReadRequest<'_>) -> Result<ReadResult, ReplicaError> {
         match self.read(request) {
             // The log cannot replace its files without its directory.
@@ -122,7 +126,9 @@ impl Partition {
                 }
                 Err(error)
             }
-            Err(error) if self.awaits_repair(&error) => Ok(self.log.load().empty_result(&request.options)),
+            Err(error) if self.awaits_repair(&error) => {
+                Ok(self.log.load().empty_result(&request.options))
+            }
             read => read,
         }
     }
@@ -132,8 +138,8 @@ impl Partition {
         self.waiters.wake();
     }
 
-    /// Returns the batch for waiting readers after an append. Transactional batches are not passed on: they become
-    /// readable when the transaction ends, and readers find them in the log.
+    /// Returns the batch for waiting readers after an append. Transactional batches are not passed
+    /// on: they become readable when the transaction ends, and readers find them in the log.
     pub(super) fn for_readers(
         &self,
         mut batch: ValidBatch,
@@ -152,10 +158,15 @@ impl Partition {
     }
 }
 
-/// Returns the diverging epoch and its end offset if the reader's last epoch conflicts with this log (KIP-595).
+/// Returns the diverging epoch and its end offset if the reader's last epoch conflicts with this
+/// log (KIP-595).
 ///
-/// Fails if a follower would truncate at damaged records. Their epoch may be a guess, so the follower may have their only copy.
-fn diverging_epoch(log: &Log, request: &ReadRequest<'_>) -> Result<Option<(i32, i64)>, ReplicaError> {
+/// Fails if a follower would truncate at damaged records. Their epoch may be a guess, so the
+/// follower may have their only copy.
+fn diverging_epoch(
+    log: &Log,
+    request: &ReadRequest<'_>,
+) -> Result<Option<(i32, i64)>, ReplicaError> {
     if request.last_fetched_epoch == NO_EPOCH {
         return Ok(None);
     }
@@ -164,8 +175,11 @@ fn diverging_epoch(log: &Log, request: &ReadRequest<'_>) -> Result<Option<(i32, 
     let last_epoch = request.last_fetched_epoch;
     match log.compare_with_batch(last_epoch, offset, request.options.blocking)? {
         BatchComparison::Agrees => return Ok(None),
-        // The point of divergence is unknown, so the follower removes its last epoch. That of a former leader may have no records.
-        BatchComparison::Differs { .. } if last_epoch > 0 => return Ok(Some((last_epoch - 1, offset))),
+        // The point of divergence is unknown, so the follower removes its last epoch. That of a
+        // former leader may have no records.
+        BatchComparison::Differs { .. } if last_epoch > 0 => {
+            return Ok(Some((last_epoch - 1, offset)));
+        }
         // No earlier epoch exists, so the follower goes back batch by batch.
         BatchComparison::Differs { first_offset } => return Ok(Some((last_epoch, first_offset))),
         BatchComparison::Undecided => {}
@@ -182,8 +196,9 @@ fn diverging_epoch(log: &Log, request: &ReadRequest<'_>) -> Result<Option<(i32, 
         return Ok(None);
     }
     if end >= log.log_start_offset() && request.options.bound == ReadBound::LogEnd {
-        // The follower's epoch may have started in the last batches before `end`. In a compacted log, the follower must still truncate,
-        // because the repair can need a source that has caught up.
+        // The follower's epoch may have started in the last batches before `end`. In a compacted
+        // log, the follower must still truncate, because the repair can need a source that has
+        // caught up.
         let may_hide_epoch = is_unknown_epoch && log.is_uncompacted();
         for range in log.damaged_ranges().iter() {
             let (first_offset, next_offset) = (range.first_offset, range.next_offset);

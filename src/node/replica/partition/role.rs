@@ -26,13 +26,15 @@ pub(super) enum Role {
 
 pub(super) struct Leadership {
     pub epoch: i32,
-    /// First epoch of this node's uninterrupted leadership. All records appended since then are still in the log.
+    /// First epoch of this node's uninterrupted leadership. All records appended since then are
+    /// still in the log.
     pub since: i32,
     /// Log end offset at the start of the leader epoch.
     pub epoch_start: i64,
     /// Whether there are no other replicas, so that `isr` need not be checked.
     pub is_only_replica: bool,
-    /// This lock is held while the high watermark is raised, so that it never passes a replica that is joining the ISR.
+    /// This lock is held while the high watermark is raised, so that it never passes a replica that
+    /// is joining the ISR.
     pub isr: Mutex<Isr>,
 }
 

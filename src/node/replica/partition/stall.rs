@@ -9,7 +9,8 @@ use super::{FetchPosition, Partition, Role};
 pub enum StallCause {
     /// The leader sends batches, and then reports that they diverge from this offset on.
     Truncation { offset: i64 },
-    /// The next batch has a later leader epoch than the partition, so the follower must not append it.
+    /// The next batch has a later leader epoch than the partition, so the follower must not append
+    /// it.
     LaterEpoch { offset: i64, epoch: i32 },
 }
 
@@ -40,7 +41,9 @@ impl Stall {
     /// Records that the response to a fetch from `position` was of no use.
     pub(super) fn record(&self, position: &FetchPosition, cause: StallCause) {
         let mut latest = self.0.lock();
-        let previous = latest.take().filter(|previous| previous.matches(position, cause));
+        let previous = latest
+            .take()
+            .filter(|previous| previous.matches(position, cause));
 
         let repetitions = previous.map_or(0, |previous| previous.repetitions.saturating_add(1));
         *latest = Some(Box::new(Setback {
@@ -59,12 +62,16 @@ impl Stall {
     }
 
     pub fn repetitions(&self) -> u32 {
-        self.0.lock().as_ref().map_or(0, |setback| setback.repetitions)
+        self.0
+            .lock()
+            .as_ref()
+            .map_or(0, |setback| setback.repetitions)
     }
 }
 
 impl Partition {
-    /// Returns why this follower does not catch up, if it has repeated a step in the current leader epoch.
+    /// Returns why this follower does not catch up, if it has repeated a step in the current leader
+    /// epoch.
     pub fn stall(&self) -> Option<StallCause> {
         let Role::Follower { epoch, .. } = *self.read_role() else {
             return None;

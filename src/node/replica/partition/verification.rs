@@ -1,8 +1,10 @@
-//! Verifies with the transaction coordinator that a partition belongs to a producer's open transaction (KIP-890).
+//! Verifies with the transaction coordinator that a partition belongs to a producer's open
+//! transaction (KIP-890).
 //!
-//! The first batch of a transaction in a partition is appended only after the coordinator has confirmed that the
-//! transaction is open and contains the partition. Without this check, a delayed batch of a previous transaction would
-//! start a transaction that never ends, and consumers with `read_committed` would be blocked at that offset forever.
+//! The first batch of a transaction in a partition is appended only after the coordinator has
+//! confirmed that the transaction is open and contains the partition. Without this check, a delayed
+//! batch of a previous transaction would start a transaction that never ends, and consumers with
+//! `read_committed` would be blocked at that offset forever.
 //!
 //! Partition and coordinator do not depend on each other: the composition root connects them.
 
@@ -18,22 +20,24 @@ pub struct VerifyTransaction {
     pub producer_id: i64,
     pub producer_epoch: i16,
     pub partitions: Vec<TopicPartition>,
-    /// Whether missing partitions are added to the transaction, as producers with `transaction.version` 2 expect.
-    /// Otherwise nothing is changed, and a missing partition is an error.
+    /// Whether missing partitions are added to the transaction, as producers with
+    /// `transaction.version` 2 expect. Otherwise nothing is changed, and a missing partition is an
+    /// error.
     pub adds_partitions: bool,
 }
 
-/// One error code of AddPartitionsToTxn for each partition, in the order of the request. If the coordinator is
-/// unavailable, all partitions have the same code.
+/// One error code of AddPartitionsToTxn for each partition, in the order of the request. If the
+/// coordinator is unavailable, all partitions have the same code.
 pub type Verifying = Pin<Box<dyn Future<Output = Vec<ErrorCode>> + Send>>;
 
-/// Checks with the transaction coordinator that a transaction is open before records are appended to it.
+/// Checks with the transaction coordinator that a transaction is open before records are appended
+/// to it.
 pub trait TransactionVerifier: Send + Sync {
     fn verify(&self, request: VerifyTransaction) -> Verifying;
 }
 
-/// [`TransactionVerifier`] of a node without a transaction coordinator. It returns INVALID_TXN_STATE for every
-/// transaction, because none can be open.
+/// [`TransactionVerifier`] of a node without a transaction coordinator. It returns
+/// INVALID_TXN_STATE for every transaction, because none can be open.
 pub struct NoTransactions;
 
 impl TransactionVerifier for NoTransactions {

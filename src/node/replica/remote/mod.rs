@@ -1,7 +1,8 @@
 //! Interface to tiered storage (KIP-405), which the crate `tier` implements.
 //!
-//! A read below the local start offset fails with [`ReadError::Tiered`](ottla_storage::ReadError::Tiered). Followers then continue after
-//! a remote segment, and the other readers call [`Partition::read_remote`].
+//! A read below the local start offset fails with
+//! [`ReadError::Tiered`](ottla_storage::ReadError::Tiered). Followers then continue after a remote
+//! segment, and the other readers call [`Partition::read_remote`].
 
 pub mod tiered;
 
@@ -19,14 +20,16 @@ use crate::{FetchPosition, Partition, ReplicaError, ReplicaManager};
 pub struct RemoteReader {
     /// Size of the remote records that the response already has from other partitions.
     pub response_bytes: usize,
-    /// Set if the request uses only this many of the returned records, and the next one reads the others again.
+    /// Set if the request uses only this many of the returned records, and the next one reads the
+    /// others again.
     pub records_max: Option<i64>,
 }
 
 /// The remote segments of the partitions of this node.
 pub trait RemoteTier: Send + Sync {
-    /// Reads from memory. If the records are not there yet, starts their download, and fails with [`ReplicaError::RemotePending`].
-    /// The waiting requests of the partition are woken when the download ends.
+    /// Reads from memory. If the records are not there yet, starts their download, and fails with
+    /// [`ReplicaError::RemotePending`]. The waiting requests of the partition are woken when the
+    /// download ends.
     fn read(
         self: Arc<Self>,
         partition: &Arc<Partition>,
@@ -54,7 +57,8 @@ pub trait RemoteTier: Send + Sync {
     fn waits(&self) -> Vec<RemoteWait>;
 }
 
-/// Work of a partition that waits for remote storage or for a transaction. Its topic may be deleted.
+/// Work of a partition that waits for remote storage or for a transaction. Its topic may be
+/// deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteWait {
     pub partition: TopicPartition,
@@ -100,7 +104,8 @@ pub struct RemoteStats {
     /// The segments whose deletion has started.
     pub delete_lag_bytes: u64,
     pub delete_lag_segments: u64,
-    /// The tiered end of the log when it last had remote records. Remains after their deletion, also on followers.
+    /// The tiered end of the log when it last had remote records. Remains after their deletion,
+    /// also on followers.
     pub copied_end: i64,
     /// The last error, while the task of the partition fails repeatedly.
     pub error: Option<String>,
@@ -113,7 +118,8 @@ pub struct RemoteStats {
 }
 
 impl RemoteStats {
-    /// Returns why copies, deletions or reads fail. A failed read counts for a minute, because the consumer may have given up.
+    /// Returns why copies, deletions or reads fail. A failed read counts for a minute, because the
+    /// consumer may have given up.
     pub fn failure(&self) -> Option<&String> {
         let recent = self
             .read_error
@@ -158,7 +164,8 @@ impl Partition {
         tier.ok_or(ReplicaError::Tiered)
     }
 
-    /// Continues a read that [`Partition::read`] has found to be below the local start offset. See [`RemoteTier::read`].
+    /// Continues a read that [`Partition::read`] has found to be below the local start offset. See
+    /// [`RemoteTier::read`].
     pub fn read_remote(
         self: &Arc<Self>,
         options: &ReadOptions<'_>,
@@ -167,7 +174,8 @@ impl Partition {
         self.remote_tier()?.read(self, options, reader)
     }
 
-    /// Returns the first record in remote storage or on the disk whose timestamp is at least `timestamp`.
+    /// Returns the first record in remote storage or on the disk whose timestamp is at least
+    /// `timestamp`.
     pub async fn offset_for_timestamp(
         self: &Arc<Self>,
         timestamp: i64,
@@ -177,14 +185,15 @@ impl Partition {
             let remote = searched_end..self.log().local_start_offset();
             if !remote.is_empty() {
                 searched_end = remote.end;
-                let found = self
-                    .remote_tier()?
-                    .offset_for_timestamp(self.clone(), remote, timestamp);
+                let found =
+                    self.remote_tier()?
+                        .offset_for_timestamp(self.clone(), remote, timestamp);
                 if let Some(found) = found.await? {
                     return Ok(Some(found));
                 }
             }
-            let local = self.cold_read(move |log| log.offset_for_timestamp(timestamp, Blocking::Allowed));
+            let local =
+                self.cold_read(move |log| log.offset_for_timestamp(timestamp, Blocking::Allowed));
             let local = local.await.ok_or(ReplicaError::Offline)?;
             // Local retention may have deleted segments that neither lookup has covered.
             if self.log().local_start_offset() <= searched_end {
@@ -193,14 +202,18 @@ impl Partition {
         }
     }
 
-    /// Verifies the files from which a copy of the segment at `offsets` takes its leader epochs and aborted transactions. Blocks.
+    /// Verifies the files from which a copy of the segment at `offsets` takes its leader epochs and
+    /// aborted transactions. Blocks.
     pub fn verify_for_copy(&self, offsets: std::ops::Range<i64>) -> Result<(), ReplicaError> {
         let log = self.log();
         log.verify_epochs(i32::MIN, Blocking::Allowed)?;
-        self.repair.verified_aborts.verify_range(&log, offsets.clone())?;
+        self.repair
+            .verified_aborts
+            .verify_range(&log, offsets.clone())?;
         log.aborted_transactions(offsets.start, offsets.end)?;
-        // After the copy of an offset gap, the other replicas would delete their records at these offsets.
-        // The repair records damage before it clears a suspicion, so read them in the opposite order.
+        // After the copy of an offset gap, the other replicas would delete their records at these
+        // offsets. The repair records damage before it clears a suspicion, so read them in the
+        // opposite order.
         let suspected = log.suspected_gaps();
         let why = match (log.first_damaged_offset(), suspected) {
             (Some(offset), _) if offset < offsets.end => {
@@ -208,7 +221,8 @@ impl Partition {
             }
             (_, Some(gaps)) if *gaps.start() < offsets.end && *gaps.end() >= offsets.start => {
                 format!(
-                    "the log has a gap at offset {}, and a replica that may have its records has not responded",
+                    "the log has a gap at offset {}, and a replica that may have its records has \
+                     not responded",
                     gaps.start()
                 )
             }

@@ -1,10 +1,12 @@
 //! Protects tiered topics (KIP-405) on a broker on which tiered storage is not configured.
 //!
-//! Such a broker keeps only the leader epochs of local records. As the leader, it would hide the remote records, and a later leader would
-//! delete them. So it must never open a replica whose first records exist only in remote storage.
+//! Such a broker keeps only the leader epochs of local records. As the leader, it would hide the
+//! remote records, and a later leader would delete them. So it must never open a replica whose
+//! first records exist only in remote storage.
 //!
-//! A replica that is open here when its topic becomes tiered, or that starts with an empty partition, has all records and
-//! all epochs. It stays online. The next start cannot distinguish it from other replicas, and is refused.
+//! A replica that is open here when its topic becomes tiered, or that starts with an empty
+//! partition, has all records and all epochs. It stays online. The next start cannot distinguish it
+//! from other replicas, and is refused.
 
 use ottla_base::TopicPartition;
 use ottla_config::{BrokerConfig, Settings, keys};
@@ -40,7 +42,10 @@ pub fn check_directories(config: &BrokerConfig, image: &Image) -> Result<(), Sto
             .map(|index| TopicPartition::new(*topic, index).to_string());
         names.any(|name| config.log_dirs.iter().any(|dir| dir.join(&name).exists()))
     };
-    let topics = image.configs.of_kind(ConfigKind::Topic).map(|(topic, _)| topic);
+    let topics = image
+        .configs
+        .of_kind(ConfigKind::Topic)
+        .map(|(topic, _)| topic);
     let topics: Vec<&str> = topics
         .filter(|topic| is_unsupported(config, image, topic))
         .filter(has_directory)
@@ -49,14 +54,15 @@ pub fn check_directories(config: &BrokerConfig, image: &Image) -> Result<(), Sto
         return Ok(());
     }
     Err(StorageError::Directory(format!(
-        "this node has replicas of topics with {KEY}=true, but tiered storage is not configured: {}. Their remote records would be \
-         lost. Set ottla.tiered.url, or remote.log.storage.system.enable and the rsm.config settings, as on the other brokers",
+        "this node has replicas of topics with {KEY}=true, but tiered storage is not configured: \
+         {}. Their remote records would be lost. Set ottla.tiered.url, or \
+         remote.log.storage.system.enable and the rsm.config settings, as on the other brokers",
         topics.join(", ")
     )))
 }
 
-/// Fails for a replica of a tiered topic that would have to copy existing records. A replica that is in the ISR in the
-/// first leader epoch belongs to a new partition.
+/// Fails for a replica of a tiered topic that would have to copy existing records. A replica that
+/// is in the ISR in the first leader epoch belongs to a new partition.
 pub(crate) fn check_new_replica(
     image: &Image,
     topic: &str,
@@ -71,7 +77,8 @@ pub(crate) fn check_new_replica(
     }
 }
 
-/// Logs an error for each tiered topic with replicas on this broker whose configuration has changed.
+/// Logs an error for each tiered topic with replicas on this broker whose configuration has
+/// changed.
 pub(crate) fn log_hosted_topics(image: &Image, delta: &Delta, config: &BrokerConfig) {
     for resource in delta
         .configs
@@ -79,10 +86,13 @@ pub(crate) fn log_hosted_topics(image: &Image, delta: &Delta, config: &BrokerCon
         .filter(|resource| resource.kind == ConfigKind::Topic)
     {
         let topic = resource.name.as_str();
-        if is_unsupported(config, image, topic) && replicas(image, topic, config.node_id).next().is_some() {
+        if is_unsupported(config, image, topic)
+            && replicas(image, topic, config.node_id).next().is_some()
+        {
             tracing::error!(
                 topic,
-                "topic has {KEY}=true, but tiered storage is not configured on this broker; configure it before the next start"
+                "topic has {KEY}=true, but tiered storage is not configured on this broker; \
+                 configure it before the next start"
             );
         }
     }

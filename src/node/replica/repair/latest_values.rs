@@ -1,6 +1,8 @@
-//! Proof that another replica can replace a compacted log: it has the latest local value of each key, or a later record of that key.
+//! Proof that another replica can replace a compacted log: it has the latest local value of each
+//! key, or a later record of that key.
 //!
-//! Records that a replica has lost look like compacted ones. Without this check, a repair would spread such a loss.
+//! Records that a replica has lost look like compacted ones. Without this check, a repair would
+//! spread such a loss.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -23,8 +25,9 @@ pub(super) struct LatestValues {
 }
 
 impl LatestValues {
-    /// Reads the log, and returns the latest values that are before `end`. Omits those that the other replica may have removed for a
-    /// reason: transactional records, and records that a tombstone in a damaged range may have deleted before it expired. Blocks.
+    /// Reads the log, and returns the latest values that are before `end`. Omits those that the
+    /// other replica may have removed for a reason: transactional records, and records that a
+    /// tombstone in a damaged range may have deleted before it expired. Blocks.
     pub fn read(log: &Log, end: i64, now_ms: i64) -> Result<Self, ReadError> {
         let (mut latest, mut offset) = (Self::default(), log.local_start_offset());
         let expired_before_ms = now_ms.saturating_sub(log.config().delete_retention_ms);
@@ -42,7 +45,11 @@ impl LatestValues {
             let (Some(slice), before) = (slice, offset) else {
                 return Ok(latest);
             };
-            let mut walk = BatchIter::batches(&slice.file, slice.position, slice.position + slice.len as u64);
+            let mut walk = BatchIter::batches(
+                &slice.file,
+                slice.position,
+                slice.position + slice.len as u64,
+            );
             while let Some(Ok((positioned, bytes))) = walk.next_complete() {
                 latest.add(&positioned.batch, bytes, offset..end);
                 offset = positioned.batch.next_offset();
@@ -59,10 +66,15 @@ impl LatestValues {
     }
 
     fn add(&mut self, batch: &AnyBatch, bytes: &[u8], checked: std::ops::Range<i64>) {
-        let is_transactional = matches!(batch, AnyBatch::Current(header) if header.is_transactional());
+        let is_transactional =
+            matches!(batch, AnyBatch::Current(header) if header.is_transactional());
         self.visit(batch, bytes, |values, key, offset, is_tombstone| {
             values.remove(&key);
-            if checked.contains(&offset) && !is_tombstone && !is_transactional && values.len() < KEYS_MAX {
+            if checked.contains(&offset)
+                && !is_tombstone
+                && !is_transactional
+                && values.len() < KEYS_MAX
+            {
                 values.insert(key, (offset, batch.max_timestamp()));
             }
         });
@@ -85,7 +97,8 @@ impl LatestValues {
         self.values.values().map(|(offset, _)| *offset).min()
     }
 
-    /// Passes the hash of the key and the offset of each data record to `visit`, and whether it is a tombstone.
+    /// Passes the hash of the key and the offset of each data record to `visit`, and whether it is
+    /// a tombstone.
     fn visit(
         &mut self,
         batch: &AnyBatch,
@@ -96,20 +109,25 @@ impl LatestValues {
             return;
         }
         // Records that cannot be decoded are the same on both replicas.
-        drop(visit_records(bytes, DECOMPRESSED_BATCH_BYTES_MAX, |record| {
-            if let Some(key) = record.key {
-                visit(
-                    &mut self.values,
-                    self.hasher.hash_one(key),
-                    record.offset,
-                    record.value.is_none(),
-                );
-            }
-        }));
+        drop(visit_records(
+            bytes,
+            DECOMPRESSED_BATCH_BYTES_MAX,
+            |record| {
+                if let Some(key) = record.key {
+                    visit(
+                        &mut self.values,
+                        self.hasher.hash_one(key),
+                        record.offset,
+                        record.value.is_none(),
+                    );
+                }
+            },
+        ));
     }
 }
 
-/// Returns the timestamp of the first intact batch, `i64::MAX` if there is none, and `i64::MIN` if it cannot be read. Blocks.
+/// Returns the timestamp of the first intact batch, `i64::MAX` if there is none, and `i64::MIN` if
+/// it cannot be read. Blocks.
 pub(super) fn first_timestamp_ms(log: &Log) -> i64 {
     let mut offset = log.local_start_offset();
     let slice = loop {
@@ -120,8 +138,12 @@ pub(super) fn first_timestamp_ms(log: &Log) -> i64 {
         }
     };
     slice.map_or(i64::MAX, |slice| {
-        let first =
-            BatchIter::headers(&slice.file, slice.position, slice.position + slice.len as u64).next_header();
+        let first = BatchIter::headers(
+            &slice.file,
+            slice.position,
+            slice.position + slice.len as u64,
+        )
+        .next_header();
         first
             .and_then(Result::ok)
             .map_or(i64::MIN, |first| first.batch.max_timestamp())

@@ -1,4 +1,5 @@
-//! Offsets that a log lacks without a sign of damage. Only the records of another replica prove that they were lost (decision 41).
+//! Offsets that a log lacks without a sign of damage. Only the records of another replica prove
+//! that they were lost (decision 41).
 
 use std::ops::Range;
 
@@ -8,8 +9,9 @@ use super::round::{Plan, Round, Stop};
 use super::sources::{Found, Local};
 
 impl Round<'_> {
-    /// Advances the log start offset past the [missing first records](ottla_storage::Log::missing_start) that no replica has. The
-    /// remaining ones are ordinary damage.
+    /// Advances the log start offset past the [missing first
+    /// records](ottla_storage::Log::missing_start) that no replica has. The remaining ones are
+    /// ordinary damage.
     pub(super) fn confirm_start(&mut self) -> Result<(), Stop> {
         let Some(missing) = self.log.missing_start() else {
             return Ok(());
@@ -25,9 +27,10 @@ impl Round<'_> {
         Ok(())
     }
 
-    /// Fills the [suspected offset gaps](ottla_storage::Log::suspect_offset_gap) from the log end backwards, as long as other replicas
-    /// have every record of them. The log may be compacted, and the records of an earlier gap would otherwise return without their
-    /// tombstones and transaction markers.
+    /// Fills the [suspected offset gaps](ottla_storage::Log::suspect_offset_gap) from the log end
+    /// backwards, as long as other replicas have every record of them. The log may be compacted,
+    /// and the records of an earlier gap would otherwise return without their tombstones and
+    /// transaction markers.
     pub(super) fn fill_offset_gaps(&mut self) -> Result<(), Stop> {
         let Some(suspected) = self.log.suspected_gaps() else {
             return Ok(());
@@ -59,7 +62,8 @@ impl Round<'_> {
             end = preferred.start;
             self.rewrite(preferred, &plan)?;
         }
-        // The copy of a tiered segment replaces its offsets on all replicas, so even a part of a gap must be fetched first.
+        // The copy of a tiered segment replaces its offsets on all replicas, so even a part of a
+        // gap must be fetched first.
         if self.log.config().remote.is_some() && self.log.is_uncompacted() {
             for gap in self
                 .log
@@ -67,7 +71,9 @@ impl Round<'_> {
                 .map_err(CleanError::from)?
             {
                 if self.has_any_record(gap.clone())? {
-                    self.log.record_gap_as_damage(gap).map_err(CleanError::from)?;
+                    self.log
+                        .record_gap_as_damage(gap)
+                        .map_err(CleanError::from)?;
                 }
             }
         }
@@ -88,7 +94,8 @@ impl Round<'_> {
         Ok(false)
     }
 
-    /// Returns whether another replica has the first batch of the [missing segment](ottla_storage::Log::missing_segment).
+    /// Returns whether another replica has the first batch of the [missing
+    /// segment](ottla_storage::Log::missing_segment).
     pub(super) fn finds_missing_segment(&mut self) -> bool {
         let missing = self.log.missing_segment();
         missing.is_some_and(|offsets| matches!(self.has_records(offsets, true), Ok(true)))
@@ -103,7 +110,8 @@ impl Round<'_> {
         Ok(true)
     }
 
-    /// Returns whether other replicas have a record at each of `offsets`. With `is_sample`, checks only the first response.
+    /// Returns whether other replicas have a record at each of `offsets`. With `is_sample`, checks
+    /// only the first response.
     fn has_records(&mut self, mut offsets: Range<i64>, is_sample: bool) -> Result<bool, Stop> {
         while !offsets.is_empty() {
             match self.sources.find(offsets.clone(), i64::MIN, Local::Damaged) {

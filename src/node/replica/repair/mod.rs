@@ -3,9 +3,10 @@
 //! ```text
 //! recovery, a read or the scrubber finds damage -> run -> round -> sources: Fetch from each replica -> Log::rewrite
 //! ```
-//! The Fetch requests have the replica id [`REPAIR_REPLICA_ID`]. Leaders and followers of Ottla and of Apache Kafka serve them up to
-//! their log end offset, and change no replication state. The damaged replica keeps its role: it replicates new records, and
-//! serves its intact ones to clients and to the repairs of other replicas. Only a replica that lacks a whole segment leaves the ISR.
+//! The Fetch requests have the replica id [`REPAIR_REPLICA_ID`]. Leaders and followers of Ottla and
+//! of Apache Kafka serve them up to their log end offset, and change no replication state. The
+//! damaged replica keeps its role: it replicates new records, and serves its intact ones to clients
+//! and to the repairs of other replicas. Only a replica that lacks a whole segment leaves the ISR.
 
 mod latest_values;
 mod missing;
@@ -41,7 +42,8 @@ use round::{Outcome, Progress, Round, overlaps};
 pub(crate) use sources::Response;
 use sources::{Source, Sources, offsets_of};
 
-/// Replica id of a repair in Fetch requests. Apache Kafka uses it to copy a replica to another log directory.
+/// Replica id of a repair in Fetch requests. Apache Kafka uses it to copy a replica to another log
+/// directory.
 pub const REPAIR_REPLICA_ID: i32 = -3;
 
 /// Replica id with which followers, too, respond to ListOffsets.
@@ -50,10 +52,12 @@ pub const DEBUGGING_REPLICA_ID: i32 = -2;
 /// Maximum number of partitions that a node repairs at the same time.
 const CONCURRENT_ROUNDS_MAX: usize = 4;
 const FETCH_BYTES: i32 = 1 << 20;
-/// Bytes that are fetched after a damaged range. The next batch confirms the offsets and the epochs of the range.
+/// Bytes that are fetched after a damaged range. The next batch confirms the offsets and the epochs
+/// of the range.
 const FETCH_MARGIN_BYTES: u64 = 4 << 10;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
-/// Delay after a round that a prompt retry cannot improve: records are lost, or the local disk is full.
+/// Delay after a round that a prompt retry cannot improve: records are lost, or the local disk is
+/// full.
 const SLOW_RETRY: Duration = Duration::from_secs(30);
 
 /// Damaged offsets of a replica.
@@ -66,7 +70,8 @@ pub struct Damage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DamageState {
     Repairing,
-    /// The last attempt has failed, usually because a replica that may have the records is not reachable.
+    /// The last attempt has failed, usually because a replica that may have the records is not
+    /// reachable.
     Waiting,
     /// All replicas have responded, and none has an intact copy.
     Lost,
@@ -97,13 +102,17 @@ impl RepairCounts {
     }
 
     fn record_fetched(&self, bytes: usize) {
-        self.fetched_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.fetched_bytes
+            .fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     fn record_rewrite(&self, segments: usize, dropped: &[Range<i64>]) {
         self.segments.fetch_add(segments as u64, Ordering::Relaxed);
-        let dropped = dropped.iter().map(|offsets| offsets.end.abs_diff(offsets.start));
-        self.dropped_offsets.fetch_add(dropped.sum(), Ordering::Relaxed);
+        let dropped = dropped
+            .iter()
+            .map(|offsets| offsets.end.abs_diff(offsets.start));
+        self.dropped_offsets
+            .fetch_add(dropped.sum(), Ordering::Relaxed);
     }
 }
 
@@ -113,7 +122,8 @@ pub(crate) struct RepairState {
     /// Whether a task repairs the partition.
     is_running: AtomicBool,
     was_incomplete: AtomicBool,
-    /// Whether another replica has returned the first batch of a missing segment to the current round, or to the previous one.
+    /// Whether another replica has returned the first batch of a missing segment to the current
+    /// round, or to the previous one.
     has_source: AtomicBool,
     /// See [`Partition::set_lacks_uncopied_records`].
     lacks_uncopied_records: AtomicBool,
@@ -128,10 +138,12 @@ pub(crate) struct RepairState {
 }
 
 impl Partition {
-    /// Returns the damaged offsets from the log start offset on. Of a range that is partly lost, only the lost parts.
+    /// Returns the damaged offsets from the log start offset on. Of a range that is partly lost,
+    /// only the lost parts.
     pub fn damage(&self) -> Vec<Damage> {
         let (log, last_round) = (self.log(), self.repair.last_round.lock());
-        let is_blocked = last_round.is_waiting || last_round.has_failed || !last_round.lost.is_empty();
+        let is_blocked =
+            last_round.is_waiting || last_round.has_failed || !last_round.lost.is_empty();
         let state = if is_blocked {
             DamageState::Waiting
         } else {
@@ -140,7 +152,8 @@ impl Partition {
         let mut damage = Vec::new();
         for range in log.damaged_ranges().iter() {
             let offsets = range.first_offset.max(log.local_start_offset())..range.next_offset;
-            // Records with a remote copy are readable again once local retention has deleted the segment.
+            // Records with a remote copy are readable again once local retention has deleted the
+            // segment.
             let lost = last_round
                 .lost
                 .iter()
@@ -167,8 +180,9 @@ impl Partition {
             .sum()
     }
 
-    /// Permits the repair to drop the records at `offsets` if no replica has them. A segment is rewritten when all of its lost
-    /// offsets are accepted. The permission ends with the damage, or with the process.
+    /// Permits the repair to drop the records at `offsets` if no replica has them. A segment is
+    /// rewritten when all of its lost offsets are accepted. The permission ends with the damage, or
+    /// with the process.
     pub fn accept_loss(&self, offsets: Range<i64>) {
         self.repair.confirmed.lock().push(offsets.clone());
         self.repair.accepted.lock().push(offsets);
@@ -184,7 +198,8 @@ impl Partition {
         }
     }
 
-    /// Returns whether a read has failed at damaged or missing offsets that are expected to be resolved without an operator.
+    /// Returns whether a read has failed at damaged or missing offsets that are expected to be
+    /// resolved without an operator.
     pub(crate) fn awaits_repair(&self, error: &ReplicaError) -> bool {
         match error {
             ReplicaError::Read(ReadError::Corrupt { .. }) => self.expects_repair(),
@@ -208,15 +223,17 @@ impl Partition {
         has_work && !log.is_closed() && !log.is_offline()
     }
 
-    /// Returns whether this replica must stay out of the ISR, because it lacks a whole segment. A member leaves only after another
-    /// replica has returned the first missing batch, and returns if no available replica has the records. Another leader would be no
-    /// better, and a smaller ISR could stop the producers.
+    /// Returns whether this replica must stay out of the ISR, because it lacks a whole segment. A
+    /// member leaves only after another replica has returned the first missing batch, and returns
+    /// if no available replica has the records. Another leader would be no better, and a smaller
+    /// ISR could stop the producers.
     pub(crate) fn is_incomplete(&self, state: &image::Partition) -> bool {
         if self.lacks_uncopied_records() {
             return true;
         }
         self.log().missing_segment().is_some()
-            && (self.repair.has_source.load(Ordering::Acquire) || !state.isr.contains(&self.cluster.node_id))
+            && (self.repair.has_source.load(Ordering::Acquire)
+                || !state.isr.contains(&self.cluster.node_id))
             && {
                 let last_round = self.repair.last_round.lock();
                 last_round.lost.is_empty() && !last_round.is_waiting
@@ -225,11 +242,13 @@ impl Partition {
 
     /// See [`Self::set_lacks_uncopied_records`].
     pub fn lacks_uncopied_records(&self) -> bool {
-        self.repair.lacks_uncopied_records.load(Ordering::Acquire) && self.log().config().remote.is_some()
+        self.repair.lacks_uncopied_records.load(Ordering::Acquire)
+            && self.log().config().remote.is_some()
     }
 
-    /// Records whether an in-sync replica has records that are neither on the disk of this one nor in remote storage. This replica
-    /// stays out of the ISR meanwhile, so that the other one leads and copies them.
+    /// Records whether an in-sync replica has records that are neither on the disk of this one nor
+    /// in remote storage. This replica stays out of the ISR meanwhile, so that the other one leads
+    /// and copies them.
     pub fn set_lacks_uncopied_records(&self, lacks_records: bool) {
         if self
             .repair
@@ -244,7 +263,12 @@ impl Partition {
     /// Requests new directory assignments if [`Self::is_incomplete`] has changed.
     fn report_completeness(&self) {
         let is_incomplete = self.state().is_some_and(|state| self.is_incomplete(&state));
-        if self.repair.was_incomplete.swap(is_incomplete, Ordering::AcqRel) != is_incomplete {
+        if self
+            .repair
+            .was_incomplete
+            .swap(is_incomplete, Ordering::AcqRel)
+            != is_incomplete
+        {
             self.cluster.writability_changed.notify_one();
         }
     }
@@ -261,7 +285,11 @@ impl Partition {
     }
 
     /// Runs a round with the replicas of `state`, and publishes its outcome. Blocks.
-    pub(crate) fn repair_round(&self, state: &image::Partition, fetch: &mut dyn FnMut(i32, i64) -> Response) {
+    pub(crate) fn repair_round(
+        &self,
+        state: &image::Partition,
+        fetch: &mut dyn FnMut(i32, i64) -> Response,
+    ) {
         let (log, own_id) = (self.log(), self.cluster.node_id);
         let others = state.replicas.iter().filter(|id| **id != own_id);
         let source = |id: &i32| Source {
@@ -325,7 +353,11 @@ impl Partition {
 
     fn publish_outcome(&self, outcome: Outcome) {
         let mut last_round = self.repair.last_round.lock();
-        for offsets in outcome.lost.iter().filter(|lost| !last_round.lost.contains(lost)) {
+        for offsets in outcome
+            .lost
+            .iter()
+            .filter(|lost| !last_round.lost.contains(lost))
+        {
             tracing::error!(partition = %self.name(), ?offsets, "no replica has an intact copy of damaged records; see `ottla repair`");
         }
         if outcome.is_waiting && !last_round.is_waiting {
@@ -336,7 +368,8 @@ impl Partition {
         self.wake_waiters();
     }
 
-    /// Accepts the loss of the records that no replica has, and that this one had not synced before it crashed.
+    /// Accepts the loss of the records that no replica has, and that this one had not synced before
+    /// it crashed.
     fn accept_unsynced_losses(
         &self,
         state: &image::Partition,
@@ -344,12 +377,14 @@ impl Partition {
         outcome: &mut Outcome,
     ) {
         let log = sources.log;
-        let is_unsynced = |lost: &Range<i64>| log.was_unsynced(lost.start) && log.was_unsynced(lost.end - 1);
+        let is_unsynced =
+            |lost: &Range<i64>| log.was_unsynced(lost.start) && log.was_unsynced(lost.end - 1);
         if outcome.is_waiting || !outcome.lost.iter().any(is_unsynced) {
             return;
         }
 
-        // Replicas could choose different markers for the range, so the followers copy those of the leader.
+        // Replicas could choose different markers for the range, so the followers copy those of the
+        // leader.
         let is_follower = state.leader != self.cluster.node_id;
         if is_follower
             && log
@@ -360,7 +395,8 @@ impl Partition {
             return;
         }
 
-        // A loss that is accepted already stays in the outcome: other damage in its segment, or a failure, prevents the rewrite.
+        // A loss that is accepted already stays in the outcome: other damage in its segment, or a
+        // failure, prevents the rewrite.
         let accepted = self.repair.accepted.lock().clone();
         let is_new = |lost: &mut Range<i64>| {
             is_unsynced(lost) && !accepted.contains(lost) && !sources.may_have_rejected_copy(lost)
@@ -385,8 +421,9 @@ pub(crate) struct Repairs {
     /// `inter.broker.listener.name`
     listener: String,
     rounds: Semaphore,
-    /// Time until which the rounds skip a broker. After a failed request, a broker is skipped for as long as that request took.
-    /// Otherwise, each partition would wait for its own timeout before it uses the next replica.
+    /// Time until which the rounds skip a broker. After a failed request, a broker is skipped for
+    /// as long as that request took. Otherwise, each partition would wait for its own timeout
+    /// before it uses the next replica.
     skipped_until: Mutex<HashMap<i32, Instant>>,
 }
 
@@ -450,10 +487,12 @@ impl Repairs {
         }
     }
 
-    /// Runs a round on a blocking thread, and sends its requests. If this future is dropped, they fail, and the round ends.
+    /// Runs a round on a blocking thread, and sends its requests. If this future is dropped, they
+    /// fail, and the round ends.
     async fn round(&self, partition: &Arc<Partition>, state: Arc<image::Partition>) {
         let _permit = self.rounds.acquire().await;
-        let (sender, mut requests) = mpsc::unbounded_channel::<(i32, i64, oneshot::Sender<Response>)>();
+        let (sender, mut requests) =
+            mpsc::unbounded_channel::<(i32, i64, oneshot::Sender<Response>)>();
         let (damaged, leader_epoch) = (partition.clone(), state.leader_epoch);
         let round = spawn_blocking(move || {
             damaged.repair_round(&state, &mut |broker_id, offset| {
@@ -467,7 +506,10 @@ impl Repairs {
         while let Some((broker_id, offset, respond)) = requests.recv().await {
             let client = clients.entry(broker_id).or_insert_with(|| {
                 let image = partition.cluster.image();
-                let broker = image.brokers.get(&broker_id).filter(|broker| !broker.fenced)?;
+                let broker = image
+                    .brokers
+                    .get(&broker_id)
+                    .filter(|broker| !broker.fenced)?;
                 Some((self.connect)(broker.endpoint(&self.listener)?))
             });
             let response = match client {
@@ -508,12 +550,13 @@ impl Repairs {
     }
 }
 
-/// Returns the size of the fetch at `offset`. The first fetch of a damaged range has about its size, because a segment can have many
-/// small ranges.
+/// Returns the size of the fetch at `offset`. The first fetch of a damaged range has about its
+/// size, because a segment can have many small ranges.
 fn fetch_bytes(partition: &Partition, offset: i64) -> i32 {
     let ranges = partition.log().damaged_ranges();
     let range = ranges.iter().find(|range| range.first_offset == offset);
-    let bytes = range.and_then(|range| i32::try_from(range.end - range.position + FETCH_MARGIN_BYTES).ok());
+    let bytes =
+        range.and_then(|range| i32::try_from(range.end - range.position + FETCH_MARGIN_BYTES).ok());
     bytes.map_or(FETCH_BYTES, |bytes| bytes.min(FETCH_BYTES))
 }
 

@@ -1,12 +1,15 @@
-//! One attempt to repair all damaged segments of a log. It blocks, and the caller sends its Fetch requests.
+//! One attempt to repair all damaged segments of a log. It blocks, and the caller sends its Fetch
+//! requests.
 //!
-//! A round first fetches the damaged offsets without writing them. If all are available, it rewrites the segment: intact
-//! batches come from the local file, the others from another replica.
+//! A round first fetches the damaged offsets without writing them. If all are available, it
+//! rewrites the segment: intact batches come from the local file, the others from another replica.
 //!
-//! Replicas compact at different times. A batch from another replica could therefore lack the tombstone or the abort marker for a
-//! local record, or the reverse. Unless the fetched batches are the ones that were lost, the round takes all committed
-//! records from one other replica, which must have the latest value of each local key. If there is none, it combines the
-//! replicas, provided that no tombstone or marker can have expired. Otherwise, the range counts as lost until an operator accepts that.
+//! Replicas compact at different times. A batch from another replica could therefore lack the
+//! tombstone or the abort marker for a local record, or the reverse. Unless the fetched batches are
+//! the ones that were lost, the round takes all committed records from one other replica, which
+//! must have the latest value of each local key. If there is none, it combines the replicas,
+//! provided that no tombstone or marker can have expired. Otherwise, the range counts as lost until
+//! an operator accepts that.
 
 use std::ops::Range;
 
@@ -20,8 +23,8 @@ use super::RepairCounts;
 use super::latest_values::{LatestValues, first_timestamp_ms};
 use super::sources::{Batches, Found, Local, Sources, offsets_of};
 
-/// Maximum number of steps of one search for the end of missing offsets. A replica that does not report the end of its damage needs
-/// one for each offset. The next round continues the search.
+/// Maximum number of steps of one search for the end of missing offsets. A replica that does not
+/// report the end of its damage needs one for each offset. The next round continues the search.
 pub(super) const SEARCH_STEPS_MAX: usize = 10_000;
 
 /// Results of earlier rounds that would be expensive to get again.
@@ -29,11 +32,13 @@ pub(super) const SEARCH_STEPS_MAX: usize = 10_000;
 pub(super) struct Progress {
     /// Partition epoch and number of accepted losses. A change of either discards the results.
     pub version: (i32, usize),
-    /// Offsets that all replicas have reported as missing to searches that have reached [`SEARCH_STEPS_MAX`].
+    /// Offsets that all replicas have reported as missing to searches that have reached
+    /// [`SEARCH_STEPS_MAX`].
     pub excluded: Vec<Range<i64>>,
     /// Damaged offsets whose batches did not fit on the disk, with the size of these batches.
     pub oversized: Vec<(Range<i64>, u64)>,
-    /// Lost offsets that a rewrite could not drop without exposing aborted records, with the damage of the log at that time.
+    /// Lost offsets that a rewrite could not drop without exposing aborted records, with the damage
+    /// of the log at that time.
     pub refused: Vec<(Range<i64>, Vec<DamagedRange>)>,
 }
 
@@ -42,7 +47,8 @@ pub(super) struct Progress {
 pub(super) struct Outcome {
     /// Offsets of which no replica has an intact copy.
     pub lost: Vec<Range<i64>>,
-    /// Whether a replica that may have the records did not respond, or the search for them is unfinished.
+    /// Whether a replica that may have the records did not respond, or the search for them is
+    /// unfinished.
     pub is_waiting: bool,
     /// Whether a local file could not be read or written.
     pub has_failed: bool,
@@ -53,7 +59,8 @@ pub(super) struct Round<'a> {
     pub sources: Sources<'a>,
     /// Offsets whose loss the operator has accepted, or that were not synced.
     pub accepted: &'a [Range<i64>],
-    /// The part of `accepted` that comes from the operator. It is dropped even if that may expose aborted records.
+    /// The part of `accepted` that comes from the operator. It is dropped even if that may expose
+    /// aborted records.
     pub confirmed: Vec<Range<i64>>,
     pub counts: &'a RepairCounts,
     pub now_ms: i64,
@@ -89,12 +96,14 @@ impl Survey {
 /// Origin of the batches that are not damaged.
 #[derive(Clone, PartialEq)]
 pub(super) enum Plan {
-    /// The local segment, which has these damaged ranges, except for the `preferred` offsets if another replica has them.
+    /// The local segment, which has these damaged ranges, except for the `preferred` offsets if
+    /// another replica has them.
     Segment {
         damaged_ranges: Vec<DamagedRange>,
         preferred: Range<i64>,
     },
-    /// The local segment, which has these damaged ranges, although the other replicas are compacted differently.
+    /// The local segment, which has these damaged ranges, although the other replicas are compacted
+    /// differently.
     Combination { damaged_ranges: Vec<DamagedRange> },
     /// The only replica of the sources.
     OneReplica,
@@ -117,7 +126,8 @@ impl Round<'_> {
     pub fn run(&mut self) -> Outcome {
         let mut outcome = Outcome::default();
         let (mut blocked_from, mut prefix_end) = (i64::MAX, None);
-        // The damage may have been a read error that has ended. If the scan fails, so does the rewrite.
+        // The damage may have been a read error that has ended. If the scan fails, so does the
+        // rewrite.
         self.accepted
             .iter()
             .filter(|offsets| !self.needs_operator(offsets))
@@ -129,47 +139,53 @@ impl Round<'_> {
         let unconfirmed = self.log.missing_start().filter(|_| confirmed.is_err());
         self.record(confirmed, &mut outcome);
         for (segment, requested) in self.log.segments_to_repair() {
-            if unconfirmed.as_ref().is_some_and(|start| start.end == segment.end) {
+            if unconfirmed
+                .as_ref()
+                .is_some_and(|start| start.end == segment.end)
+            {
                 continue;
             }
-            let (damaged_ranges, preferred) = (self.damage_in(&segment), requested.unwrap_or_default());
-            let repaired = match self.is_exact(&segment, &damaged_ranges, &preferred, &mut outcome.lost) {
-                Ok(_) if self.is_refused(&segment, &outcome.lost) => continue,
-                Ok(true) => {
-                    let preferred = if self.log.is_uncompacted() {
-                        preferred
-                    } else {
-                        0..0
-                    };
-                    self.rewrite(
+            let (damaged_ranges, preferred) =
+                (self.damage_in(&segment), requested.unwrap_or_default());
+            let repaired =
+                match self.is_exact(&segment, &damaged_ranges, &preferred, &mut outcome.lost) {
+                    Ok(_) if self.is_refused(&segment, &outcome.lost) => continue,
+                    Ok(true) => {
+                        let preferred = if self.log.is_uncompacted() {
+                            preferred
+                        } else {
+                            0..0
+                        };
+                        self.rewrite(
+                            segment.clone(),
+                            &Plan::Segment {
+                                damaged_ranges,
+                                preferred,
+                            },
+                        )
+                    }
+                    // The batches that surround the damage may not be the original ones either.
+                    Ok(false) if self.log.is_uncompacted() => self.rewrite(
                         segment.clone(),
                         &Plan::Segment {
                             damaged_ranges,
-                            preferred,
+                            preferred: segment.clone(),
                         },
-                    )
-                }
-                // The batches that surround the damage may not be the original ones either.
-                Ok(false) if self.log.is_uncompacted() => self.rewrite(
-                    segment.clone(),
-                    &Plan::Segment {
-                        damaged_ranges,
-                        preferred: segment.clone(),
-                    },
-                ),
-                Ok(false) => {
-                    prefix_end = Some(segment.end);
-                    continue;
-                }
-                Err(stop) => {
-                    blocked_from = blocked_from.min(segment.start);
-                    Err(stop)
-                }
-            };
+                    ),
+                    Ok(false) => {
+                        prefix_end = Some(segment.end);
+                        continue;
+                    }
+                    Err(stop) => {
+                        blocked_from = blocked_from.min(segment.start);
+                        Err(stop)
+                    }
+                };
             self.record(repaired, &mut outcome);
         }
         if let Some(end) = prefix_end {
-            // Records above the cleaner offset may be compacted, too, if they were copied from another replica.
+            // Records above the cleaner offset may be compacted, too, if they were copied from
+            // another replica.
             let prefix = i64::MIN..end.max(self.log.high_watermark());
             if prefix.end <= blocked_from {
                 let repaired = self.rewrite_compacted(prefix, &mut outcome.lost);
@@ -202,8 +218,8 @@ impl Round<'_> {
         }
     }
 
-    /// Returns whether the other replicas have the damaged batches of a segment as this replica had them. Adds the offsets that
-    /// none of them has to `lost`.
+    /// Returns whether the other replicas have the damaged batches of a segment as this replica had
+    /// them. Adds the offsets that none of them has to `lost`.
     fn is_exact(
         &mut self,
         segment: &Range<i64>,
@@ -263,11 +279,13 @@ impl Round<'_> {
         self.confirmed.iter().any(|offsets| overlaps(offsets, lost))
     }
 
-    /// Returns whether a rewrite has refused to drop `lost`, and the damage of the log has not changed since.
+    /// Returns whether a rewrite has refused to drop `lost`, and the damage of the log has not
+    /// changed since.
     fn needs_operator(&self, lost: &Range<i64>) -> bool {
         let current = self.log.damaged_ranges();
         let mut refused = self.progress.refused.iter();
-        !self.is_confirmed(lost) && refused.any(|(offsets, damage)| offsets == lost && *damage == *current)
+        !self.is_confirmed(lost)
+            && refused.any(|(offsets, damage)| offsets == lost && *damage == *current)
     }
 
     /// Returns whether a rewrite of `segment` would stop at one of the `lost` ranges again.
@@ -296,12 +314,20 @@ impl Round<'_> {
             .collect()
     }
 
-    /// Replaces the segments of `prefix` by those of another replica. Adds the offsets to `lost` that only outdated replicas have, or all
-    /// damaged ones if no replica can replace this one.
-    fn rewrite_compacted(&mut self, prefix: Range<i64>, lost: &mut Vec<Range<i64>>) -> Result<(), Stop> {
+    /// Replaces the segments of `prefix` by those of another replica. Adds the offsets to `lost`
+    /// that only outdated replicas have, or all damaged ones if no replica can replace this one.
+    fn rewrite_compacted(
+        &mut self,
+        prefix: Range<i64>,
+        lost: &mut Vec<Range<i64>>,
+    ) -> Result<(), Stop> {
         let (known, mut oldest_ms) = (lost.len(), first_timestamp_ms(self.log));
         for range in self.damage_in(&prefix) {
-            oldest_ms = oldest_ms.min(self.fetch(offsets_of(&range), None)?.first_ms.unwrap_or(i64::MAX));
+            oldest_ms = oldest_ms.min(
+                self.fetch(offsets_of(&range), None)?
+                    .first_ms
+                    .unwrap_or(i64::MAX),
+            );
         }
         let is_safe = self.is_recent(oldest_ms);
         self.sources.high_watermark_min = prefix.end;
@@ -350,13 +376,18 @@ impl Round<'_> {
         Ok(())
     }
 
-    /// Returns whether no tombstone or marker after a record with this timestamp can have expired on any replica.
+    /// Returns whether no tombstone or marker after a record with this timestamp can have expired
+    /// on any replica.
     fn is_recent(&self, timestamp_ms: i64) -> bool {
-        timestamp_ms > self.now_ms.saturating_sub(self.log.config().delete_retention_ms)
+        timestamp_ms
+            > self
+                .now_ms
+                .saturating_sub(self.log.config().delete_retention_ms)
     }
 
-    /// Returns the local values that the only replica of the sources must have. A replica that is catching up needs no proof, because
-    /// the records that have replaced its values may be beyond its log end.
+    /// Returns the local values that the only replica of the sources must have. A replica that is
+    /// catching up needs no proof, because the records that have replaced its values may be beyond
+    /// its log end.
     fn values_to_confirm(&mut self, end: i64) -> Result<LatestValues, Stop> {
         if self.sources.is_catching_up() {
             return Ok(LatestValues::default());
@@ -387,9 +418,10 @@ impl Round<'_> {
         };
         self.unconfirmed = unconfirmed;
         let preferred = preferred.start.max(self.log.local_start_offset())..preferred.end;
-        let (mut offset, mut dropped, is_damaged) = (offsets.start, Vec::new(), !damaged_ranges.is_empty());
-        let is_compacted_differently =
-            !matches!(plan, Plan::Segment { .. }) || (!preferred.is_empty() && !self.log.is_uncompacted());
+        let (mut offset, mut dropped, is_damaged) =
+            (offsets.start, Vec::new(), !damaged_ranges.is_empty());
+        let is_compacted_differently = !matches!(plan, Plan::Segment { .. })
+            || (!preferred.is_empty() && !self.log.is_uncompacted());
         for damaged in damaged_ranges.iter().map(Some).chain([None]) {
             let range = damaged.map_or(offsets.end..offsets.end, offsets_of);
             while offset < range.start {
@@ -404,9 +436,13 @@ impl Round<'_> {
                 return Err(CleanError::Aborted.into());
             }
             // An outdated replica may have answered in place of the one that the survey has found.
-            let uses_any_replica =
-                matches!(plan, Plan::Combination { .. }) && self.sources.high_watermark_min == i64::MIN;
-            if uses_any_replica && fetched.first_ms.is_some_and(|first_ms| !self.is_recent(first_ms)) {
+            let uses_any_replica = matches!(plan, Plan::Combination { .. })
+                && self.sources.high_watermark_min == i64::MIN;
+            if uses_any_replica
+                && fetched
+                    .first_ms
+                    .is_some_and(|first_ms| !self.is_recent(first_ms))
+            {
                 return Err(Stop::Waiting);
             }
             dropped.extend(fetched.lost);
@@ -444,7 +480,8 @@ impl Round<'_> {
         self.counts.record_rewrite(segments, dropped);
     }
 
-    /// Appends the next batches of `intact`, which has no damaged range. Returns the offset from which to continue.
+    /// Appends the next batches of `intact`, which has no damaged range. Returns the offset from
+    /// which to continue.
     fn append_intact(
         &mut self,
         rewrite: &mut Rewrite<'_>,
@@ -461,10 +498,11 @@ impl Round<'_> {
             };
             return Ok(rewrite.copy(offset..intact.end.min(end), false)?);
         }
-        match self
-            .sources
-            .find(offset..intact.end.min(preferred.end), offset, Local::Readable)
-        {
+        match self.sources.find(
+            offset..intact.end.min(preferred.end),
+            offset,
+            Local::Readable,
+        ) {
             // A batch that lacks records is not better than the local one.
             Found::Batches(copy) if is_replaced || !copy.is_compacted => {
                 let end = rewrite.offsets().end;
@@ -477,14 +515,22 @@ impl Round<'_> {
     }
 
     /// Fetches damaged offsets, and appends them if there is a `rewrite`.
-    fn fetch(&mut self, offsets: Range<i64>, mut rewrite: Option<&mut Rewrite<'_>>) -> Result<Survey, Stop> {
+    fn fetch(
+        &mut self,
+        offsets: Range<i64>,
+        mut rewrite: Option<&mut Rewrite<'_>>,
+    ) -> Result<Survey, Stop> {
         let mut survey = Survey::default();
         // The batch that contains the log start offset may start before it.
-        let (mut floor, mut offset) = (offsets.start, offsets.start.max(self.log.local_start_offset()));
+        let (mut floor, mut offset) = (
+            offsets.start,
+            offsets.start.max(self.log.local_start_offset()),
+        );
         survey.has_offsets = offset < offsets.end;
         while offset < offsets.end {
             offset = match (
-                self.sources.find(offset..offsets.end, floor, Local::Damaged),
+                self.sources
+                    .find(offset..offsets.end, floor, Local::Damaged),
                 rewrite.as_deref_mut(),
             ) {
                 (Found::Unavailable, _) => return Err(Stop::Waiting),
@@ -524,10 +570,13 @@ impl Round<'_> {
         Ok(survey)
     }
 
-    /// Returns the first of `offsets` that a replica has, or their end. Skips only offsets that all replicas have reported as missing.
+    /// Returns the first of `offsets` that a replica has, or their end. Skips only offsets that all
+    /// replicas have reported as missing.
     pub(super) fn first_available(&mut self, offsets: Range<i64>) -> Result<i64, Stop> {
         let excluded = &self.progress.excluded;
-        let known = excluded.iter().position(|known| known.contains(&offsets.start));
+        let known = excluded
+            .iter()
+            .position(|known| known.contains(&offsets.start));
         let mut offset = known.map_or(offsets.start, |known| excluded[known].end);
         for _ in 0..SEARCH_STEPS_MAX {
             // Retention continues during the search.
@@ -535,7 +584,10 @@ impl Round<'_> {
             if offset >= offsets.end {
                 return Ok(offsets.end);
             }
-            match self.sources.find(offset..offsets.end, i64::MIN, Local::Damaged) {
+            match self
+                .sources
+                .find(offset..offsets.end, i64::MIN, Local::Damaged)
+            {
                 Found::Unavailable => return Err(Stop::Waiting),
                 Found::Batches(_) => return Ok(offset),
                 Found::Missing { next_offset } => offset = next_offset,
@@ -549,7 +601,12 @@ impl Round<'_> {
     }
 
     /// Appends fetched batches, and returns the offset from which to continue.
-    fn append(&mut self, rewrite: &mut Rewrite<'_>, copy: &Batches, bounds: Range<i64>) -> Result<i64, Stop> {
+    fn append(
+        &mut self,
+        rewrite: &mut Rewrite<'_>,
+        copy: &Batches,
+        bounds: Range<i64>,
+    ) -> Result<i64, Stop> {
         for (batch, bytes) in &copy.batches {
             self.counts.record_fetched(bytes.len());
             self.unconfirmed.confirm(batch, bytes);
@@ -557,7 +614,8 @@ impl Round<'_> {
                 // The replacement for a lost range may exceed the segment.
                 AnyBatch::Current(header)
                     if header.record_count == 0
-                        && (header.base_offset < bounds.start || header.next_offset() > bounds.end) =>
+                        && (header.base_offset < bounds.start
+                            || header.next_offset() > bounds.end) =>
                 {
                     rewrite.append_empty(
                         header.base_offset.max(bounds.start)..header.next_offset().min(bounds.end),

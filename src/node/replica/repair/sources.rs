@@ -1,9 +1,10 @@
 //! Decides which batches of other replicas belong to the local log.
 //!
-//! A leader epoch and an offset identify a batch (KIP-101), so a batch of any replica is accepted if its epoch matches the local
-//! leader epoch cache. That cache can be damaged or incomplete, too. A batch is therefore also accepted if it is committed on an
-//! in-sync replica, at an offset where the local log cannot have diverged, if a later batch of that replica matches, or if the
-//! damaged bytes still contain its header.
+//! A leader epoch and an offset identify a batch (KIP-101), so a batch of any replica is accepted
+//! if its epoch matches the local leader epoch cache. That cache can be damaged or incomplete, too.
+//! A batch is therefore also accepted if it is committed on an in-sync replica, at an offset where
+//! the local log cannot have diverged, if a later batch of that replica matches, or if the damaged
+//! bytes still contain its header.
 
 use std::fs::File;
 use std::ops::Range;
@@ -32,7 +33,8 @@ pub(crate) enum Response {
         records: Bytes,
         high_watermark: i64,
     },
-    /// The offset is damaged or outside the log, and so are all offsets before `next_offset`, if the replica has reported it.
+    /// The offset is damaged or outside the log, and so are all offsets before `next_offset`, if
+    /// the replica has reported it.
     Missing {
         next_offset: Option<i64>,
     },
@@ -46,8 +48,8 @@ pub(super) struct Sources<'a> {
     pub replicas: Vec<Source>,
     /// Offset below which the local log is the same as the leader's.
     pub consistent_end: i64,
-    /// A replica outside the ISR is used only if its high watermark has reached this offset. Otherwise, it may have records whose
-    /// tombstones it has not received.
+    /// A replica outside the ISR is used only if its high watermark has reached this offset.
+    /// Otherwise, it may have records whose tombstones it has not received.
     pub high_watermark_min: i64,
     /// Fetches from a broker at an offset.
     pub fetch: &'a mut dyn FnMut(i32, i64) -> Response,
@@ -82,7 +84,8 @@ pub(super) enum Found {
 }
 
 impl Sources<'_> {
-    /// Returns whether a replica may have a batch at the start of `lost`, although it does not fit the local leader epochs.
+    /// Returns whether a replica may have a batch at the start of `lost`, although it does not fit
+    /// the local leader epochs.
     pub fn may_have_rejected_copy(&mut self, lost: &Range<i64>) -> bool {
         let is_copy = |batch: AnyBatch| batch.last_offset() < lost.end;
         let mut replicas = self.replicas.iter();
@@ -93,7 +96,8 @@ impl Sources<'_> {
         })
     }
 
-    /// Returns whether this replica is outside the ISR, and lacks committed records of the first source.
+    /// Returns whether this replica is outside the ISR, and lacks committed records of the first
+    /// source.
     pub fn is_catching_up(&mut self) -> bool {
         let (Some(source), i64::MIN) = (self.replicas.first(), self.consistent_end) else {
             return false;
@@ -102,7 +106,8 @@ impl Sources<'_> {
         matches!((self.fetch)(source.broker_id, end), Response::Records { high_watermark, .. } if high_watermark > end)
     }
 
-    /// Returns the next batches of `offsets` from the first replica that has them. No batch with records starts before `floor`.
+    /// Returns the next batches of `offsets` from the first replica that has them. No batch with
+    /// records starts before `floor`.
     pub fn find(&mut self, offsets: Range<i64>, floor: i64, local: Local) -> Found {
         let (mut other_epoch, mut gap_ends, mut is_unavailable) = (None, Vec::new(), false);
         let mut missing_end = offsets.end;
@@ -132,20 +137,26 @@ impl Sources<'_> {
                 Found::Batches(copy) if copy.batches.is_empty() && self.log.is_uncompacted() => {
                     gap_ends.push(copy.next_offset)
                 }
-                Found::Batches(copy) if copy.has_other_epoch => other_epoch = other_epoch.or(Some(copy)),
+                Found::Batches(copy) if copy.has_other_epoch => {
+                    other_epoch = other_epoch.or(Some(copy))
+                }
                 Found::Batches(copy) => return Found::Batches(copy),
                 Found::Missing { next_offset } => missing_end = missing_end.min(next_offset),
-                Found::Unavailable => is_unavailable |= source.is_in_sync || local == Local::Damaged,
+                Found::Unavailable => {
+                    is_unavailable |= source.is_in_sync || local == Local::Damaged
+                }
             }
         }
         // In a log without compaction, an offset gap may be damage of that replica.
         let is_common_gap = local == Local::Damaged && gap_ends.len() == self.replicas.len();
         let gap_end = gap_ends.into_iter().min();
-        let gap = gap_end.filter(|_| is_common_gap).map(|next_offset| Batches {
-            next_offset,
-            is_compacted: true,
-            ..Batches::default()
-        });
+        let gap = gap_end
+            .filter(|_| is_common_gap)
+            .map(|next_offset| Batches {
+                next_offset,
+                is_compacted: true,
+                ..Batches::default()
+            });
         match other_epoch.or(gap) {
             Some(copy) => Found::Batches(copy),
             None if is_unavailable => Found::Unavailable,
@@ -157,7 +168,8 @@ impl Sources<'_> {
         }
     }
 
-    /// Returns the offset below which the batches of `source` belong to the local log, whatever their epoch.
+    /// Returns the offset below which the batches of `source` belong to the local log, whatever
+    /// their epoch.
     fn shared_end(
         &mut self,
         source: Source,
@@ -179,10 +191,16 @@ impl Sources<'_> {
         )
     }
 
-    /// Returns the offset of a batch of `source` that the local log also has; the two logs are equal before it. Searches only if
-    /// `records` start with an unexpected epoch: recovery may have had to guess where an epoch starts in a damaged range.
-    /// Returns `i64::MIN` without such a batch, and `None` if the replica stops responding.
-    fn find_shared_batch(&mut self, source: Source, mut records: Bytes, range_end: i64) -> Option<i64> {
+    /// Returns the offset of a batch of `source` that the local log also has; the two logs are
+    /// equal before it. Searches only if `records` start with an unexpected epoch: recovery may
+    /// have had to guess where an epoch starts in a damaged range. Returns `i64::MIN` without such
+    /// a batch, and `None` if the replica stops responding.
+    fn find_shared_batch(
+        &mut self,
+        source: Source,
+        mut records: Bytes,
+        range_end: i64,
+    ) -> Option<i64> {
         let (mut next_offset, mut fetches) = (None, 0..SHARED_BATCH_FETCHES_MAX);
         loop {
             while let Some((AnyBatch::Current(batch), _)) = split_valid_batch(&mut records) {
@@ -215,7 +233,8 @@ impl Sources<'_> {
         }
     }
 
-    /// Returns the acceptable batches at the start of a response. Apache Kafka sends damaged batches as they are.
+    /// Returns the acceptable batches at the start of a response. Apache Kafka sends damaged
+    /// batches as they are.
     fn check(
         &mut self,
         source: Source,
@@ -224,7 +243,8 @@ impl Sources<'_> {
         offsets: &Range<i64>,
         floor: i64,
     ) -> Found {
-        let Some(shared_end) = self.shared_end(source, &records, high_watermark, offsets.end) else {
+        let Some(shared_end) = self.shared_end(source, &records, high_watermark, offsets.end)
+        else {
             return Found::Unavailable;
         };
         let mut copy = Batches {
@@ -239,14 +259,16 @@ impl Sources<'_> {
             let lowest = if is_first { floor } else { copy.next_offset };
             // The checksum does not cover the offset, so the next batch must not contradict it.
             let is_contradicted = first > copy.next_offset
-                && AnyBatch::parse(&records).is_ok_and(|next| next.last_offset() < batch.next_offset());
+                && AnyBatch::parse(&records)
+                    .is_ok_and(|next| next.last_offset() < batch.next_offset());
             if batch.next_offset() <= copy.next_offset
                 || (first < lowest && record_count > 0)
                 || is_contradicted
             {
                 break;
             }
-            // A batch after the range only shows that the range is empty. Its epoch may be one that a follower cannot fetch before this repair.
+            // A batch after the range only shows that the range is empty. Its epoch may be one that
+            // a follower cannot fetch before this repair.
             let ends_committed_gap = source.is_in_sync && offsets.end <= first.min(high_watermark);
             let is_other_epoch = !ends_committed_gap
                 && matches!(batch, AnyBatch::Current(_))
@@ -285,8 +307,9 @@ impl Sources<'_> {
     }
 }
 
-/// Returns whether a damaged range of the log contains the header of `batch`, which starts at `offset`. The header has the leader epoch
-/// and the checksum, so this is the batch that was damaged. Blocks.
+/// Returns whether a damaged range of the log contains the header of `batch`, which starts at
+/// `offset`. The header has the leader epoch and the checksum, so this is the batch that was
+/// damaged. Blocks.
 fn has_header(log: &Log, batch: &[u8], offset: i64) -> bool {
     let damaged_ranges = log.damaged_ranges();
     let Some(range) = damaged_ranges

@@ -1,7 +1,8 @@
 //! Replica fetcher: fetches many partitions from one leader, with one request in flight at a time.
 //!
-//! The data of each partition is processed independently. A partition whose disk hangs, or whose records must be synced
-//! first, is left out of the next request and does not delay the others for long.
+//! The data of each partition is processed independently. A partition whose disk hangs, or whose
+//! records must be synced first, is left out of the next request and does not delay the others for
+//! long.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -25,20 +26,24 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::reconciliation::Reconciliation;
-use super::schedule::{BUSY_WAIT_MAX, FetchSchedule, NextFetch, RequestedPartition, SessionChanges, Step};
+use super::schedule::{
+    BUSY_WAIT_MAX, FetchSchedule, NextFetch, RequestedPartition, SessionChanges, Step,
+};
 use super::{Connect, FetchSettings, Leader, OffsetQuery};
 use crate::manager::cluster_view::Cluster;
 use crate::{LeaderData, Partition, ReplicaError, SubmittedJob};
 
-/// Delay before a fetch is repeated because one of the brokers has not received new metadata yet. It doubles with each
-/// attempt, up to `replica.fetch.backoff.ms`.
+/// Delay before a fetch is repeated because one of the brokers has not received new metadata yet.
+/// It doubles with each attempt, up to `replica.fetch.backoff.ms`.
 const METADATA_DELAY_MIN: Duration = Duration::from_millis(2);
-/// How long newly followed partitions wait for the response to a request in flight before it is cancelled.
+/// How long newly followed partitions wait for the response to a request in flight before it is
+/// cancelled.
 const CANCEL_DELAY: Duration = Duration::from_millis(5);
-/// Minimum time between two cancelled requests. The next request must contain all partitions, because the fetch session
-/// ends.
+/// Minimum time between two cancelled requests. The next request must contain all partitions,
+/// because the fetch session ends.
 const CANCEL_INTERVAL_MIN: Duration = Duration::from_millis(500);
-/// Interval at which a fetcher that waits for a response checks whether the leader has registered again.
+/// Interval at which a fetcher that waits for a response checks whether the leader has registered
+/// again.
 const REGISTRATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which unwritable replicas request the log start offset of the leader.
 const LOG_START_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -57,11 +62,12 @@ pub(super) struct Fetcher {
     pub(super) reconciliation: Reconciliation,
     schedule: Mutex<FetchSchedule>,
     wake: Notify,
-    /// Notified when a partition is added that the request in flight lacks, or has with an older leader epoch.
+    /// Notified when a partition is added that the request in flight lacks, or has with an older
+    /// leader epoch.
     added: Notify,
     cancelled_at: Mutex<Option<Instant>>,
-    /// False after a request was cancelled, until the next one is answered. Otherwise, a follower of a slow leader could
-    /// receive nothing while many partitions are added.
+    /// False after a request was cancelled, until the next one is answered. Otherwise, a follower
+    /// of a slow leader could receive nothing while many partitions are added.
     may_cancel: AtomicBool,
     /// Client for the leader, with the registration that it connects to.
     leader_client: Mutex<Option<(Registration, Arc<dyn Leader>)>>,
@@ -142,8 +148,8 @@ impl Fetcher {
         }
     }
 
-    /// Applies the leader's log start offset to the replicas that do not fetch because their disk is full. Otherwise,
-    /// DeleteRecords could not free any space there. Never returns.
+    /// Applies the leader's log start offset to the replicas that do not fetch because their disk
+    /// is full. Otherwise, DeleteRecords could not free any space there. Never returns.
     async fn follow_log_start_offsets(&self) {
         loop {
             sleep(LOG_START_CHECK_INTERVAL).await;
@@ -151,7 +157,8 @@ impl Fetcher {
             if !partitions.is_empty()
                 && let Some((_, endpoint)) = self.registration()
             {
-                // On the connection of the fetch session, each request would wait for the Fetch request in flight.
+                // On the connection of the fetch session, each request would wait for the Fetch
+                // request in flight.
                 let leader = (self.connect)(&endpoint);
                 for partition in partitions {
                     self.follow_log_start_offset(partition, &*leader).await;
@@ -161,7 +168,11 @@ impl Fetcher {
     }
 
     /// Returns `None` after a failure. The next round repeats the request.
-    async fn follow_log_start_offset(&self, partition: Arc<Partition>, leader: &dyn Leader) -> Option<()> {
+    async fn follow_log_start_offset(
+        &self,
+        partition: Arc<Partition>,
+        leader: &dyn Leader,
+    ) -> Option<()> {
         let position = partition.fetch_position(self.leader_id)?;
         let query = OffsetQuery {
             replica_id: self.cluster.node_id,
@@ -189,7 +200,13 @@ impl Fetcher {
         let mut schedule = self.schedule.lock();
         // The next request contains all partitions that were added before.
         let _ = self.added.notified().now_or_never();
-        schedule.set_offline_dirs(self.dirs.dirs().iter().filter(|dir| dir.is_offline()).count());
+        schedule.set_offline_dirs(
+            self.dirs
+                .dirs()
+                .iter()
+                .filter(|dir| dir.is_offline())
+                .count(),
+        );
         schedule.next(self.leader_id, Instant::now(), throttled_until)
     }
 
@@ -203,7 +220,11 @@ impl Fetcher {
             let Some(requested) = self.schedule.lock().begin_response(response.partition) else {
                 continue;
             };
-            let mut work = Box::pin(self.clone().process_response(requested, response, leader.clone()));
+            let mut work = Box::pin(self.clone().process_response(
+                requested,
+                response,
+                leader.clone(),
+            ));
             if (&mut work).now_or_never().is_none() {
                 busy.push(tokio::spawn(critical("replica fetcher", work)));
             }
@@ -215,7 +236,10 @@ impl Fetcher {
     }
 
     /// Sends a fetch request. If it fails, returns when to repeat it.
-    async fn fetch(&self, changes: SessionChanges) -> Result<(Arc<dyn Leader>, Fetched), NextFetch> {
+    async fn fetch(
+        &self,
+        changes: SessionChanges,
+    ) -> Result<(Arc<dyn Leader>, Fetched), NextFetch> {
         let (registration, leader) = self.leader()?;
         let request = self.request(&changes);
         let in_flight = leader.fetch(request, changes.removed, self.settings.response_wait_max);
@@ -247,7 +271,8 @@ impl Fetcher {
         self.failures.report(&message, address, error);
     }
 
-    /// Waits for the response. Returns `None` if the request was cancelled because of new partitions.
+    /// Waits for the response. Returns `None` if the request was cancelled because of new
+    /// partitions.
     async fn response_or_cancel(
         &self,
         leader: &dyn Leader,
@@ -272,9 +297,9 @@ impl Fetcher {
         }
     }
 
-    /// Resolves when newly followed partitions should no longer wait for the response to the request in flight. A
-    /// leader without new records responds after `replica.fetch.wait.max.ms`; meanwhile, their records cannot be
-    /// committed.
+    /// Resolves when newly followed partitions should no longer wait for the response to the
+    /// request in flight. A leader without new records responds after `replica.fetch.wait.max.ms`;
+    /// meanwhile, their records cannot be committed.
     async fn must_cancel(&self) {
         self.added.notified().await;
         let cancelled_at = *self.cancelled_at.lock();
@@ -283,8 +308,8 @@ impl Fetcher {
         sleep_until(earliest.map_or(due, |earliest| earliest.max(due))).await;
     }
 
-    /// Returns the client for the leader. Fails if its endpoint is unknown or its registration has changed, because the session
-    /// ends with the previous client.
+    /// Returns the client for the leader. Fails if its endpoint is unknown or its registration has
+    /// changed, because the session ends with the previous client.
     fn leader(&self) -> Result<(Registration, Arc<dyn Leader>), NextFetch> {
         let mut client = self.leader_client.lock();
         let Some(current) = self.registration() else {
@@ -296,7 +321,8 @@ impl Fetcher {
             *client = None;
             return Err(self.later());
         };
-        let (connected, leader) = client.get_or_insert_with(|| (current.clone(), (self.connect)(&current.1)));
+        let (connected, leader) =
+            client.get_or_insert_with(|| (current.clone(), (self.connect)(&current.1)));
         if *connected != current {
             *client = None;
             return Err(NextFetch::Now);
@@ -307,11 +333,14 @@ impl Fetcher {
     pub(super) fn registration(&self) -> Option<Registration> {
         let image = self.cluster.now().image;
         let broker = image.brokers.get(&self.leader_id)?;
-        Some((broker.epoch, broker.endpoint(&self.settings.listener)?.clone()))
+        Some((
+            broker.epoch,
+            broker.endpoint(&self.settings.listener)?.clone(),
+        ))
     }
 
-    /// Resolves when the leader has registered again. If its previous machine is gone, the request in flight would only end
-    /// with a timeout.
+    /// Resolves when the leader has registered again. If its previous machine is gone, the request
+    /// in flight would only end with a timeout.
     async fn registration_changed(&self, connected: &Registration) {
         loop {
             sleep(REGISTRATION_CHECK_INTERVAL).await;
@@ -342,7 +371,9 @@ impl Fetcher {
             cluster_id: None,
             replica_id: moment.node_id,
             replica_epoch: moment.broker_epoch(),
-            max_wait_ms: wait_ms.map_or(self.settings.max_wait_ms, |ms| ms.min(self.settings.max_wait_ms)),
+            max_wait_ms: wait_ms.map_or(self.settings.max_wait_ms, |ms| {
+                ms.min(self.settings.max_wait_ms)
+            }),
             min_bytes: self.settings.min_bytes,
             max_bytes: self.settings.max_bytes,
             partitions: partitions.collect(),
@@ -365,7 +396,9 @@ impl Fetcher {
             ErrorCode::OffsetMovedToTieredStorage => {
                 Ok(self.skip_remote(&fetch, response.log_start_offset).await)
             }
-            ErrorCode::FencedLeaderEpoch => Ok(NextFetch::AfterLeaderEpoch(fetch.position.leader_epoch)),
+            ErrorCode::FencedLeaderEpoch => {
+                Ok(NextFetch::AfterLeaderEpoch(fetch.position.leader_epoch))
+            }
             // Expected until all brokers have received the new metadata.
             error @ (ErrorCode::NotLeaderOrFollower
             | ErrorCode::UnknownLeaderEpoch
@@ -373,7 +406,9 @@ impl Fetcher {
             | ErrorCode::UnknownTopicOrPartition) => {
                 tracing::debug!(partition = %fetch.partition.name(), error = error.name(), "partition fetch failed");
                 let delay = METADATA_DELAY_MIN.saturating_mul(1 << fetch.delays.min(16));
-                Ok(NextFetch::At(Instant::now() + delay.min(self.settings.backoff)))
+                Ok(NextFetch::At(
+                    Instant::now() + delay.min(self.settings.backoff),
+                ))
             }
             error => {
                 tracing::warn!(partition = %fetch.partition.name(), error = error.name(), "partition fetch failed");
@@ -397,7 +432,9 @@ impl Fetcher {
         response: FetchedPartition,
     ) -> Result<NextFetch, ReplicaError> {
         let RequestedPartition {
-            partition, position, ..
+            partition,
+            position,
+            ..
         } = fetch;
         if let Some(diverging) = response.diverging_epoch {
             let (replica, position) = (partition.clone(), *position);
@@ -421,7 +458,8 @@ impl Fetcher {
         Ok(NextFetch::Now)
     }
 
-    /// Backs off if the follower has truncated to the same offset before, because it would fetch the same records again.
+    /// Backs off if the follower has truncated to the same offset before, because it would fetch
+    /// the same records again.
     fn after_truncation(&self, partition: &Partition) -> NextFetch {
         match partition.stall.repetitions() {
             0 => NextFetch::Now,
@@ -431,7 +469,11 @@ impl Fetcher {
         }
     }
 
-    async fn append(&self, fetch: &RequestedPartition, data: LeaderData) -> Result<(), ReplicaError> {
+    async fn append(
+        &self,
+        fetch: &RequestedPartition,
+        data: LeaderData,
+    ) -> Result<(), ReplicaError> {
         let (partition, position) = (&fetch.partition, fetch.position);
         let (replica, now_ms) = (partition.clone(), self.cluster.wall_ms());
         let may_sync = partition.append_may_sync(&position, &data);
@@ -442,8 +484,8 @@ impl Fetcher {
             partition.run_in_dir_queue(append)
         };
         match taken.done().await.unwrap_or(Err(ReplicaError::Offline))? {
-            // If required, sync the records before the next fetch, which confirms to the leader that this replica has
-            // them.
+            // If required, sync the records before the next fetch, which confirms to the leader
+            // that this replica has them.
             Some(appended) => partition.sync_if_required(&appended).await,
             None => Ok(()),
         }
@@ -457,12 +499,14 @@ impl Fetcher {
             return self.later();
         }
         let restarted = async {
-            let prefix = partition
-                .remote_tier()?
-                .follower_start(partition.clone(), self.leader_id, position);
+            let prefix = partition.remote_tier()?.follower_start(
+                partition.clone(),
+                self.leader_id,
+                position,
+            );
             let (replica, prefix) = (partition.clone(), prefix.await?);
-            let restarted =
-                partition.queue(move || replica.restart_after_remote(&position, leader_start, &prefix));
+            let restarted = partition
+                .queue(move || replica.restart_after_remote(&position, leader_start, &prefix));
             restarted.await.unwrap_or(Err(ReplicaError::Offline))
         };
         let restarted = restarted.await;
@@ -476,15 +520,17 @@ impl Fetcher {
         }
     }
 
-    /// Handles an out-of-range error: requests the leader's log start and log end offsets to find the position from
-    /// which to continue.
+    /// Handles an out-of-range error: requests the leader's log start and log end offsets to find
+    /// the position from which to continue.
     async fn find_range(
         &self,
         fetch: &RequestedPartition,
         leader: &dyn Leader,
     ) -> Result<NextFetch, ReplicaError> {
         let RequestedPartition {
-            partition, position, ..
+            partition,
+            position,
+            ..
         } = fetch;
         let query = |spec| OffsetQuery {
             replica_id: self.cluster.node_id,

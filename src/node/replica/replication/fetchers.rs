@@ -1,7 +1,8 @@
 //! Replica fetchers of a node: `num.replica.fetchers` for each leader that it follows.
 //!
-//! Replicas that the balancer adds have separate fetchers until they are in the ISR. A fetcher has one request in flight, so
-//! in-sync replicas would otherwise wait for reads from the leader's disk, however low the rate of the move.
+//! Replicas that the balancer adds have separate fetchers until they are in the ISR. A fetcher has
+//! one request in flight, so in-sync replicas would otherwise wait for reads from the leader's
+//! disk, however low the rate of the move.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -86,8 +87,8 @@ impl Fetchers {
         }
     }
 
-    /// Redistributes the partitions if the number of fetchers changes. The previous fetcher of a partition may still
-    /// process a response; data that is fetched twice is written only once.
+    /// Redistributes the partitions if the number of fetchers changes. The previous fetcher of a
+    /// partition may still process a response; data that is fetched twice is written only once.
     pub fn spread(self: &Arc<Self>, count: i32) {
         if self.count.swap(count, Ordering::AcqRel) == count {
             return;
@@ -149,8 +150,12 @@ impl Fetchers {
     /// Removes an idle fetcher. Returns false if it has partitions again.
     fn leave(&self, key: Key) -> bool {
         let mut running = self.running.lock();
-        let Some(running) = &mut *running else { return true };
-        let is_idle = running.get(&key).is_none_or(|running| running.fetcher.is_idle());
+        let Some(running) = &mut *running else {
+            return true;
+        };
+        let is_idle = running
+            .get(&key)
+            .is_none_or(|running| running.fetcher.is_idle());
         if is_idle {
             running.remove(&key);
         }

@@ -1,4 +1,5 @@
-//! ISR changes: detects followers that have fallen behind and sends AlterPartition requests to the controller.
+//! ISR changes: detects followers that have fallen behind and sends AlterPartition requests to the
+//! controller.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,8 @@ use crate::partition::isr::IsrChangeResult;
 /// Delay before a change is sent again.
 const RETRY: Duration = Duration::from_millis(50);
 
-/// Checks the followers of all partitions that this node leads, twice within `replica.lag.time.max.ms`.
+/// Checks the followers of all partitions that this node leads, twice within
+/// `replica.lag.time.max.ms`.
 pub(super) async fn watch(manager: Arc<ReplicaManager>) {
     let every = Duration::from_millis(manager.cluster.lag_check_ms());
     loop {
@@ -25,8 +27,8 @@ pub(super) async fn watch(manager: Arc<ReplicaManager>) {
     }
 }
 
-/// Sends ISR changes to the controller. All pending changes share one request; the next request is sent after the
-/// response.
+/// Sends ISR changes to the controller. All pending changes share one request; the next request is
+/// sent after the response.
 pub(super) async fn run(cluster: Arc<Cluster>, controller: Arc<dyn IsrController>) {
     loop {
         let waiting = cluster.isr_changes.next().await;
@@ -40,7 +42,9 @@ pub(super) async fn run(cluster: Arc<Cluster>, controller: Arc<dyn IsrController
             continue;
         }
         let broker_epoch = cluster.now().broker_epoch();
-        let responses = controller.alter_partitions(broker_epoch, changes.clone()).await;
+        let responses = controller
+            .alter_partitions(broker_epoch, changes.clone())
+            .await;
         let responses = responses.unwrap_or_else(|error| {
             tracing::warn!(error = error.name(), "AlterPartition request failed");
             vec![Err(error); changes.len()]

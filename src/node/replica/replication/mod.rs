@@ -4,11 +4,13 @@
 //! metadata -> Partition::apply -> "leader is 2" -> fetchers -> fetcher for broker 2 -> Partition::append_fetched ...
 //! Partition (as leader): "3 has caught up" -> isr_changes -> AlterPartition to the controller -> Partition::handle_isr_response
 //! ```
-//! Only the partition stores which leader it follows. A fetcher checks this after each response for the partition, and
-//! at intervals. It drops partitions that follow a different leader, so fetchers need not be stopped explicitly.
+//! Only the partition stores which leader it follows. A fetcher checks this after each response for
+//! the partition, and at intervals. It drops partitions that follow a different leader, so fetchers
+//! need not be stopped explicitly.
 //!
-//! Reading order: `fetchers` (one or more for each leader), `fetcher` (the fetch loop), `schedule` (the partitions of
-//! the next request), `reconciliation` (followers of compacted topics that have missed records), `isr_changes` (requests to the controller).
+//! Reading order: `fetchers` (one or more for each leader), `fetcher` (the fetch loop), `schedule`
+//! (the partitions of the next request), `reconciliation` (followers of compacted topics that have
+//! missed records), `isr_changes` (requests to the controller).
 
 mod fetcher;
 pub(super) mod fetchers;
@@ -45,8 +47,8 @@ const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Client of a fetcher for its leader.
 pub trait Leader: Send + Sync {
-    /// Sends a request of the fetch session, see [`FollowedPeer::fetch`]. The timeout `limit` must include the time for which
-    /// the leader may wait for records.
+    /// Sends a request of the fetch session, see [`FollowedPeer::fetch`]. The timeout `limit` must
+    /// include the time for which the leader may wait for records.
     fn fetch(
         &self,
         fetch: Fetch,
@@ -64,10 +66,13 @@ pub trait Leader: Send + Sync {
     }
 
     /// Requests the start or end offset of the leader's log.
-    fn offset(&self, request: OffsetQuery) -> BoxFuture<'_, Result<Result<i64, ErrorCode>, PeerError>>;
+    fn offset(
+        &self,
+        request: OffsetQuery,
+    ) -> BoxFuture<'_, Result<Result<i64, ErrorCode>, PeerError>>;
 
-    /// Closes the connection. The request in flight fails, and the next one opens a new connection. Returns false if
-    /// there is none, or if it is still being opened.
+    /// Closes the connection. The request in flight fails, and the next one opens a new connection.
+    /// Returns false if there is none, or if it is still being opened.
     fn disconnect(&self) -> bool;
 }
 
@@ -97,7 +102,10 @@ impl Leader for FollowedPeer {
         Box::pin(async move { self.peer.fetch_without_session(&fetch, limit).await })
     }
 
-    fn offset(&self, request: OffsetQuery) -> BoxFuture<'_, Result<Result<i64, ErrorCode>, PeerError>> {
+    fn offset(
+        &self,
+        request: OffsetQuery,
+    ) -> BoxFuture<'_, Result<Result<i64, ErrorCode>, PeerError>> {
         Box::pin(async move {
             let OffsetQuery {
                 replica_id,
@@ -106,7 +114,13 @@ impl Leader for FollowedPeer {
                 spec,
             } = request;
             let peer = &self.peer;
-            let response = peer.list_offset(replica_id, &partition, leader_epoch, spec, RESPONSE_WAIT_MAX);
+            let response = peer.list_offset(
+                replica_id,
+                &partition,
+                leader_epoch,
+                spec,
+                RESPONSE_WAIT_MAX,
+            );
             Ok(response.await?.map(|(offset, _)| offset))
         })
     }
@@ -121,7 +135,8 @@ pub type Connect = Arc<dyn Fn(&Endpoint) -> Arc<dyn Leader> + Send + Sync>;
 
 /// Client for the controller, which alone changes ISRs.
 pub trait IsrController: Send + Sync {
-    /// Returns one result for each change, in the same order. An error applies to the whole request.
+    /// Returns one result for each change, in the same order. An error applies to the whole
+    /// request.
     fn alter_partitions(
         &self,
         broker_epoch: i64,
@@ -142,10 +157,15 @@ pub struct Replication {
 }
 
 impl Replication {
-    /// Starts replication. Must be called once, on a runtime, before the manager receives its first image.
+    /// Starts replication. Must be called once, on a runtime, before the manager receives its first
+    /// image.
     pub fn start(manager: &Arc<ReplicaManager>, links: PeerClients) -> Self {
         let settings = FetchSettings::of(&manager.config());
-        let repairs = Repairs::run(manager.clone(), links.connect.clone(), settings.listener.clone());
+        let repairs = Repairs::run(
+            manager.clone(),
+            links.connect.clone(),
+            settings.listener.clone(),
+        );
         let fetchers = Fetchers::new(
             manager.cluster.clone(),
             manager.dirs.clone(),
@@ -158,7 +178,10 @@ impl Replication {
                 "ISR changes",
                 isr_changes::run(manager.cluster.clone(), links.controller),
             )),
-            tokio::spawn(critical("ISR expiration", isr_changes::watch(manager.clone()))),
+            tokio::spawn(critical(
+                "ISR expiration",
+                isr_changes::watch(manager.clone()),
+            )),
             tokio::spawn(critical("repairs", repairs)),
         ];
         Self { fetchers, tasks }
@@ -199,7 +222,9 @@ impl FetchSettings {
             max_bytes: config.get(keys::REPLICA_FETCH_RESPONSE_MAX_BYTES),
             partition_max_bytes: config.get(keys::REPLICA_FETCH_MAX_BYTES),
             backoff: Duration::from_millis(u64::try_from(backoff_ms).unwrap_or(0)),
-            response_wait_max: Duration::from_millis(u64::try_from(response_wait_max_ms).unwrap_or(0)),
+            response_wait_max: Duration::from_millis(
+                u64::try_from(response_wait_max_ms).unwrap_or(0),
+            ),
         }
     }
 }

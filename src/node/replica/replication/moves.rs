@@ -1,6 +1,8 @@
-//! The role of a replica in a move of the balancer. Kafka's replication throttle limits the rate of the move.
+//! The role of a replica in a move of the balancer. Kafka's replication throttle limits the rate of
+//! the move.
 //!
-//! A move belongs to the balancer if the cluster-wide defaults have a [`Directive::Move`] with its target.
+//! A move belongs to the balancer if the cluster-wide defaults have a [`Directive::Move`] with its
+//! target.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -10,8 +12,8 @@ use ottla_config::balancer::{Directive, PREFIX};
 use ottla_metadata::Image;
 use ottla_metadata::image::{self, ConfigResource};
 
-/// The destination starts an fsync after this many bytes. Otherwise the kernel would write up to a segment at once, long after
-/// the copy, and a lower rate would not shorten that stall.
+/// The destination starts an fsync after this many bytes. Otherwise the kernel would write up to a
+/// segment at once, long after the copy, and a lower rate would not shorten that stall.
 const UNSYNCED_BYTES_MAX: usize = 8 << 20;
 
 #[derive(Debug, Default)]
@@ -27,11 +29,12 @@ impl MoveState {
         let topic = image.topics.by_id(id.topic_id);
         let state = topic.and_then(|topic| topic.partitions.get(&id.partition));
         let moving = state.filter(|state| {
-            state.adding.iter().any(|id| !state.isr.contains(id)) && belongs_to_balancer(image, id, state)
+            state.adding.iter().any(|id| !state.isr.contains(id))
+                && belongs_to_balancer(image, id, state)
         });
         let is_source = moving.is_some_and(|state| state.leader == node_id);
-        let is_destination =
-            moving.is_some_and(|state| state.adding.contains(&node_id) && !state.isr.contains(&node_id));
+        let is_destination = moving
+            .is_some_and(|state| state.adding.contains(&node_id) && !state.isr.contains(&node_id));
         self.is_source.store(is_source, Ordering::Relaxed);
         self.is_destination.swap(is_destination, Ordering::Relaxed) != is_destination
     }
@@ -46,10 +49,12 @@ impl MoveState {
         self.is_destination.load(Ordering::Relaxed)
     }
 
-    /// Counts bytes that this node has fetched as a follower. Returns whether the log must be synced.
+    /// Counts bytes that this node has fetched as a follower. Returns whether the log must be
+    /// synced.
     pub fn record_fetched(&self, bytes: usize) -> bool {
         let must_sync = self.is_destination()
-            && self.unsynced_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes >= UNSYNCED_BYTES_MAX;
+            && self.unsynced_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes
+                >= UNSYNCED_BYTES_MAX;
         if must_sync {
             self.unsynced_bytes.store(0, Ordering::Relaxed);
         }
@@ -58,8 +63,17 @@ impl MoveState {
 }
 
 fn belongs_to_balancer(image: &Image, id: TopicIdPartition, state: &image::Partition) -> bool {
-    let prefix = format!("{PREFIX}move.{}.{}.", uuid_to_string(id.topic_id), id.partition);
-    let target = || state.replicas.iter().filter(|id| !state.removing.contains(id));
+    let prefix = format!(
+        "{PREFIX}move.{}.{}.",
+        uuid_to_string(id.topic_id),
+        id.partition
+    );
+    let target = || {
+        state
+            .replicas
+            .iter()
+            .filter(|id| !state.removing.contains(id))
+    };
     let defaults = image.configs.get(&ConfigResource::cluster_default());
     defaults
         .range(prefix.clone()..)

@@ -1,14 +1,17 @@
-//! Reconciliation of a follower with a leader that has compacted records which the follower has not fetched yet (decision 26).
+//! Reconciliation of a follower with a leader that has compacted records which the follower has not
+//! fetched yet (decision 26).
 //!
-//! Such a follower receives batches with offset gaps. A gap may have contained a tombstone or a transaction marker for records
-//! that the follower already has. Before it appends across the gap, the follower therefore reads the leader's log up to its own log
-//! end, and removes the records that the leader no longer has. Nothing is stored: after a restart, it finds the same gap again.
+//! Such a follower receives batches with offset gaps. A gap may have contained a tombstone or a
+//! transaction marker for records that the follower already has. Before it appends across the gap,
+//! the follower therefore reads the leader's log up to its own log end, and removes the records
+//! that the leader no longer has. Nothing is stored: after a restart, it finds the same gap again.
 //!
 //! This is not necessary in two cases:
 //!
-//! - The newest local record is younger than `delete.retention.ms`. Later tombstones and markers cannot have expired.
-//! - The follower was empty or reconciled in this leader epoch, and has been catching up since. The leader retains tombstones and
-//!   markers meanwhile.
+//! - The newest local record is younger than `delete.retention.ms`. Later tombstones and markers
+//!   cannot have expired.
+//! - The follower was empty or reconciled in this leader epoch, and has been catching up since. The
+//!   leader retains tombstones and markers meanwhile.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -31,11 +34,13 @@ use super::fetcher::{Fetcher, Registration};
 use super::schedule::{RequestedPartition, SessionChanges};
 use crate::{FetchPosition, LeaderData, NO_EPOCH, Partition, ReplicaError};
 
-/// Time for which a leader retains expired tombstones and markers after an out-of-sync follower has made progress.
+/// Time for which a leader retains expired tombstones and markers after an out-of-sync follower has
+/// made progress.
 pub(crate) const TOMBSTONES_RETAINED_MS: i64 = 2 * 3_600_000;
 /// Longest pause between two appends during which a follower relies on [`TOMBSTONES_RETAINED_MS`].
 const PAUSE_MAX_MS: i64 = TOMBSTONES_RETAINED_MS / 2;
-/// Time without records after which a reconciliation fails, so that other partitions get their turn.
+/// Time without records after which a reconciliation fails, so that other partitions get their
+/// turn.
 const RECORDS_WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// Reconciliation state of a fetcher.
@@ -66,7 +71,8 @@ struct Connection {
 type Chunk = Option<Vec<(AnyBatch, Bytes)>>;
 
 impl Fetcher {
-    /// Returns whether the records may be appended. If not, the log has been reconciled, and they must be fetched again.
+    /// Returns whether the records may be appended. If not, the log has been reconciled, and they
+    /// must be fetched again.
     pub(super) async fn may_append(
         &self,
         fetch: &RequestedPartition,
@@ -78,7 +84,11 @@ impl Fetcher {
             return Ok(true);
         }
         let batches = split(&data.records);
-        let progress = self.reconciliation.catching_up.lock().remove(&partition.id());
+        let progress = self
+            .reconciliation
+            .catching_up
+            .lock()
+            .remove(&partition.id());
         let progress = progress.filter(|progress| {
             progress.position.leader_epoch == position.leader_epoch
                 && (0..PAUSE_MAX_MS).contains(&(now_ms - progress.at_ms))
@@ -91,7 +101,8 @@ impl Fetcher {
                     .is_some_and(|(last, _)| last.next_offset() < data.high_watermark)
             {
                 // If the previous append has failed, the leader has seen no progress.
-                let stalled = progress.filter(|progress| progress.position.offset == position.offset);
+                let stalled =
+                    progress.filter(|progress| progress.position.offset == position.offset);
                 self.record_progress(fetch, stalled.map_or(now_ms, |stalled| stalled.at_ms));
             }
             return Ok(true);
@@ -100,7 +111,9 @@ impl Fetcher {
             return Ok(true);
         }
         let may_have_expired = partition.queue(move || may_have_expired(&log, now_ms));
-        if !may_have_expired.await.ok_or(ReplicaError::Offline)?? || !self.may_remove_records(partition)? {
+        if !may_have_expired.await.ok_or(ReplicaError::Offline)??
+            || !self.may_remove_records(partition)?
+        {
             return Ok(true);
         }
         self.reconcile(fetch, data.log_start_offset).await?;
@@ -117,10 +130,14 @@ impl Fetcher {
         catching_up.insert(fetch.partition.id(), progress);
     }
 
-    /// Returns false if the controller may elect this replica. Fails for a member of the ISR: either its metadata is outdated, or
-    /// the leader is about to remove it.
+    /// Returns false if the controller may elect this replica. Fails for a member of the ISR:
+    /// either its metadata is outdated, or the leader is about to remove it.
     fn may_remove_records(&self, partition: &Partition) -> Result<bool, ReplicaError> {
-        let (image, name, id) = (self.cluster.image(), partition.name(), &self.cluster.node_id);
+        let (image, name, id) = (
+            self.cluster.image(),
+            partition.name(),
+            &self.cluster.node_id,
+        );
         match image.partition(&name.topic, name.partition) {
             Some(state) if !state.isr.contains(id) => {
                 Ok(!state.elr.contains(id) && !state.last_known_elr.contains(id))
@@ -129,7 +146,11 @@ impl Fetcher {
         }
     }
 
-    async fn reconcile(&self, fetch: &RequestedPartition, leader_start: i64) -> Result<(), ReplicaError> {
+    async fn reconcile(
+        &self,
+        fetch: &RequestedPartition,
+        leader_start: i64,
+    ) -> Result<(), ReplicaError> {
         let mut connection = self.reconciliation.connection.lock().await;
         let registration = self
             .registration()
@@ -141,19 +162,27 @@ impl Fetcher {
             partition: None,
         });
         let (partition, position) = (&fetch.partition, &fetch.position);
-        // The first request precedes all disk work, which a leader with a damaged first batch would cause at every retry.
+        // The first request precedes all disk work, which a leader with a damaged first batch would
+        // cause at every retry.
         let start = leader_start.max(position.log_start_offset);
         let mut chunk = self.read_leader(connection, fetch, start).await?;
         tracing::info!(partition = %partition.name(), offset = position.offset,
-            "follower may have missed tombstones or transaction markers; removing the records that the leader has compacted");
+            "follower may have missed tombstones or transaction markers; removing the records that \
+             the leader has compacted");
         let (sender, receiver) = mpsc::channel(1);
         let (log, now_ms) = (partition.log(), self.cluster.wall_ms());
         let removal = spawn_blocking(move || log.reconcile(offsets(receiver), now_ms));
         let read = async move {
             loop {
-                let next = chunk.iter().flatten().last().map(|(last, _)| last.next_offset());
+                let next = chunk
+                    .iter()
+                    .flatten()
+                    .last()
+                    .map(|(last, _)| last.next_offset());
                 match (sender.send(chunk).await, next) {
-                    (Ok(()), Some(next)) => chunk = self.read_leader(connection, fetch, next).await?,
+                    (Ok(()), Some(next)) => {
+                        chunk = self.read_leader(connection, fetch, next).await?
+                    }
                     _ => return Ok::<(), ReplicaError>(()),
                 }
             }
@@ -168,7 +197,8 @@ impl Fetcher {
         }
     }
 
-    /// Returns at least one batch of the leader from `offset` on, or `None` if `offset` has reached the local log end.
+    /// Returns at least one batch of the leader from `offset` on, or `None` if `offset` has reached
+    /// the local log end.
     async fn read_leader(
         &self,
         connection: &mut Connection,
@@ -206,10 +236,11 @@ impl Fetcher {
                     .replace(id)
                     .filter(|previous| *previous != id),
             );
-            let response =
-                connection
-                    .leader
-                    .fetch(self.request(&changes), removed, self.settings.response_wait_max);
+            let response = connection.leader.fetch(
+                self.request(&changes),
+                removed,
+                self.settings.response_wait_max,
+            );
             let response = response.await.map_err(failed)?;
             let found = response
                 .partitions
@@ -235,7 +266,8 @@ impl Fetcher {
     }
 }
 
-/// Returns whether a tombstone or marker that was appended after the newest record of `log` may have been removed. Blocks.
+/// Returns whether a tombstone or marker that was appended after the newest record of `log` may
+/// have been removed. Blocks.
 fn may_have_expired(log: &Log, now_ms: i64) -> Result<bool, ReplicaError> {
     let config = log.config();
     // A leader accepts timestamps that are ahead of its clock by this much.
@@ -250,12 +282,17 @@ fn may_have_expired(log: &Log, now_ms: i64) -> Result<bool, ReplicaError> {
 fn split(records: &Bytes) -> Vec<(AnyBatch, Bytes)> {
     headers_in(records)
         .map_while(Result::ok)
-        .map(|at| (at.batch, records.slice(at.position as usize..at.end() as usize)))
+        .map(|at| {
+            (
+                at.batch,
+                records.slice(at.position as usize..at.end() as usize),
+            )
+        })
         .collect()
 }
 
-/// Returns whether an offset between `offset` and the end of the batches has no record. The header of a message set of magic 0
-/// or 1 does not show this, so it counts as a gap.
+/// Returns whether an offset between `offset` and the end of the batches has no record. The header
+/// of a message set of magic 0 or 1 does not show this, so it counts as a gap.
 fn has_gap(mut offset: i64, batches: &[(AnyBatch, Bytes)]) -> bool {
     batches.iter().any(|(batch, _)| {
         let AnyBatch::Current(header) = batch else {
@@ -266,8 +303,9 @@ fn has_gap(mut offset: i64, batches: &[(AnyBatch, Bytes)]) -> bool {
     })
 }
 
-/// Checks the order of the batches. The checksum does not cover their offsets, and one that is too high would make the following
-/// records appear to be removed. The last batch of several is left for the next response, which also has its successor.
+/// Checks the order of the batches. The checksum does not cover their offsets, and one that is too
+/// high would make the following records appear to be removed. The last batch of several is left
+/// for the next response, which also has its successor.
 fn in_order(
     mut batches: Vec<(AnyBatch, Bytes)>,
     offset: i64,
@@ -275,14 +313,17 @@ fn in_order(
     let starts_at_offset = batches
         .first()
         .is_some_and(|(first, _)| first.last_offset() >= offset);
-    if !starts_at_offset || !batches.is_sorted_by(|(a, _), (b, _)| a.last_offset() < b.last_offset()) {
+    if !starts_at_offset
+        || !batches.is_sorted_by(|(a, _), (b, _)| a.last_offset() < b.last_offset())
+    {
         return Err(failed(format_args!("invalid batches at offset {offset}")));
     }
     batches.truncate(batches.len().max(2) - 1);
     Ok(batches)
 }
 
-/// Returns the offsets of the received records, for [`Log::reconcile`]. Ends early at a damaged batch. Blocks.
+/// Returns the offsets of the received records, for [`Log::reconcile`]. Ends early at a damaged
+/// batch. Blocks.
 fn offsets(mut receiver: mpsc::Receiver<Chunk>) -> impl Iterator<Item = i64> {
     let of_batch = |(batch, bytes): (AnyBatch, Bytes)| {
         let mut offsets = Vec::new();
@@ -295,8 +336,11 @@ fn offsets(mut receiver: mpsc::Receiver<Chunk>) -> impl Iterator<Item = i64> {
         Some(offsets)
     };
     let chunks = std::iter::from_fn(move || receiver.blocking_recv());
-    let batches =
-        chunks.flat_map(|chunk| chunk.map_or(vec![None], |batches| batches.into_iter().map(Some).collect()));
+    let batches = chunks.flat_map(|chunk| {
+        chunk.map_or(vec![None], |batches| {
+            batches.into_iter().map(Some).collect()
+        })
+    });
     batches
         .map_while(move |batch| batch.map_or(Some(vec![i64::MAX]), of_batch))
         .flatten()

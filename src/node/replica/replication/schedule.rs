@@ -1,8 +1,9 @@
-//! Fetch schedule of a replica fetcher: which partitions the next request to a leader adds to the fetch session, updates,
-//! or removes from it.
+//! Fetch schedule of a replica fetcher: which partitions the next request to a leader adds to the
+//! fetch session, updates, or removes from it.
 //!
-//! A partition stays in the session at its position until a response contains it. Only the other partitions are examined
-//! for each request, so its cost does not depend on the number of partitions without new records.
+//! A partition stays in the session at its position until a response contains it. Only the other
+//! partitions are examined for each request, so its cost does not depend on the number of
+//! partitions without new records.
 //!
 //! This module only does the bookkeeping. The caller passes the time in and sends the requests.
 
@@ -17,8 +18,8 @@ use crate::{FetchPosition, Partition};
 
 /// Maximum delay of the next request while partitions still process the previous response.
 pub(super) const BUSY_WAIT_MAX: Duration = Duration::from_millis(50);
-/// Interval at which the positions of all partitions are checked. Retention, or a role that the leader does not know
-/// yet, changes a position without a response.
+/// Interval at which the positions of all partitions are checked. Retention, or a role that the
+/// leader does not know yet, changes a position without a response.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// Delay before an unwritable replica is examined again.
 const UNWRITABLE_DELAY: Duration = Duration::from_millis(500);
@@ -68,8 +69,8 @@ pub(super) struct RequestedPartition {
 pub(super) struct SessionChanges {
     pub updated: Vec<(TopicIdPartition, FetchPosition)>,
     pub removed: Vec<TopicIdPartition>,
-    /// Time at which other partitions may be fetched again. The leader must not wait for records any longer, because there
-    /// is only one request in flight.
+    /// Time at which other partitions may be fetched again. The leader must not wait for records
+    /// any longer, because there is only one request in flight.
     pub until: Option<Instant>,
 }
 
@@ -91,12 +92,13 @@ enum Decision {
 }
 
 impl FetchSchedule {
-    /// Adds a partition that has a new leader or leader epoch. Returns whether it waits for the next request, and not for the
-    /// processing of its previous response.
+    /// Adds a partition that has a new leader or leader epoch. Returns whether it waits for the
+    /// next request, and not for the processing of its previous response.
     pub fn add(&mut self, partition: Arc<Partition>) -> bool {
         let id = partition.id();
         let previous = self.partitions.get(&id);
-        let is_processing = previous.is_some_and(|state| state.next_fetch == NextFetch::AfterResponse);
+        let is_processing =
+            previous.is_some_and(|state| state.next_fetch == NextFetch::AfterResponse);
         let state = PartitionState {
             // A replica that was removed from this node and assigned to it again is a new object.
             partition,
@@ -113,16 +115,16 @@ impl FetchSchedule {
         !is_processing
     }
 
-    /// Sets the number of offline log directories. After a change, the next request removes their replicas from the fetch session,
-    /// so that the leader does not add them to the ISR again.
+    /// Sets the number of offline log directories. After a change, the next request removes their
+    /// replicas from the fetch session, so that the leader does not add them to the ISR again.
     pub fn set_offline_dirs(&mut self, count: usize) {
         if std::mem::replace(&mut self.offline_dirs, count) != count {
             self.next_check = None;
         }
     }
 
-    /// Returns the next step. Drops partitions that no longer follow `leader`. Throttled partitions wait until
-    /// `throttled_until`.
+    /// Returns the next step. Drops partitions that no longer follow `leader`. Throttled partitions
+    /// wait until `throttled_until`.
     pub fn next(&mut self, leader: i32, now: Instant, throttled_until: Option<Instant>) -> Step {
         if self.next_check.is_none_or(|at| at <= now) {
             self.next_check = Some(now + CHECK_INTERVAL);
@@ -168,12 +170,13 @@ impl FetchSchedule {
 
     fn check_positions(&mut self, leader: i32) {
         let states = self.partitions.iter();
-        let outdated = states.filter(|(_, state)| state.partition.fetch_position(leader) != state.position);
+        let outdated =
+            states.filter(|(_, state)| state.partition.fetch_position(leader) != state.position);
         self.pending.extend(outdated.map(|(id, _)| *id));
     }
 
-    /// Returns a partition of the response, or `None` if it was not requested. It is not fetched again before
-    /// [`Self::finish_response`].
+    /// Returns a partition of the response, or `None` if it was not requested. It is not fetched
+    /// again before [`Self::finish_response`].
     pub fn begin_response(&mut self, id: TopicIdPartition) -> Option<RequestedPartition> {
         let state = self.partitions.get_mut(&id)?;
         let position = state
@@ -200,7 +203,8 @@ impl FetchSchedule {
         }
     }
 
-    /// Handles a failed request, after which the session is empty. Its partitions are added again at `next_fetch`.
+    /// Handles a failed request, after which the session is empty. Its partitions are added again
+    /// at `next_fetch`.
     pub fn reset_session(&mut self, next_fetch: NextFetch) {
         self.removed.clear();
         for (id, state) in &mut self.partitions {
@@ -226,7 +230,10 @@ impl FetchSchedule {
         let partitions = std::mem::take(&mut self.partitions);
         self.pending.clear();
         self.removed.extend(partitions.keys());
-        partitions.into_values().map(|state| state.partition).collect()
+        partitions
+            .into_values()
+            .map(|state| state.partition)
+            .collect()
     }
 
     /// Returns the partitions that are not fetched because they cannot write.
@@ -251,7 +258,9 @@ impl PartitionState {
         };
         match self.next_fetch {
             NextFetch::At(at) if at > now => Decision::Wait(Some(at)),
-            NextFetch::AfterLeaderEpoch(epoch) if position.leader_epoch <= epoch => Decision::Wait(None),
+            NextFetch::AfterLeaderEpoch(epoch) if position.leader_epoch <= epoch => {
+                Decision::Wait(None)
+            }
             // A fetch at the log end would make the leader add the replica to the ISR again.
             _ if self.partition.is_unwritable() => Decision::Wait(Some(now + UNWRITABLE_DELAY)),
             _ if throttled_until.is_some() && self.partition.is_throttled() => {

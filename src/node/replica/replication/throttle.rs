@@ -1,8 +1,9 @@
-//! Replication throttles (KIP-73), so that replicas that catch up leave bandwidth for other traffic.
+//! Replication throttles (KIP-73), so that replicas that catch up leave bandwidth for other
+//! traffic.
 //!
-//! The topic configuration lists the throttled replicas, and the broker configuration contains their total rate.
-//! Fetches of in-sync replicas count towards the rate but are never delayed, because the replicas would fall out of the
-//! ISR.
+//! The topic configuration lists the throttled replicas, and the broker configuration contains
+//! their total rate. Fetches of in-sync replicas count towards the rate but are never delayed,
+//! because the replicas would fall out of the ISR.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -14,8 +15,8 @@ use ottla_quota::{WindowedRate, Windows};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Periods over which a limit is measured. They correspond to Kafka's sample windows, of which the oldest one is
-/// dropped.
+/// Periods over which a limit is measured. They correspond to Kafka's sample windows, of which the
+/// oldest one is dropped.
 #[derive(Clone, Copy, Debug)]
 struct Memory {
     /// Maximum burst after a short pause, in seconds at the configured rate: one window.
@@ -64,10 +65,14 @@ impl Throttles {
             keys::ALTER_LOG_DIRS_REPLICATION_QUOTA_WINDOW_NUM,
             keys::ALTER_LOG_DIRS_REPLICATION_QUOTA_WINDOW_SIZE_SECONDS,
         );
-        self.sent
-            .set_limit(broker.get(keys::LEADER_REPLICATION_THROTTLED_RATE), replication);
-        self.fetched
-            .set_limit(broker.get(keys::FOLLOWER_REPLICATION_THROTTLED_RATE), replication);
+        self.sent.set_limit(
+            broker.get(keys::LEADER_REPLICATION_THROTTLED_RATE),
+            replication,
+        );
+        self.fetched.set_limit(
+            broker.get(keys::FOLLOWER_REPLICATION_THROTTLED_RATE),
+            replication,
+        );
         self.moved.set_limit(
             broker.get(keys::REPLICA_ALTER_LOG_DIRS_IO_MAX_BYTES_PER_SECOND),
             moves,
@@ -97,8 +102,8 @@ struct Budget {
 }
 
 impl Throttle {
-    /// Sets the limit in bytes per second; `i64::MAX` removes it. Bytes in excess of the previous limit still count, so
-    /// frequent changes do not raise the rate.
+    /// Sets the limit in bytes per second; `i64::MAX` removes it. Bytes in excess of the previous
+    /// limit still count, so frequent changes do not raise the rate.
     fn set_limit(&self, limit: i64, memory: Memory) {
         let mut budget = self.budget.lock();
         let left = budget.as_mut().map_or(0.0, |budget| {
@@ -130,7 +135,9 @@ impl Throttle {
                 budget.left = budget.left.min(0.0);
             }
             budget.left -= bytes as f64;
-            budget.rate.record(budget.memory.windows(), bytes as f64, now_ms);
+            budget
+                .rate
+                .record(budget.memory.windows(), bytes as f64, now_ms);
             budget.limit_left();
         }
     }
@@ -151,12 +158,14 @@ impl Throttle {
         let mut budget = self.budget.lock();
         let budget = budget.as_mut()?;
         budget.refill();
-        (budget.left < 0.0).then(|| budget.at + Duration::from_secs_f64(-budget.left / budget.bytes_for(1.0)))
+        (budget.left < 0.0)
+            .then(|| budget.at + Duration::from_secs_f64(-budget.left / budget.bytes_for(1.0)))
     }
 }
 
 impl Budget {
-    /// Returns the number of bytes for a duration in seconds. A limit of 0 is treated as 1 byte per second.
+    /// Returns the number of bytes for a duration in seconds. A limit of 0 is treated as 1 byte per
+    /// second.
     fn bytes_for(&self, seconds: f64) -> f64 {
         self.limit.max(1) as f64 * seconds
     }
@@ -196,7 +205,10 @@ pub(crate) struct Throttled {
 impl Throttled {
     pub fn update(&self, image: &Image, topic: &str, partition: i32, node_id: i32) {
         let own = image.configs.get(&ConfigResource::topic(topic));
-        let is_named = |key: &str| own.get(key).is_some_and(|list| names(list, partition, node_id));
+        let is_named = |key: &str| {
+            own.get(key)
+                .is_some_and(|list| names(list, partition, node_id))
+        };
         let as_leader = is_named(keys::topic::LEADER_REPLICATION_THROTTLED_REPLICAS.name());
         let as_follower = is_named(keys::topic::FOLLOWER_REPLICATION_THROTTLED_REPLICAS.name());
         self.as_leader.store(as_leader, Ordering::Relaxed);

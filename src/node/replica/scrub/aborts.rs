@@ -1,7 +1,9 @@
-//! Verifies the transaction index before a `read_committed` fetch relies on old entries, such as those from before the start of the process.
+//! Verifies the transaction index before a `read_committed` fetch relies on old entries, such as
+//! those from before the start of the process.
 //!
-//! The index has no checksum, and a missing file is valid. Until the scrubber has reached it, damage would make aborted records
-//! visible. The first fetch of such records therefore follows their transactions to the markers, and compares them with the index.
+//! The index has no checksum, and a missing file is valid. Until the scrubber has reached it,
+//! damage would make aborted records visible. The first fetch of such records therefore follows
+//! their transactions to the markers, and compares them with the index.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -26,18 +28,22 @@ const RANGES_MAX: usize = 64;
 #[derive(Default)]
 pub(crate) struct VerifiedAborts {
     ranges: Mutex<Vec<Range<i64>>>,
-    /// Base offsets of the segments whose index was rejected. A rebuilt index is trusted, so that rewrites cannot repeat.
+    /// Base offsets of the segments whose index was rejected. A rebuilt index is trusted, so that
+    /// rewrites cannot repeat.
     rejected: Mutex<BTreeSet<i64>>,
 }
 
 impl VerifiedAborts {
-    /// Reads with `read_committed`. While a wrong index is being rebuilt, the result is empty, so the fetch waits.
+    /// Reads with `read_committed`. While a wrong index is being rebuilt, the result is empty, so
+    /// the fetch waits.
     pub fn read(&self, log: &Log, options: &ReadOptions<'_>) -> Result<ReadResult, ReadError> {
         loop {
             let segments = (options.offset < log.unchecked_end()).then(|| log.segments());
             let read = log.read(options);
             match read.and_then(|read| self.verify(log, &read, options.blocking).map(|()| read)) {
-                Err(ReadError::Storage(StorageError::WrongTxnIndex)) => return Ok(log.empty_result(options)),
+                Err(ReadError::Storage(StorageError::WrongTxnIndex)) => {
+                    return Ok(log.empty_result(options));
+                }
                 // The read may have used a wrong index, and the verification its replacement.
                 Ok(_) if segments.is_some_and(|before| !Arc::ptr_eq(&before, &log.segments())) => {}
                 read => return read,
@@ -45,15 +51,17 @@ impl VerifiedAborts {
         }
     }
 
-    /// Verifies all transactions of a log before it is compacted. The cleaner would otherwise keep aborted records, and remove
-    /// their markers and the older values of their keys. If an index is wrong, the compaction fails. Blocks.
+    /// Verifies all transactions of a log before it is compacted. The cleaner would otherwise keep
+    /// aborted records, and remove their markers and the older values of their keys. If an index is
+    /// wrong, the compaction fails. Blocks.
     pub fn verify_all(&self, log: &Log) {
         if let Err(error) = self.verify_range(log, log.local_start_offset()..i64::MAX) {
             tracing::warn!(partition = %log.topic_partition(), %error, "failed to verify the transaction indexes");
         }
     }
 
-    /// Verifies the transactions with records at `offsets`, unless this process has written or verified them. Blocks.
+    /// Verifies the transactions with records at `offsets`, unless this process has written or
+    /// verified them. Blocks.
     pub fn verify_range(&self, log: &Log, offsets: Range<i64>) -> Result<(), ReadError> {
         self.follow(
             log,
@@ -69,16 +77,25 @@ impl VerifiedAborts {
         let start = self.verified_end(first_offset);
         let segments = log.segments();
         let next = segments.partition_point(|segment| segment.base_offset() <= read.first_offset);
-        let segment_end = segments.get(next).map_or(i64::MAX, |next| next.base_offset());
+        let segment_end = segments
+            .get(next)
+            .map_or(i64::MAX, |next| next.base_offset());
         if start >= segment_end.min(log.unchecked_end()) {
             return Ok(());
         }
         if blocking == Blocking::Forbidden {
             return Err(StorageError::WouldBlock.into());
         }
-        let mut headers = BatchIter::headers(&slice.file, slice.position, slice.position + slice.len as u64);
+        let mut headers = BatchIter::headers(
+            &slice.file,
+            slice.position,
+            slice.position + slice.len as u64,
+        );
         let last = std::iter::from_fn(|| headers.next_header()?.ok()).last();
-        self.follow(log, start..last.map_or(start, |last| last.batch.next_offset()))
+        self.follow(
+            log,
+            start..last.map_or(start, |last| last.batch.next_offset()),
+        )
     }
 
     /// Verifies the transactions with records at `offsets`.
@@ -142,14 +159,20 @@ impl VerifiedAborts {
 
 type TransactionalBatch = (BatchHeader, Option<EndTxn>);
 
-/// Returns the transactional batches in a slice with the outcomes of the markers, and the offset after the last intact batch.
+/// Returns the transactional batches in a slice with the outcomes of the markers, and the offset
+/// after the last intact batch.
 fn transactional_batches(slice: &FileSlice) -> (Vec<TransactionalBatch>, Option<i64>) {
-    let mut walk = BatchIter::headers(&slice.file, slice.position, slice.position + slice.len as u64);
+    let mut walk = BatchIter::headers(
+        &slice.file,
+        slice.position,
+        slice.position + slice.len as u64,
+    );
     let (mut batches, mut next_offset) = (Vec::new(), None);
     while let Some(Ok(positioned)) = walk.next_header() {
         match positioned.batch {
             AnyBatch::Current(header) if header.is_control() => {
-                let mut batch = BatchIter::batches(&slice.file, positioned.position, positioned.end());
+                let mut batch =
+                    BatchIter::batches(&slice.file, positioned.position, positioned.end());
                 let Some(Ok((_, bytes))) = batch.next_complete() else {
                     break;
                 };
@@ -164,8 +187,8 @@ fn transactional_batches(slice: &FileSlice) -> (Vec<TransactionalBatch>, Option<
     (batches, next_offset)
 }
 
-/// Compares the batches at `offsets`, which are in one segment, with the entries that a fetch would find for them. Returns the base
-/// offsets of the segments whose index is wrong.
+/// Compares the batches at `offsets`, which are in one segment, with the entries that a fetch would
+/// find for them. Returns the base offsets of the segments whose index is wrong.
 fn wrong_indexes(
     log: &Log,
     offsets: Range<i64>,
@@ -181,15 +204,20 @@ fn wrong_indexes(
     let mut entries: Vec<(i64, AbortedTxn)> = Vec::new();
     for segment in segments {
         let mut found = Vec::new();
-        let is_last =
-            match segment
-                .txn_index()
-                .collect(offsets.start, offsets.end, &mut found, Blocking::Allowed)
-            {
-                Err(StorageError::Corrupt { .. }) => return Ok(vec![segment.base_offset()]),
-                collected => collected?,
-            };
-        entries.extend(found.into_iter().map(|entry| (segment.base_offset(), entry)));
+        let is_last = match segment.txn_index().collect(
+            offsets.start,
+            offsets.end,
+            &mut found,
+            Blocking::Allowed,
+        ) {
+            Err(StorageError::Corrupt { .. }) => return Ok(vec![segment.base_offset()]),
+            collected => collected?,
+        };
+        entries.extend(
+            found
+                .into_iter()
+                .map(|entry| (segment.base_offset(), entry)),
+        );
         if is_last {
             break;
         }
@@ -199,7 +227,11 @@ fn wrong_indexes(
     for (header, marker) in batches {
         let is_match = |(_, entry): &(i64, AbortedTxn)| {
             (entry.last_offset, entry.producer_id, *marker)
-                == (header.last_offset(), header.producer_id, Some(EndTxn::Abort))
+                == (
+                    header.last_offset(),
+                    header.producer_id,
+                    Some(EndTxn::Abort),
+                )
         };
         let entry = entries.next_if(is_match).map(|(_, entry)| entry);
         if !transactions.check(header, *marker, entry, base) {
@@ -207,8 +239,9 @@ fn wrong_indexes(
         }
     }
     let hiding = transactions.hiding_segment.take();
-    let remaining = entries
-        .filter(|(_, entry)| entry.last_offset < offsets.end || !transactions.follows_last_marker(entry));
+    let remaining = entries.filter(|(_, entry)| {
+        entry.last_offset < offsets.end || !transactions.follows_last_marker(entry)
+    });
     wrong.extend(remaining.map(|(base, _)| base).chain(hiding));
     Ok(wrong)
 }

@@ -1,11 +1,13 @@
-//! `scrub-checkpoint`: progress of the scrubber in a log directory, so that a pass continues after a restart.
+//! `scrub-checkpoint`: progress of the scrubber in a log directory, so that a pass continues after
+//! a restart.
 //!
 //! ```text
 //! 0                        version
 //! 1798500000000 -1         start of the latest pass, and end of the latest complete pass or -1
 //! orders 3 1500            next segment of the current pass; the line is missing between passes
 //! ```
-//! Apache Kafka ignores the file. A damaged file at most repeats a pass, or omits segments from one.
+//! Apache Kafka ignores the file. A damaged file at most repeats a pass, or omits segments from
+//! one.
 
 use std::io::Read as _;
 use std::path::Path;
@@ -29,7 +31,9 @@ impl Checkpoint {
         let mut text = String::new();
         let file = std::fs::File::open(dir.join(FILE_NAME));
         let read = file.and_then(|file| file.take(FILE_BYTES_MAX).read_to_string(&mut text));
-        read.ok().and_then(|_| Self::parse(&text)).unwrap_or_default()
+        read.ok()
+            .and_then(|_| Self::parse(&text))
+            .unwrap_or_default()
     }
 
     fn parse(text: &str) -> Option<Self> {
@@ -54,9 +58,13 @@ impl Checkpoint {
     }
 
     pub fn text(&self) -> String {
-        let (started, completed) = (self.started_ms.unwrap_or(-1), self.completed_ms.unwrap_or(-1));
+        let (started, completed) = (
+            self.started_ms.unwrap_or(-1),
+            self.completed_ms.unwrap_or(-1),
+        );
         let next = self.next.as_ref();
-        let next = next.map(|(name, offset)| format!("{} {} {offset}\n", name.topic, name.partition));
+        let next =
+            next.map(|(name, offset)| format!("{} {} {offset}\n", name.topic, name.partition));
         format!("0\n{started} {completed}\n{}", next.unwrap_or_default())
     }
 }

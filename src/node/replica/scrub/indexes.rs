@@ -1,7 +1,8 @@
 //! Compares the indexes of a segment with its batches.
 //!
-//! The checks do not rebuild an index and compare the bytes, because the entries depend on `index.interval.bytes` and on
-//! the release of Apache Kafka that wrote them. They verify the properties on which lookups rely.
+//! The checks do not rebuild an index and compare the bytes, because the entries depend on
+//! `index.interval.bytes` and on the release of Apache Kafka that wrote them. They verify the
+//! properties on which lookups rely.
 
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};
@@ -82,7 +83,12 @@ pub(super) struct Indexes<'a> {
 }
 
 impl<'a> Indexes<'a> {
-    pub fn open(dir: &Path, base_offset: i64, is_closed: bool, throttle: Throttle<'a>) -> io::Result<Self> {
+    pub fn open(
+        dir: &Path,
+        base_offset: i64,
+        is_closed: bool,
+        throttle: Throttle<'a>,
+    ) -> io::Result<Self> {
         let path = |kind: FileKind| dir.join(kind.file_name(base_offset));
         Ok(Self {
             base_offset,
@@ -95,7 +101,8 @@ impl<'a> Indexes<'a> {
         })
     }
 
-    /// Verifies the entries up to this batch. `marker` is its outcome if it is a transaction marker.
+    /// Verifies the entries up to this batch. `marker` is its outcome if it is a transaction
+    /// marker.
     pub fn check(
         &mut self,
         positioned: &PositionedBatch,
@@ -112,8 +119,9 @@ impl<'a> Indexes<'a> {
         }
     }
 
-    /// An entry points to the start of a batch. Its offset is in that batch, or in a later one before the next entry: older
-    /// releases of Apache Kafka write one entry for all batches of an append.
+    /// An entry points to the start of a batch. Its offset is in that batch, or in a later one
+    /// before the next entry: older releases of Apache Kafka write one entry for all batches of an
+    /// append.
     fn check_offset_entry(&mut self, positioned: &PositionedBatch) -> io::Result<()> {
         let is_reached = |(_, position): &(i64, u64)| *position < positioned.end();
         while let Some((offset, position)) = self.next_offset_entry().filter(is_reached) {
@@ -130,7 +138,8 @@ impl<'a> Indexes<'a> {
         Ok(())
     }
 
-    /// An entry refers to the first batch with its timestamp, and no earlier batch has a larger one.
+    /// An entry refers to the first batch with its timestamp, and no earlier batch has a larger
+    /// one.
     fn check_time_entry(&mut self, batch: &AnyBatch) -> io::Result<()> {
         let is_reached = |(_, offset): &(i64, i64)| *offset <= batch.last_offset();
         while let Some((timestamp, _)) = self.next_time_entry().filter(is_reached) {
@@ -155,7 +164,8 @@ impl<'a> Indexes<'a> {
             match AbortedTxn::decode(&bytes) {
                 Ok(txn) if txn.last_offset > header.last_offset() => break,
                 Ok(txn)
-                    if (txn.last_offset, txn.producer_id) == (header.last_offset(), header.producer_id)
+                    if (txn.last_offset, txn.producer_id)
+                        == (header.last_offset(), header.producer_id)
                         && marker == Some(EndTxn::Abort) =>
                 {
                     entry = Some(txn);
@@ -168,11 +178,12 @@ impl<'a> Indexes<'a> {
         Ok(())
     }
 
-    /// Returns the indexes that are wrong. The batches end before `end_offset`. If the segment was active, the files may have
-    /// further entries below `appended_to`.
+    /// Returns the indexes that are wrong. The batches end before `end_offset`. If the segment was
+    /// active, the files may have further entries below `appended_to`.
     pub fn finish(self, end_offset: i64, appended_to: i64, is_closed: bool) -> Vec<FileKind> {
         let is_stray = |offset: i64| !(end_offset..appended_to).contains(&offset);
-        let is_stray_abort = |bytes| AbortedTxn::decode(&bytes).map_or(true, |txn| is_stray(txn.last_offset));
+        let is_stray_abort =
+            |bytes| AbortedTxn::decode(&bytes).map_or(true, |txn| is_stray(txn.last_offset));
         let offsets = self.offsets.is_wrong
             || self.indexed_offset >= end_offset
             || self
@@ -181,7 +192,9 @@ impl<'a> Indexes<'a> {
         // Retention uses the last entry of a closed segment as its maximum timestamp.
         let times = self.times.is_wrong
             || (is_closed && self.indexed_timestamp != self.max_timestamp)
-            || self.next_time_entry().is_some_and(|(_, offset)| is_stray(offset));
+            || self
+                .next_time_entry()
+                .is_some_and(|(_, offset)| is_stray(offset));
         let aborts = self.aborts.is_wrong || self.aborts.next.is_some_and(is_stray_abort);
         let results = [
             (FileKind::OffsetIndex, offsets),
@@ -195,7 +208,10 @@ impl<'a> Indexes<'a> {
     /// Returns an offset and a position.
     fn next_offset_entry(&self) -> Option<(i64, u64)> {
         let [delta @ .., a, b, c, d] = self.offsets.next?;
-        Some((self.absolute(delta), u32::from_be_bytes([a, b, c, d]).into()))
+        Some((
+            self.absolute(delta),
+            u32::from_be_bytes([a, b, c, d]).into(),
+        ))
     }
 
     /// Returns a timestamp and an offset.
@@ -205,12 +221,14 @@ impl<'a> Indexes<'a> {
     }
 
     fn absolute(&self, delta: [u8; 4]) -> i64 {
-        self.base_offset.saturating_add(u32::from_be_bytes(delta).into())
+        self.base_offset
+            .saturating_add(u32::from_be_bytes(delta).into())
     }
 }
 
-/// The transactions in consecutive segments. The scrub may start after the first records of a transaction, and compaction and
-/// retention remove records, so an entry may also describe records that the scrub has not read.
+/// The transactions in consecutive segments. The scrub may start after the first records of a
+/// transaction, and compaction and retention remove records, so an entry may also describe records
+/// that the scrub has not read.
 #[derive(Default)]
 pub(super) struct Transactions {
     /// Records below this offset are deleted, and need no entry.
@@ -220,7 +238,8 @@ pub(super) struct Transactions {
     last_markers: HashMap<i64, i64>,
     /// Highest last stable offset of an entry, and the base offset of its segment.
     stable: Option<(i64, i64)>,
-    /// Base offset of a segment with an entry whose last stable offset hides a later entry from fetches.
+    /// Base offset of a segment with an entry whose last stable offset hides a later entry from
+    /// fetches.
     pub hiding_segment: Option<i64>,
 }
 
@@ -230,14 +249,16 @@ impl Transactions {
         self.open.values().min().copied()
     }
 
-    /// Returns whether an entry for a later marker excludes the transactions that have ended so far.
+    /// Returns whether an entry for a later marker excludes the transactions that have ended so
+    /// far.
     pub fn follows_last_marker(&self, entry: &AbortedTxn) -> bool {
         self.last_markers
             .get(&entry.producer_id)
             .is_none_or(|marker| entry.first_offset > *marker)
     }
 
-    /// Adds a batch. Returns false if it is an abort marker whose `entry` is missing or has a wrong first offset.
+    /// Adds a batch. Returns false if it is an abort marker whose `entry` is missing or has a wrong
+    /// first offset.
     pub fn check(
         &mut self,
         header: &BatchHeader,
@@ -255,7 +276,9 @@ impl Transactions {
         if self.last_markers.len() >= PRODUCERS_MAX {
             self.last_markers.clear();
         }
-        let previous_marker = self.last_markers.insert(header.producer_id, header.base_offset);
+        let previous_marker = self
+            .last_markers
+            .insert(header.producer_id, header.base_offset);
         let first_record = self.open.remove(&header.producer_id);
         let Some(entry) = entry else {
             return marker != Some(EndTxn::Abort) || first_record.is_none();
@@ -265,9 +288,12 @@ impl Transactions {
         {
             self.hiding_segment = Some(segment);
         }
-        // Followers of Apache Kafka may write a last stable offset far above the marker. Fetches ignore it.
+        // Followers of Apache Kafka may write a last stable offset far above the marker. Fetches
+        // ignore it.
         if entry.last_stable_offset <= entry.last_offset.saturating_add(1) {
-            self.stable = self.stable.max(Some((entry.last_stable_offset, segment_base)));
+            self.stable = self
+                .stable
+                .max(Some((entry.last_stable_offset, segment_base)));
         }
         entry.first_offset > previous_marker.unwrap_or(-1)
             && entry.first_offset <= first_record.unwrap_or(entry.last_offset)

@@ -12,7 +12,8 @@ use super::indexes::Transactions;
 use super::reader::Throttle;
 use super::{Finding, FindingKind, segment};
 
-/// The scrub of the records that a log contains when the scrub begins, including those in the active segment.
+/// The scrub of the records that a log contains when the scrub begins, including those in the
+/// active segment.
 pub(super) struct LogScrub {
     log: Arc<Log>,
     next_offset: i64,
@@ -20,7 +21,8 @@ pub(super) struct LogScrub {
     transactions: Transactions,
     /// The segment up to which `transactions` is complete.
     previous: Option<SegmentExtent>,
-    /// Starts of the first and the last offset gap. The repair gets them at the end, so that it searches the log only once.
+    /// Starts of the first and the last offset gap. The repair gets them at the end, so that it
+    /// searches the log only once.
     gaps: Option<[i64; 2]>,
 }
 
@@ -37,11 +39,15 @@ impl LogScrub {
         }
     }
 
-    /// Omits the active segment if its file is younger than `age`. A direct read delays appends to the same file, and the active
-    /// segment of a busy partition is closed before the next pass.
+    /// Omits the active segment if its file is younger than `age`. A direct read delays appends to
+    /// the same file, and the active segment of a busy partition is closed before the next pass.
     pub fn without_recent_segment(mut self, age: Duration) -> Self {
         let base = self.log.extent_at(i64::MAX).offsets.start;
-        let metadata = self.log.path().join(FileKind::Log.file_name(base)).metadata();
+        let metadata = self
+            .log
+            .path()
+            .join(FileKind::Log.file_name(base))
+            .metadata();
         let created = metadata.and_then(|metadata| metadata.created());
         if created.is_ok_and(|created| created.elapsed().is_ok_and(|elapsed| elapsed < age)) {
             self.end_offset = self.end_offset.min(base);
@@ -56,27 +62,40 @@ impl LogScrub {
         (is_available && self.next_offset < end_offset).then_some(self.next_offset)
     }
 
-    /// Scrubs the next segment. After an error, which means that the scrub was cancelled or resources are exhausted, the next call
-    /// repeats the segment. Blocks.
+    /// Scrubs the next segment. After an error, which means that the scrub was cancelled or
+    /// resources are exhausted, the next call repeats the segment. Blocks.
     pub fn scrub_segment(&mut self, throttle: Throttle<'_>) -> io::Result<Vec<Finding>> {
         let log = &*self.log;
         let extent = log.extent_at(self.next_offset);
-        let is_current = |extent: &SegmentExtent| log.extent_at(extent.offsets.start).continues(extent);
+        let is_current =
+            |extent: &SegmentExtent| log.extent_at(extent.offsets.start).continues(extent);
         // Compaction removes the records of an aborted transaction, and later its index entry.
-        if !self.previous.take().is_some_and(|previous| is_current(&previous)) {
+        if !self
+            .previous
+            .take()
+            .is_some_and(|previous| is_current(&previous))
+        {
             self.transactions = Transactions::default();
         }
         self.transactions.log_start_offset = log.local_start_offset();
         // The open file keeps the disk space of a deleted segment in use.
-        let while_needed =
-            |bytes| throttle(bytes) && !log.is_closed() && log.local_start_offset() < extent.offsets.end;
+        let while_needed = |bytes| {
+            throttle(bytes) && !log.is_closed() && log.local_start_offset() < extent.offsets.end
+        };
         let appended_to = || log.extent_at(extent.offsets.start).offsets.end;
-        let verified = segment::verify(log, &extent, &mut self.transactions, &while_needed, appended_to);
+        let verified = segment::verify(
+            log,
+            &extent,
+            &mut self.transactions,
+            &while_needed,
+            appended_to,
+        );
         let is_deleted = log.is_closed() || log.local_start_offset() >= extent.offsets.end;
         let is_obsolete = is_deleted || !is_current(&extent);
         let found = match verified {
             _ if is_deleted => segment::Findings::new(),
-            // The change of the log may have caused the findings, so the next call repeats the segment.
+            // The change of the log may have caused the findings, so the next call repeats the
+            // segment.
             Ok(found) if is_obsolete && !found.is_empty() => return Ok(Vec::new()),
             verified => verified?,
         };
@@ -88,7 +107,12 @@ impl LogScrub {
         };
         let mut findings: Vec<Finding> = found.into_iter().map(finding).collect();
         findings.retain(|found| !precedes_epoch_reset(log, found));
-        if let Some(offset) = self.transactions.hiding_segment.take().filter(|_| !is_obsolete) {
+        if let Some(offset) = self
+            .transactions
+            .hiding_segment
+            .take()
+            .filter(|_| !is_obsolete)
+        {
             let hiding = finding((FindingKind::TransactionIndex, log.extent_at(offset).offsets));
             if !findings.contains(&hiding) {
                 findings.push(hiding);
@@ -99,7 +123,10 @@ impl LogScrub {
             self.previous = Some(extent.clone());
         }
         request_repair(log, &extent, &mut findings);
-        if let Some(gap) = findings.iter().find(|found| found.kind == FindingKind::OffsetGap) {
+        if let Some(gap) = findings
+            .iter()
+            .find(|found| found.kind == FindingKind::OffsetGap)
+        {
             self.gaps.get_or_insert([gap.offsets.start; 2])[1] = gap.offsets.start;
         }
         if self.next_offset().is_none() {
@@ -113,24 +140,31 @@ impl LogScrub {
     }
 }
 
-/// A follower of Apache Kafka can keep entries from before an epoch reset in its cache. The verification removes them.
+/// A follower of Apache Kafka can keep entries from before an epoch reset in its cache. The
+/// verification removes them.
 fn precedes_epoch_reset(log: &Log, found: &Finding) -> bool {
     found.kind == FindingKind::LeaderEpoch
         && log.verify_epochs(i32::MIN, Blocking::Allowed).is_ok()
         && log.epoch_of(found.offsets.start).is_none()
 }
 
-/// Passes the findings of a segment to the repair. If the log finds damaged ranges, they replace the findings.
+/// Passes the findings of a segment to the repair. If the log finds damaged ranges, they replace
+/// the findings.
 fn request_repair(log: &Log, extent: &SegmentExtent, findings: &mut Vec<Finding>) {
     let base = extent.offsets.start;
-    // An index may be the only evidence of lost batches, so the log must scan the segment before that index is rebuilt.
-    if findings.iter().any(|found| found.kind != FindingKind::OffsetGap)
+    // An index may be the only evidence of lost batches, so the log must scan the segment before
+    // that index is rebuilt.
+    if findings
+        .iter()
+        .any(|found| found.kind != FindingKind::OffsetGap)
         && let Err(error) = log.rescan(base)
     {
         tracing::warn!(partition = %log.topic_partition(), %error, "failed to scan a segment for damaged ranges");
     }
     let damaged_ranges = log.damaged_ranges();
-    let mut damaged = damaged_ranges.iter().filter(|range| range.segment_base == base);
+    let mut damaged = damaged_ranges
+        .iter()
+        .filter(|range| range.segment_base == base);
     if let (Some(first), Some(found)) = (damaged.next(), findings.first_mut()) {
         found.offsets = first.first_offset..damaged.next_back().unwrap_or(first).next_offset;
         if found.kind != FindingKind::ReadError {

@@ -1,8 +1,10 @@
-//! Scrubber: reads all logs from the disk in the background, so that damage is found and repaired before a client needs the
-//! records, and before another replica is damaged at the same offsets (decision 28).
+//! Scrubber: reads all logs from the disk in the background, so that damage is found and repaired
+//! before a client needs the records, and before another replica is damaged at the same offsets
+//! (decision 28).
 //!
-//! Reading order: `worker` (passes over a log directory), `checkpoint`, `log_scrub` (one log), `segment` (one segment), `indexes`,
-//! `reader`, `aborts` (the check of the transaction index before a fetch).
+//! Reading order: `worker` (passes over a log directory), `checkpoint`, `log_scrub` (one log),
+//! `segment` (one segment), `indexes`, `reader`, `aborts` (the check of the transaction index
+//! before a fetch).
 
 mod aborts;
 mod checkpoint;
@@ -51,7 +53,8 @@ pub enum FindingKind {
     DamagedBatch,
     /// The disk cannot read the segment.
     ReadError,
-    /// Offsets are missing in a log that was not compacted on this broker. The other replicas may lack them as well.
+    /// Offsets are missing in a log that was not compacted on this broker. The other replicas may
+    /// lack them as well.
     OffsetGap,
     /// The leader epoch of a batch differs from the leader epoch cache.
     LeaderEpoch,
@@ -90,7 +93,8 @@ impl FindingKind {
 pub struct Finding {
     pub partition: TopicPartition,
     pub kind: FindingKind,
-    /// A range that contains the affected offsets. For an index, these are the offsets of the segment.
+    /// A range that contains the affected offsets. For an index, these are the offsets of the
+    /// segment.
     pub offsets: Range<i64>,
 }
 
@@ -176,7 +180,8 @@ impl Scrubber {
         })
     }
 
-    /// Starts a task for each log directory. The logs must be loaded. Background passes wait for `initial_delay`.
+    /// Starts a task for each log directory. The logs must be loaded. Background passes wait for
+    /// `initial_delay`.
     pub fn spawn(self: &Arc<Self>, initial_delay: Duration) -> ScrubTasks {
         let mut tasks = JoinSet::new();
         for dir in self.dirs.dirs() {
@@ -195,11 +200,16 @@ impl Scrubber {
         (self.settings)()
     }
 
-    /// Scrubs the replicas of `topics`, or all replicas if it is empty, at the maximum rate. Cancels the previous request.
+    /// Scrubs the replicas of `topics`, or all replicas if it is empty, at the maximum rate.
+    /// Cancels the previous request.
     pub fn request(&self, topics: BTreeSet<String>) -> RequestedScrub {
         let mut requested = self.requested.lock();
-        // Derive the id from the time, so that a client does not mistake a scrub after a restart for its own.
-        let id = self.clock.now_ms().max(self.command.borrow().request_id + 1);
+        // Derive the id from the time, so that a client does not mistake a scrub after a restart
+        // for its own.
+        let id = self
+            .clock
+            .now_ms()
+            .max(self.command.borrow().request_id + 1);
         let scrub = requested.insert(RequestedScrub {
             id,
             topics,
@@ -214,7 +224,8 @@ impl Scrubber {
         self.requested.lock().clone()
     }
 
-    /// Returns the progress in each online log directory, or nothing if background passes are disabled.
+    /// Returns the progress in each online log directory, or nothing if background passes are
+    /// disabled.
     pub fn progress(&self) -> Vec<DirProgress> {
         if !self.settings().is_enabled {
             return Vec::new();

@@ -1,8 +1,9 @@
 //! Sequential reads of a file from the disk.
 //!
-//! The file is opened with `O_DIRECT`: an intact copy in the page cache must not hide damage on the disk, and the scrubber
-//! must not evict the pages that consumers need. If the file system rejects that flag, the reader uses the page cache and
-//! advises the kernel that the pages are not needed again.
+//! The file is opened with `O_DIRECT`: an intact copy in the page cache must not hide damage on the
+//! disk, and the scrubber must not evict the pages that consumers need. If the file system rejects
+//! that flag, the reader uses the page cache and advises the kernel that the pages are not needed
+//! again.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -13,12 +14,14 @@ use ottla_base::background;
 use ottla_base::platform::{OPEN_DIRECT, advise_no_reuse};
 use ottla_base::retry::is_transient;
 
-/// Size of a read. It is small, because ext4 blocks appends to a file during a direct read of that file.
+/// Size of a read. It is small, because ext4 blocks appends to a file during a direct read of that
+/// file.
 pub(super) const CHUNK_BYTES: usize = 256 << 10;
 /// Alignment of the buffer, the position and the size of a direct read.
 const ALIGNMENT_BYTES: usize = 4096;
 
-/// Called with the size of each read. It sleeps to limit the rate, and returns false to cancel the scrub.
+/// Called with the size of each read. It sleeps to limit the rate, and returns false to cancel the
+/// scrub.
 pub(super) type Throttle<'a> = &'a dyn Fn(u64) -> bool;
 
 pub(super) struct DirectReader<'a> {
@@ -54,8 +57,8 @@ impl<'a> DirectReader<'a> {
         })
     }
 
-    /// Returns the next `len` bytes without consuming them, or fewer at the end. Fails with [`ErrorKind::Interrupted`] if the
-    /// throttle cancels the scrub.
+    /// Returns the next `len` bytes without consuming them, or fewer at the end. Fails with
+    /// [`ErrorKind::Interrupted`] if the throttle cancels the scrub.
     pub fn peek(&mut self, len: usize) -> io::Result<&[u8]> {
         while self.window.len() - self.consumed < len && self.read_to < self.end {
             self.read_chunk()?;
@@ -70,8 +73,8 @@ impl<'a> DirectReader<'a> {
     }
 
     fn read_chunk(&mut self) -> io::Result<()> {
-        let wanted =
-            usize::try_from(self.end - self.read_to).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
+        let wanted = usize::try_from(self.end - self.read_to)
+            .map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
         if !(self.throttle)(wanted as u64) {
             return Err(ErrorKind::Interrupted.into());
         }
@@ -79,8 +82,10 @@ impl<'a> DirectReader<'a> {
         let aligned = wanted.next_multiple_of(ALIGNMENT_BYTES);
         self.chunk.resize(aligned + ALIGNMENT_BYTES, 0);
         let address = self.chunk.as_ptr().addr();
-        let buffer = &mut self.chunk[address.next_multiple_of(ALIGNMENT_BYTES) - address..][..aligned];
-        // After a short read, the next read reports the error. It is not aligned, so it uses the page cache.
+        let buffer =
+            &mut self.chunk[address.next_multiple_of(ALIGNMENT_BYTES) - address..][..aligned];
+        // After a short read, the next read reports the error. It is not aligned, so it uses the
+        // page cache.
         let read = match self.file.read_at(buffer, self.read_to) {
             Err(error) if error.kind() == ErrorKind::InvalidInput => {
                 self.file = open_buffered(&self.path)?;
@@ -106,7 +111,8 @@ fn open_buffered(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// Returns whether an error shows that a file is unreadable, as opposed to a cancelled scrub or a lack of resources.
+/// Returns whether an error shows that a file is unreadable, as opposed to a cancelled scrub or a
+/// lack of resources.
 pub(super) fn is_damage(error: &io::Error) -> bool {
     error.kind() != ErrorKind::Interrupted && !is_transient(error)
 }

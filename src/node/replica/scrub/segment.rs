@@ -19,8 +19,9 @@ use super::reader::{CHUNK_BYTES, DirectReader, Throttle, is_damage};
 /// The findings in a segment. Each range extends from the first to the last affected offset.
 pub(super) type Findings = BTreeMap<FindingKind, Range<i64>>;
 
-/// Reads a segment and its indexes. Stops at the first damaged batch. `appended_to` returns the current end offset of the
-/// segment. The result is meaningless if the segment is replaced or truncated in the meantime. Blocks.
+/// Reads a segment and its indexes. Stops at the first damaged batch. `appended_to` returns the
+/// current end offset of the segment. The result is meaningless if the segment is replaced or
+/// truncated in the meantime. Blocks.
 pub(super) fn verify(
     log: &Log,
     extent: &SegmentExtent,
@@ -28,7 +29,12 @@ pub(super) fn verify(
     throttle: Throttle<'_>,
     appended_to: impl FnOnce() -> i64,
 ) -> io::Result<Findings> {
-    let mut indexes = Indexes::open(&log.path(), extent.offsets.start, extent.is_closed, throttle)?;
+    let mut indexes = Indexes::open(
+        &log.path(),
+        extent.offsets.start,
+        extent.is_closed,
+        throttle,
+    )?;
     let mut scan = Scan {
         log,
         extent,
@@ -47,7 +53,10 @@ pub(super) fn verify(
     };
     if let Some(kind) = damage {
         // The offset of the previous batch may be the damaged part.
-        let first_offset = scan.findings.get(&FindingKind::OffsetGap).map(|gap| gap.start);
+        let first_offset = scan
+            .findings
+            .get(&FindingKind::OffsetGap)
+            .map(|gap| gap.start);
         let offsets = first_offset.unwrap_or(scan.next_offset)..extent.offsets.end;
         return Ok(Findings::from([(kind, offsets)]));
     }
@@ -81,7 +90,9 @@ impl Scan<'_> {
         throttle: Throttle<'_>,
     ) -> io::Result<bool> {
         let SegmentExtent {
-            offsets, size_bytes, ..
+            offsets,
+            size_bytes,
+            ..
         } = self.extent;
         let path = self.log.path().join(FileKind::Log.file_name(offsets.start));
         let mut reader = DirectReader::open(&path, *size_bytes, throttle)?;
@@ -94,10 +105,14 @@ impl Scan<'_> {
             if positioned.first_offset() < self.next_offset || batch.next_offset() > offsets.end {
                 return Ok(false);
             }
-            // The header of a compressed message set of magic 0 or 1 has neither a first offset nor a leader epoch.
+            // The header of a compressed message set of magic 0 or 1 has neither a first offset nor
+            // a leader epoch.
             if let AnyBatch::Current(header) = &batch {
                 self.check_gap(header.base_offset);
-                self.check_epoch(header.leader_epoch, header.base_offset..header.next_offset());
+                self.check_epoch(
+                    header.leader_epoch,
+                    header.base_offset..header.next_offset(),
+                );
             }
             indexes.check(&positioned, marker, transactions)?;
             (position, self.next_offset) = (positioned.end(), batch.next_offset());
@@ -106,16 +121,21 @@ impl Scan<'_> {
     }
 
     fn check_gap(&mut self, offset: i64) {
-        if self.is_uncompacted && offset > self.next_offset && offset > self.log.local_start_offset() {
+        if self.is_uncompacted
+            && offset > self.next_offset
+            && offset > self.log.local_start_offset()
+        {
             let first_offset = self.next_offset.max(self.log.local_start_offset());
             self.add(FindingKind::OffsetGap, first_offset..offset);
         }
     }
 
-    /// The leader epoch cache starts at the log start offset, or later if the log has batches of old releases. A repair of
-    /// deleted records can add incomplete entries before it.
+    /// The leader epoch cache starts at the log start offset, or later if the log has batches of
+    /// old releases. A repair of deleted records can add incomplete entries before it.
     fn check_epoch(&mut self, epoch: i32, offsets: Range<i64>) {
-        if self.log.has_wrong_epoch(offsets.start, epoch) && offsets.start >= self.log.log_start_offset() {
+        if self.log.has_wrong_epoch(offsets.start, epoch)
+            && offsets.start >= self.log.log_start_offset()
+        {
             self.add(FindingKind::LeaderEpoch, offsets);
         }
     }
@@ -126,7 +146,8 @@ impl Scan<'_> {
     }
 }
 
-/// Returns the header of the next batch, and its outcome if it is a transaction marker. Returns `None` if it is damaged.
+/// Returns the header of the next batch, and its outcome if it is a transaction marker. Returns
+/// `None` if it is damaged.
 fn read_batch(reader: &mut DirectReader<'_>) -> io::Result<Option<(AnyBatch, Option<EndTxn>)>> {
     let Ok(batch) = AnyBatch::parse(reader.peek(HEADER_BYTES)?) else {
         return Ok(None);
@@ -147,7 +168,8 @@ fn read_batch(reader: &mut DirectReader<'_>) -> io::Result<Option<(AnyBatch, Opt
     Ok(Some((batch, marker.map(|(outcome, _)| outcome))))
 }
 
-/// Verifies the checksum one chunk at a time, because a damaged length may announce the rest of the segment.
+/// Verifies the checksum one chunk at a time, because a damaged length may announce the rest of the
+/// segment.
 fn consume_large_batch(reader: &mut DirectReader<'_>, batch: &AnyBatch) -> io::Result<bool> {
     let (algorithm, from, crc) = match batch {
         AnyBatch::Current(batch) => (CrcAlgorithm::Crc32Iscsi, header::CRC_FROM, batch.crc),

@@ -47,8 +47,8 @@ impl Fixture {
     /// Four segments of Apache Kafka with all codecs, and committed, aborted and open transactions.
     fn golden() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let from =
-            Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/golden/storage/kafka-4.3.1-log");
+        let from = Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("../../../tests/golden/storage/kafka-4.3.1-log");
         fs::create_dir(dir.path().join("t-0")).unwrap();
         for file in fs::read_dir(from).unwrap().map(Result::unwrap) {
             fs::copy(file.path(), dir.path().join("t-0").join(file.file_name())).unwrap();
@@ -72,9 +72,15 @@ impl Fixture {
         })
     }
 
-    /// Appends a batch with two records as a follower. A `producer_id` from 0 on makes it transactional.
+    /// Appends a batch with two records as a follower. A `producer_id` from 0 on makes it
+    /// transactional.
     fn append(&self, producer_id: i64, timestamp: i64, value_bytes: usize) {
-        self.append_at(self.log.log_end_offset(), producer_id, timestamp, value_bytes);
+        self.append_at(
+            self.log.log_end_offset(),
+            producer_id,
+            timestamp,
+            value_bytes,
+        );
     }
 
     fn append_at(&self, base_offset: i64, producer_id: i64, timestamp: i64, value_bytes: usize) {
@@ -117,14 +123,21 @@ impl Fixture {
     }
 
     /// Returns the findings in a segment while a file is changed, without requesting a repair.
-    fn verify_with(&self, kind: FileKind, base: i64, change: impl FnOnce(&mut Vec<u8>)) -> Vec<FindingKind> {
+    fn verify_with(
+        &self,
+        kind: FileKind,
+        base: i64,
+        change: impl FnOnce(&mut Vec<u8>),
+    ) -> Vec<FindingKind> {
         let path = self.path(kind, base);
         let original = fs::read(&path).unwrap();
         let mut changed = original.clone();
         change(&mut changed);
         fs::write(&path, changed).unwrap();
         let (extent, transactions) = (self.log.extent_at(base), &mut Transactions::default());
-        let found = segment::verify(&self.log, &extent, transactions, &|_| true, || extent.offsets.end);
+        let found = segment::verify(&self.log, &extent, transactions, &|_| true, || {
+            extent.offsets.end
+        });
         fs::write(&path, original).unwrap();
         found.unwrap().into_keys().collect()
     }
@@ -207,11 +220,14 @@ fn damaged_index_entries_are_found() {
     };
     (0..size(FileKind::OffsetIndex))
         .for_each(|at| check(FileKind::OffsetIndex, at, FindingKind::OffsetIndex));
-    (0..size(FileKind::TimeIndex)).for_each(|at| check(FileKind::TimeIndex, at, FindingKind::TimeIndex));
+    (0..size(FileKind::TimeIndex))
+        .for_each(|at| check(FileKind::TimeIndex, at, FindingKind::TimeIndex));
     // The last stable offset of an entry only matters to later entries.
     let checked = (0..size(FileKind::TxnIndex)).filter(|at| at % txn_index::ENTRY_BYTES < 26);
     checked.for_each(|at| check(FileKind::TxnIndex, at, FindingKind::TransactionIndex));
-    let found = fixture.verify_with(FileKind::TimeIndex, 0, |bytes| bytes.truncate(bytes.len() - 12));
+    let found = fixture.verify_with(FileKind::TimeIndex, 0, |bytes| {
+        bytes.truncate(bytes.len() - 12)
+    });
     assert_eq!(found, [FindingKind::TimeIndex]);
     let found = fixture.verify_with(FileKind::TxnIndex, 0, Vec::clear);
     assert_eq!(found, [FindingKind::TransactionIndex]);
@@ -229,7 +245,8 @@ fn one_index_entry_for_several_batches_is_valid() {
     );
 }
 
-/// Returns a log in which producer 1 aborts a transaction of the first segment in the last one, after producer 2 has aborted one.
+/// Returns a log in which producer 1 aborts a transaction of the first segment in the last one,
+/// after producer 2 has aborted one.
 fn long_transaction() -> (Fixture, Range<i64>) {
     let fixture = Fixture::small_segments();
     fixture.append(1, 0, 50);
@@ -453,7 +470,8 @@ fn a_pass_takes_half_of_the_interval_within_the_limits() {
         bytes_per_second_max: 50 << 20,
         ..SETTINGS
     };
-    let rates = [1 << 30, 3_024_000 << 20, 1 << 50].map(|size_bytes| background_rate(size_bytes, &settings));
+    let rates = [1 << 30, 3_024_000 << 20, 1 << 50]
+        .map(|size_bytes| background_rate(size_bytes, &settings));
     assert_eq!(rates, [1 << 20, 10 << 20, 50 << 20]);
 }
 
@@ -471,7 +489,9 @@ fn a_pass_continues_after_a_restart() {
             while !running.is_finished() && scrubber.read_bytes() <= 1100 {
                 std::thread::sleep(Duration::from_millis(1));
             }
-            scrubber.command.send_modify(|command| command.is_stopping = true);
+            scrubber
+                .command
+                .send_modify(|command| command.is_stopping = true);
         });
         scrubber.progress().remove(0)
     };
@@ -499,7 +519,9 @@ fn an_invalid_checkpoint_starts_a_new_pass() {
     fixture.fill(1);
     for text in ["", "0\n5", "1\n5 5\n", "0\n99999999999999 5\n", "0\n-7 5\n"] {
         fs::write(fixture.dir.path().join(checkpoint::FILE_NAME), text).unwrap();
-        let scrubber = Scrubber::new(fixture.dirs.clone(), Arc::new(ManualClock::at(100)), || SETTINGS);
+        let scrubber = Scrubber::new(fixture.dirs.clone(), Arc::new(ManualClock::at(100)), || {
+            SETTINGS
+        });
         worker(&scrubber).run_due_work(Command::default());
         assert_eq!(scrubber.progress()[0].completed_ms, Some(100), "{text}");
     }

@@ -1,4 +1,5 @@
-//! Schedules the scrubs of one log directory: a background pass per interval, and the scrubs that operators request.
+//! Schedules the scrubs of one log directory: a background pass per interval, and the scrubs that
+//! operators request.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -17,13 +18,16 @@ use super::{Command, FINDINGS_MAX, Finding, RequestedScrub, ScrubSettings, Scrub
 
 /// Lowest rate of a background pass.
 const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
-/// Smaller reads count as this size for the rate limit, which therefore also limits the number of reads.
+/// Smaller reads count as this size for the rate limit, which therefore also limits the number of
+/// reads.
 const READ_COST_BYTES_MIN: u64 = 64 << 10;
-/// A pass omits active segments that are younger than this part of the interval: one day by default.
+/// A pass omits active segments that are younger than this part of the interval: one day by
+/// default.
 const RECENT_SEGMENT_DIVISOR: u32 = 7;
 /// Minimum time between two writes of the checkpoint during a pass.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(60);
-/// Maximum time between two checks whether a pass is due. The clock and the number of brokers can change at any time.
+/// Maximum time between two checks whether a pass is due. The clock and the number of brokers can
+/// change at any time.
 const IDLE_MAX_MS: i64 = 60_000;
 /// Delay before a segment is read again if file descriptors or memory are exhausted.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -47,7 +51,9 @@ pub(super) async fn run(scrubber: Arc<Scrubber>, dir: Arc<LogDir>, initial_delay
             let idle = background::run(|| worker.run_due_work(command));
             (worker, idle)
         }));
-        let Ok((returned, idle)) = round.await else { return };
+        let Ok((returned, idle)) = round.await else {
+            return;
+        };
         worker = returned;
         let _ = tokio::time::timeout(idle, commands.changed()).await;
     }
@@ -82,7 +88,8 @@ impl Worker {
         let delay = self
             .passes_from
             .map(|from| from.saturating_duration_since(Instant::now()));
-        let wait = Duration::from_millis(wait_ms.unsigned_abs()).max(delay.unwrap_or(Duration::MAX));
+        let wait =
+            Duration::from_millis(wait_ms.unsigned_abs()).max(delay.unwrap_or(Duration::MAX));
         if wait.is_zero() {
             if checkpoint.next.is_none() {
                 checkpoint.started_ms = Some(now_ms);
@@ -100,18 +107,20 @@ impl Worker {
         self.publish(&checkpoint);
         let size_bytes = self.logs().map(|log| log.size_bytes()).sum();
         let pace = Pace::new(self, background_rate(size_bytes, settings), None);
-        let recent = Duration::from_millis(settings.interval_ms.unsigned_abs()) / RECENT_SEGMENT_DIVISOR;
+        let recent =
+            Duration::from_millis(settings.interval_ms.unsigned_abs()) / RECENT_SEGMENT_DIVISOR;
         let mut written_at = Instant::now();
         for log in self.logs().filter(|log| *log.topic_partition() >= first) {
             let name = log.topic_partition();
             let scrub = LogScrub::new(log.clone(), if *name == first { offset } else { 0 });
-            let is_complete = pace.scrub_log(name, scrub.without_recent_segment(recent), |next_offset| {
-                checkpoint.next = Some((name.clone(), next_offset));
-                if written_at.elapsed() >= CHECKPOINT_INTERVAL {
-                    self.write(&checkpoint);
-                    written_at = Instant::now();
-                }
-            });
+            let is_complete =
+                pace.scrub_log(name, scrub.without_recent_segment(recent), |next_offset| {
+                    checkpoint.next = Some((name.clone(), next_offset));
+                    if written_at.elapsed() >= CHECKPOINT_INTERVAL {
+                        self.write(&checkpoint);
+                        written_at = Instant::now();
+                    }
+                });
             if !is_complete {
                 return self.write(&checkpoint);
             }
@@ -156,7 +165,8 @@ impl Worker {
         tracing::info!(log_dir = %self.dir.path().display(), "scrubber completed a pass");
     }
 
-    /// Returns the logs of the directory in the order of their names. A pass takes days, so it must not keep deleted logs alive.
+    /// Returns the logs of the directory in the order of their names. A pass takes days, so it must
+    /// not keep deleted logs alive.
     fn logs(&self) -> impl Iterator<Item = Arc<Log>> + use<> {
         let logs = self.scrubber.dirs.logs();
         let in_dir = logs.iter().filter(|log| log.dir_id() == self.dir.id());
@@ -166,7 +176,12 @@ impl Worker {
     }
 
     fn checkpoint(&self) -> Checkpoint {
-        let known = self.scrubber.checkpoints.lock().get(&self.dir.id()).cloned();
+        let known = self
+            .scrubber
+            .checkpoints
+            .lock()
+            .get(&self.dir.id())
+            .cloned();
         let checkpoint = known.unwrap_or_else(|| Checkpoint::read(self.dir.path()));
         self.publish(&checkpoint);
         checkpoint
@@ -186,10 +201,12 @@ impl Worker {
     }
 }
 
-/// Returns the rate at which a pass takes half of the interval. The other half allows for downtime and for growing logs.
+/// Returns the rate at which a pass takes half of the interval. The other half allows for downtime
+/// and for growing logs.
 pub(super) fn background_rate(size_bytes: u64, settings: &ScrubSettings) -> u64 {
     let rate = size_bytes.saturating_mul(2000) / settings.interval_ms.max(1).unsigned_abs();
-    rate.max(BYTES_PER_SECOND_MIN).min(settings.bytes_per_second_max)
+    rate.max(BYTES_PER_SECOND_MIN)
+        .min(settings.bytes_per_second_max)
 }
 
 /// Reads logs at a limited rate, until a new command cancels it.
@@ -210,8 +227,8 @@ impl<'a> Pace<'a> {
         }
     }
 
-    /// Scrubs a log, and calls `before_segment` with each offset at which a later call could continue. Returns
-    /// false if the scrub is cancelled.
+    /// Scrubs a log, and calls `before_segment` with each offset at which a later call could
+    /// continue. Returns false if the scrub is cancelled.
     fn scrub_log(
         &self,
         name: &TopicPartition,
@@ -221,7 +238,9 @@ impl<'a> Pace<'a> {
         while let Some(next_offset) = scrub.next_offset() {
             before_segment(next_offset);
             match scrub.scrub_segment(&|bytes| self.before_read(bytes)) {
-                Ok(findings) => findings.into_iter().for_each(|finding| self.record(finding)),
+                Ok(findings) => findings
+                    .into_iter()
+                    .for_each(|finding| self.record(finding)),
                 Err(_) if self.is_cancelled() => return false,
                 Err(error) => {
                     tracing::warn!(partition = %name, %error, "scrubber failed to open a segment; retrying");
@@ -250,7 +269,11 @@ impl<'a> Pace<'a> {
 
     fn sleep_until(&self, until: Instant) {
         while Instant::now() < until && !self.is_cancelled() {
-            std::thread::sleep(until.saturating_duration_since(Instant::now()).min(SLEEP_MAX));
+            std::thread::sleep(
+                until
+                    .saturating_duration_since(Instant::now())
+                    .min(SLEEP_MAX),
+            );
         }
     }
 

@@ -26,7 +26,13 @@ pub enum Acknowledgement {
 
 impl Acknowledgement {
     pub fn from_code(code: i8) -> Option<Self> {
-        let all = [Self::Gap, Self::Accept, Self::Release, Self::Reject, Self::Renew];
+        let all = [
+            Self::Gap,
+            Self::Accept,
+            Self::Release,
+            Self::Reject,
+            Self::Renew,
+        ];
         all.into_iter().find(|one| *one as i8 == code)
     }
 }
@@ -62,8 +68,8 @@ impl InvalidAcknowledgement {
 }
 
 impl Records {
-    /// Applies a member's acknowledgements. Returns the number of the write that makes them effective, or `None` if
-    /// there is nothing to write.
+    /// Applies a member's acknowledgements. Returns the number of the write that makes them
+    /// effective, or `None` if there is nothing to write.
     pub fn acknowledge(
         &mut self,
         member: &str,
@@ -72,7 +78,10 @@ impl Records {
         now_ms: i64,
     ) -> Result<Option<u64>, InvalidAcknowledgement> {
         let mut acknowledged_until = i64::MIN;
-        for batch in batches.iter().filter(|batch| batch.last_offset >= self.start) {
+        for batch in batches
+            .iter()
+            .filter(|batch| batch.last_offset >= self.start)
+        {
             if batch.first_offset <= acknowledged_until {
                 return Err(InvalidAcknowledgement::AlreadyAcknowledged);
             }
@@ -82,20 +91,24 @@ impl Records {
         let mut must_write = false;
         for batch in batches {
             for (offsets, acknowledgement) in batch.stretches() {
-                must_write |= self.apply_acknowledgement(offsets, acknowledgement, settings, now_ms);
+                must_write |=
+                    self.apply_acknowledgement(offsets, acknowledgement, settings, now_ms);
             }
         }
         self.has_unwritten_changes |= must_write;
         Ok(must_write.then_some(self.write))
     }
 
-    /// Releases all records of a member that has left. Returns the number of the write after which other members can
-    /// acquire them.
+    /// Releases all records of a member that has left. Returns the number of the write after which
+    /// other members can acquire them.
     pub fn release(&mut self, member: &str, settings: &ShareSettings) -> Option<u64> {
         let write = self.write;
         let mut has_held = false;
         self.runs.change_all(|run| {
-            if run.acquired_by().is_some_and(|(holder, _)| **holder == *member) {
+            if run
+                .acquired_by()
+                .is_some_and(|(holder, _)| **holder == *member)
+            {
                 run.acknowledgement = Some((write, released_state(run.delivery_count, settings)));
                 has_held = true;
             }
@@ -196,7 +209,9 @@ impl AcknowledgedBatch {
             let last = first + i64::try_from(stretch.len()).ok()? - 1;
             let offsets = first..=last.min(self.last_offset);
             first = last + 1;
-            stretch.first().map(|acknowledgement| (offsets, *acknowledgement))
+            stretch
+                .first()
+                .map(|acknowledgement| (offsets, *acknowledgement))
         });
         stretches.collect()
     }

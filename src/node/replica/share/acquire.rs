@@ -1,9 +1,10 @@
-//! Acquisition of records: selects the records that a member receives from the batches read from the log.
+//! Acquisition of records: selects the records that a member receives from the batches read from
+//! the log.
 //!
-//! As in Kafka, members receive complete batches, which may be slightly more records than requested, unless the member
-//! requires a strict limit (KIP-1206). A record that was released repeatedly is delivered with fewer and fewer other
-//! records, and alone in the last attempt. A record that crashes its consumers therefore does not prevent the delivery
-//! of others.
+//! As in Kafka, members receive complete batches, which may be slightly more records than
+//! requested, unless the member requires a strict limit (KIP-1206). A record that was released
+//! repeatedly is delivered with fewer and fewer other records, and alone in the last attempt. A
+//! record that crashes its consumers therefore does not prevent the delivery of others.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -26,12 +27,13 @@ pub struct LogBatch {
 pub struct AcquireRequest {
     pub member: Arc<str>,
     pub records_max: i64,
-    /// Number of records after which a new acquired batch starts. Smaller batches of the log are combined.
+    /// Number of records after which a new acquired batch starts. Smaller batches of the log are
+    /// combined.
     pub batch_size: i64,
     /// Whether `records_max` is a strict limit, even if this splits a batch.
     pub counts_records: bool,
-    /// Monotonic time ([`ottla_base::Clock::monotonic_ms`]), so that changes of the system clock do not affect the
-    /// duration of acquisition locks.
+    /// Monotonic time ([`ottla_base::Clock::monotonic_ms`]), so that changes of the system clock do
+    /// not affect the duration of acquisition locks.
     pub now_ms: i64,
 }
 
@@ -44,7 +46,8 @@ pub struct AcquiredRecords {
 }
 
 impl Records {
-    /// Acquires the available records in `batches`, which contains the batches of the log starting at offset `from`.
+    /// Acquires the available records in `batches`, which contains the batches of the log starting
+    /// at offset `from`.
     pub fn acquire(
         &mut self,
         request: &AcquireRequest,
@@ -93,13 +96,16 @@ impl Records {
             (last, request.records_max.min(locks_remaining))
         } else {
             // Released records can be acquired again even if the limit of record locks is reached.
-            (last.min(self.next - 1), request.records_max.min(self.next - from))
+            (
+                last.min(self.next - 1),
+                request.records_max.min(self.next - from),
+            )
         };
         (allowed.1 > 0).then_some(allowed)
     }
 
-    /// Marks the offsets from `first` up to but not including `end` as absent, because compaction has removed their
-    /// records.
+    /// Marks the offsets from `first` up to but not including `end` as absent, because compaction
+    /// has removed their records.
     fn mark_absent(&mut self, first: i64, end: i64) {
         let first = first.max(self.start);
         if first >= end {
@@ -324,8 +330,9 @@ impl Acquisition<'_> {
         }
     }
 
-    /// Acquires the offsets from `first` to `last`. They are merged with the preceding acquired range if both belong to
-    /// the same batch; the acquired ranges of that batch start at index `begin`.
+    /// Acquires the offsets from `first` to `last`. They are merged with the preceding acquired
+    /// range if both belong to the same batch; the acquired ranges of that batch start at index
+    /// `begin`.
     fn acquire_range(&mut self, first: i64, last: i64, delivery_count: i16, begin: usize) {
         let lock = self.lock();
         self.records.runs.change(first, last, |run| {
@@ -334,7 +341,9 @@ impl Acquisition<'_> {
         });
         let has_before = self.acquired.len() > begin;
         match self.acquired.last_mut().filter(|_| has_before) {
-            Some(before) if before.last_offset + 1 == first && before.delivery_count == delivery_count => {
+            Some(before)
+                if before.last_offset + 1 == first && before.delivery_count == delivery_count =>
+            {
                 before.last_offset = last;
             }
             _ => self.acquired.push(AcquiredRecords {

@@ -1,12 +1,15 @@
-//! Dead-letter queues (KIP-1191): the state transitions of archived records, and the interface to the queue.
+//! Dead-letter queues (KIP-1191): the state transitions of archived records, and the interface to
+//! the queue.
 //!
-//! If the group has a queue, a record that is rejected or reaches the delivery limit is archived in three steps:
+//! If the group has a queue, a record that is rejected or reaches the delivery limit is archived in
+//! three steps:
 //!
 //! 1. The state `Archiving` is persisted. The start offset does not pass such a record.
 //! 2. The record is written to the queue.
 //! 3. The state `Archived` is persisted, even if step 2 has failed.
 //!
-//! A leader that loads the state `Archiving` continues with step 2, so the queue may receive a record twice.
+//! A leader that loads the state `Archiving` continues with step 2, so the queue may receive a
+//! record twice.
 
 use std::sync::Arc;
 
@@ -20,7 +23,8 @@ use crate::partition::Partition;
 pub struct DeadLetters {
     pub group_id: String,
     pub source: Arc<Partition>,
-    /// Leader epoch of `source`. The write stops when the epoch ends, because the next leader repeats it.
+    /// Leader epoch of `source`. The write stops when the epoch ends, because the next leader
+    /// repeats it.
     pub leader_epoch: i32,
     /// Sorted by offset, without overlaps.
     pub ranges: Vec<DeadLetterRange>,
@@ -28,14 +32,14 @@ pub struct DeadLetters {
 
 /// Writer for the dead-letter queues of all groups.
 pub trait DeadLetterQueues: Send + Sync {
-    /// Returns when the records are committed in the group's queue, or when the implementation has given up. The caller
-    /// has at most one write in flight for each share partition.
+    /// Returns when the records are committed in the group's queue, or when the implementation has
+    /// given up. The caller has at most one write in flight for each share partition.
     fn write(self: Arc<Self>, letters: DeadLetters) -> BoxFuture<'static, ()>;
 }
 
 impl Records {
-    /// Returns the records to write to the queue, or `None` if there are none or such a write is in flight. The caller
-    /// must then call [`Self::dead_letters_written`].
+    /// Returns the records to write to the queue, or `None` if there are none or such a write is in
+    /// flight. The caller must then call [`Self::dead_letters_written`].
     pub fn take_dead_letters(&mut self) -> Option<Vec<DeadLetterRange>> {
         if !self.dead_letters_in_flight.is_empty() {
             return None;
@@ -44,25 +48,29 @@ impl Records {
             .runs
             .iter()
             .filter_map(|(first_offset, run)| match run.state {
-                DeliveryState::Archiving(cause) if run.acknowledgement.is_none() => Some(DeadLetterRange {
-                    first_offset,
-                    last_offset: run.last,
-                    delivery_count: run.delivery_count,
-                    cause,
-                }),
+                DeliveryState::Archiving(cause) if run.acknowledgement.is_none() => {
+                    Some(DeadLetterRange {
+                        first_offset,
+                        last_offset: run.last,
+                        delivery_count: run.delivery_count,
+                        cause,
+                    })
+                }
                 _ => None,
             });
         self.dead_letters_in_flight = ranges.collect();
         (!self.dead_letters_in_flight.is_empty()).then(|| self.dead_letters_in_flight.clone())
     }
 
-    /// Archives the records of the last [`Self::take_dead_letters`], even if the write to the queue has failed.
+    /// Archives the records of the last [`Self::take_dead_letters`], even if the write to the queue
+    /// has failed.
     pub fn dead_letters_written(&mut self) {
         for range in std::mem::take(&mut self.dead_letters_in_flight) {
-            self.runs.change(range.first_offset, range.last_offset, |run| {
-                run.state = DeliveryState::Archived;
-                run.is_unsaved = true;
-            });
+            self.runs
+                .change(range.first_offset, range.last_offset, |run| {
+                    run.state = DeliveryState::Archived;
+                    run.is_unsaved = true;
+                });
             self.has_unwritten_changes = true;
         }
     }

@@ -1,10 +1,10 @@
-//! Share groups (KIP-932) on the leaders of their partitions. The members of a group share the records of a partition,
-//! and each record goes to one member.
+//! Share groups (KIP-932) on the leaders of their partitions. The members of a group share the
+//! records of a partition, and each record goes to one member.
 //!
-//! Reading order: [`records`] (delivery state of the records, a state machine without I/O) with [`acquire`],
-//! [`acknowledge`], [`dead_letters`] and [`offset_ranges`]; [`settings`]; [`states`] (interface to the persisted
-//! state); [`partition`] (connects the state machine to the log and the coordinator), [`reading`] (reads from the log),
-//! [`partitions`] (all share partitions).
+//! Reading order: [`records`] (delivery state of the records, a state machine without I/O) with
+//! [`acquire`], [`acknowledge`], [`dead_letters`] and [`offset_ranges`]; [`settings`]; [`states`]
+//! (interface to the persisted state); [`partition`] (connects the state machine to the log and the
+//! coordinator), [`reading`] (reads from the log), [`partitions`] (all share partitions).
 
 pub mod acknowledge;
 pub mod acquire;

@@ -1,7 +1,8 @@
 //! Ordered offset ranges with the same delivery state: the in-memory state of a share partition.
 //!
-//! Memory usage depends on the number of different ranges, not on the number of records: a batch that is acquired and
-//! acknowledged as a whole needs one entry, and so does a gap of a million offsets after compaction.
+//! Memory usage depends on the number of different ranges, not on the number of records: a batch
+//! that is acquired and acknowledged as a whole needs one entry, and so does a gap of a million
+//! offsets after compaction.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -59,7 +60,8 @@ impl Outcome {
         }
     }
 
-    /// Returns the state with this code. The code does not contain the `cause` of the state `Archiving`.
+    /// Returns the state with this code. The code does not contain the `cause` of the state
+    /// `Archiving`.
     pub fn of_code(code: i8, cause: Cause) -> Option<Self> {
         let all = [
             Self::Available,
@@ -90,7 +92,8 @@ pub struct OffsetRange {
     pub batch: (i64, i64),
     pub state: DeliveryState,
     pub delivery_count: i16,
-    /// Acknowledgement of the member, and the number of the write that contains it. It takes effect after that write.
+    /// Acknowledgement of the member, and the number of the write that contains it. It takes effect
+    /// after that write.
     pub acknowledgement: Option<(u64, Outcome)>,
     /// The state has changed without an acknowledgement, and the change is not written yet.
     pub is_unsaved: bool,
@@ -117,7 +120,8 @@ impl OffsetRange {
             || matches!(self.acknowledgement, Some((_, Outcome::Archiving(_))))
     }
 
-    /// Returns the member that has acquired the records and not acknowledged them yet, and the expiry time of its lock.
+    /// Returns the member that has acquired the records and not acknowledged them yet, and the
+    /// expiry time of its lock.
     pub fn acquired_by(&self) -> Option<(&Arc<str>, i64)> {
         match &self.state {
             DeliveryState::Acquired { member, until_ms } if self.acknowledgement.is_none() => {
@@ -172,7 +176,8 @@ impl OffsetRanges {
         self.join(first, last);
     }
 
-    /// Returns the ranges that overlap the offsets from `first` to `last`, clipped to these offsets.
+    /// Returns the ranges that overlap the offsets from `first` to `last`, clipped to these
+    /// offsets.
     pub fn within(&self, first: i64, last: i64) -> impl Iterator<Item = (i64, i64, &OffsetRange)> {
         let before = self.0.range(..=first).next_back();
         let from = before
@@ -184,7 +189,8 @@ impl OffsetRanges {
             .map(move |(at, run)| ((*at).max(first), run.last.min(last), run))
     }
 
-    /// Changes the state of the offsets from `first` to `last`. Ranges that extend beyond them are split.
+    /// Changes the state of the offsets from `first` to `last`. Ranges that extend beyond them are
+    /// split.
     pub fn change(&mut self, first: i64, last: i64, mut change: impl FnMut(&mut OffsetRange)) {
         if first > last {
             return;
@@ -218,7 +224,8 @@ impl OffsetRanges {
         }
     }
 
-    /// Merges adjacent ranges with the same state, from the range before `first` to the one after `last`.
+    /// Merges adjacent ranges with the same state, from the range before `first` to the one after
+    /// `last`.
     fn join(&mut self, first: i64, last: i64) {
         let before = self.0.range(..first).next_back();
         let from = before.map_or(first, |(at, _)| *at);
@@ -274,7 +281,10 @@ mod tests {
         runs.insert(0, run(99, 0));
         runs.change(10, 19, |run| run.delivery_count = 1);
         assert_eq!(shown(&runs), [(0, 9, 0), (10, 19, 1), (20, 99, 0)]);
-        let within: Vec<_> = runs.within(5, 12).map(|(first, last, _)| (first, last)).collect();
+        let within: Vec<_> = runs
+            .within(5, 12)
+            .map(|(first, last, _)| (first, last))
+            .collect();
         assert_eq!(within, [(5, 9), (10, 12)]);
         runs.change(15, 15, |run| run.delivery_count = 2);
         assert_eq!(runs.len(), 5);

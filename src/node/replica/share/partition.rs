@@ -1,11 +1,12 @@
-//! Share partition: one partition for one share group, on the partition's leader. It connects the state machine of
-//! [`super::records`] to a log, a clock, a coordinator and a dead-letter queue.
+//! Share partition: one partition for one share group, on the partition's leader. It connects the
+//! state machine of [`super::records`] to a log, a clock, a coordinator and a dead-letter queue.
 //!
-//! A share partition exists for at most one leader epoch. It ends earlier if the coordinator reports that the state was
-//! changed elsewhere, or after a panic. Later requests create a new one ([`super::partitions`]).
+//! A share partition exists for at most one leader epoch. It ends earlier if the coordinator
+//! reports that the state was changed elsewhere, or after a panic. Later requests create a new one
+//! ([`super::partitions`]).
 //!
-//! The lock of `state` is held during computations, but never while the log is read or the state is written. Therefore
-//! two members may read the same records; the first one acquires them.
+//! The lock of `state` is held during computations, but never while the log is read or the state is
+//! written. Therefore two members may read the same records; the first one acquires them.
 
 use std::ops::DerefMut;
 use std::panic::AssertUnwindSafe;
@@ -32,13 +33,14 @@ use crate::partition::Partition;
 use crate::partition::purgatory::{Purgatory, Registration};
 use crate::share::offset_ranges::DeadLetterRange;
 
-/// How long a share partition without members waits for its write to the dead-letter queue. Retries can take minutes, and
-/// an administrator may meanwhile delete the group or change its offsets.
+/// How long a share partition without members waits for its write to the dead-letter queue. Retries
+/// can take minutes, and an administrator may meanwhile delete the group or change its offsets.
 const DEAD_LETTER_WAIT: Duration = Duration::from_secs(1);
 
 pub struct SharePartition {
     key: SharePartitionKey,
-    /// A weak reference, so that the files of a deleted partition are closed even if share groups have read it.
+    /// A weak reference, so that the files of a deleted partition are closed even if share groups
+    /// have read it.
     partition: Weak<Partition>,
     leader_epoch: i32,
     states: Arc<dyn ShareStates>,
@@ -132,19 +134,21 @@ impl SharePartition {
     /// Returns the partition if this node still leads it in the same leader epoch.
     pub(super) fn led(&self) -> Result<Arc<Partition>, ErrorCode> {
         let partition = self.partition.upgrade();
-        // Share fetches contain no leader epoch, so FENCED_LEADER_EPOCH does not apply. With NOT_LEADER_OR_FOLLOWER,
-        // the client refreshes its metadata.
+        // Share fetches contain no leader epoch, so FENCED_LEADER_EPOCH does not apply. With
+        // NOT_LEADER_OR_FOLLOWER, the client refreshes its metadata.
         partition
             .filter(|partition| partition.check_leader(self.leader_epoch).is_ok())
             .ok_or(ErrorCode::NotLeaderOrFollower)
     }
 
-    /// Returns the offset from which to read for the next fetch, or `None` if no records can be acquired now.
+    /// Returns the offset from which to read for the next fetch, or `None` if no records can be
+    /// acquired now.
     pub fn next_read_offset(&self, settings: &ShareSettings) -> Result<Option<i64>, ErrorCode> {
         let log_start = self.led()?.log().log_start_offset();
         match &mut *self.lock_state() {
             State::Loading => Ok(None),
-            // The next fetch loads the state again. Share consumers would treat this error as fatal.
+            // The next fetch loads the state again. Share consumers would treat this error as
+            // fatal.
             State::Over(ErrorCode::CoordinatorNotAvailable) => Ok(None),
             State::Over(error) => Err(*error),
             State::Active(active) => {
@@ -156,7 +160,8 @@ impl SharePartition {
         }
     }
 
-    /// Acquires the available records in `found`, which contains the batches of the log starting at offset `from`.
+    /// Acquires the available records in `found`, which contains the batches of the log starting at
+    /// offset `from`.
     pub fn acquire(
         self: &Arc<Self>,
         request: &AcquireRequest,
@@ -185,7 +190,9 @@ impl SharePartition {
             State::Active(active) => {
                 active.settings = *settings;
                 let now_ms = self.clock.monotonic_ms();
-                let result = active.records.acknowledge(member, batches, settings, now_ms);
+                let result = active
+                    .records
+                    .acknowledge(member, batches, settings, now_ms);
                 result
                     .map(|write| write.map(|number| self.write_until(active, number)))
                     .map_err(AcknowledgeError::from)
@@ -213,15 +220,16 @@ impl SharePartition {
         };
         async move {
             if let Some(written) = written {
-                // Ignore errors: if the write fails, the records become available when their locks expire.
+                // Ignore errors: if the write fails, the records become available when their locks
+                // expire.
                 let _ = ended(written).await;
             }
         }
     }
 
-    /// Ends the share partition when the group has no members left on this node. An administrator may then change the
-    /// group's offsets, so members that return must load the state from the coordinator again. Returns false if a write
-    /// must finish first.
+    /// Ends the share partition when the group has no members left on this node. An administrator
+    /// may then change the group's offsets, so members that return must load the state from the
+    /// coordinator again. Returns false if a write must finish first.
     pub(super) fn leave(self: &Arc<Self>) -> bool {
         let mut state = self.lock_state();
         if let State::Active(active) = &mut *state
@@ -236,13 +244,17 @@ impl SharePartition {
         true
     }
 
-    /// Ends a share partition without members that still waits for the dead-letter queue. The records keep their state, so
-    /// the next load writes them again.
+    /// Ends a share partition without members that still waits for the dead-letter queue. The
+    /// records keep their state, so the next load writes them again.
     async fn end_if_queue_is_slow(self: Arc<Self>) {
         loop {
             sleep(DEAD_LETTER_WAIT).await;
             match &*self.lock_state() {
-                State::Active(active) if active.is_left && active.records.is_writing_dead_letters() => break,
+                State::Active(active)
+                    if active.is_left && active.records.is_writing_dead_letters() =>
+                {
+                    break;
+                }
                 State::Active(active) if active.is_left => {}
                 _ => return,
             }
@@ -250,7 +262,8 @@ impl SharePartition {
         self.retire_and_remove();
     }
 
-    /// Locks the state. A panic under this lock ends the share partition, so the next request loads the stored state.
+    /// Locks the state. A panic under this lock ends the share partition, so the next request loads
+    /// the stored state.
     fn lock_state(&self) -> impl DerefMut<Target = State> {
         poison::on_panic(self.state.lock(), move |state: &mut State| {
             *state = State::Over(ErrorCode::NotLeaderOrFollower);
@@ -337,7 +350,9 @@ impl SharePartition {
     /// Starts a task that releases records when their locks expire.
     fn watch_locks(self: &Arc<Self>, active: &mut Active) {
         if let Some(next_ms) = active.records.next_expiry_ms()
-            && active.watched_ms.is_none_or(|watched_ms| next_ms < watched_ms)
+            && active
+                .watched_ms
+                .is_none_or(|watched_ms| next_ms < watched_ms)
         {
             active.watched_ms = Some(next_ms);
             self.spawn(Arc::clone(self).end_locks(next_ms));
@@ -355,8 +370,9 @@ impl SharePartition {
         }
     }
 
-    /// Releases records with expired locks. Returns the expiry time of the next lock, or `None` if there is none or
-    /// another task handles it. The latter happens if the group's lock duration was reduced.
+    /// Releases records with expired locks. Returns the expiry time of the next lock, or `None` if
+    /// there is none or another task handles it. The latter happens if the group's lock duration
+    /// was reduced.
     fn expire(self: &Arc<Self>, watched_ms: i64) -> Option<i64> {
         let mut state = self.lock_state();
         let State::Active(active) = &mut *state else {
@@ -365,7 +381,9 @@ impl SharePartition {
         if active.watched_ms != Some(watched_ms) {
             return None;
         }
-        let has_expired = active.records.expire(self.clock.monotonic_ms(), &active.settings);
+        let has_expired = active
+            .records
+            .expire(self.clock.monotonic_ms(), &active.settings);
         self.write(active);
         active.watched_ms = active.records.next_expiry_ms();
         let next_ms = active.watched_ms;
@@ -387,7 +405,8 @@ impl SharePartition {
         written
     }
 
-    /// Sends pending changes to the coordinator. If a write is in flight, they wait until it finishes.
+    /// Sends pending changes to the coordinator. If a write is in flight, they wait until it
+    /// finishes.
     fn write(self: &Arc<Self>, active: &mut Active) {
         let Some(write) = active.records.take_write() else {
             return;
@@ -409,7 +428,11 @@ impl SharePartition {
         self.spawn(Arc::clone(self).follow(number, written));
     }
 
-    async fn follow(self: Arc<Self>, number: u64, written: BoxFuture<'static, Result<(), ErrorCode>>) {
+    async fn follow(
+        self: Arc<Self>,
+        number: u64,
+        written: BoxFuture<'static, Result<(), ErrorCode>>,
+    ) {
         let written = written.await.map_err(member_error);
         if self.end_write(number, written)
             && let Some(owner) = self.registry.upgrade()
@@ -419,7 +442,8 @@ impl SharePartition {
         self.waiters.wake();
     }
 
-    /// Completes a write and notifies the waiting requests. Returns true if the share partition has ended.
+    /// Completes a write and notifies the waiting requests. Returns true if the share partition has
+    /// ended.
     fn end_write(self: &Arc<Self>, number: u64, written: Result<(), ErrorCode>) -> bool {
         let mut state = self.lock_state();
         let State::Active(active) = &mut *state else {
@@ -446,7 +470,8 @@ impl SharePartition {
         end.is_some()
     }
 
-    /// Sends records to the dead-letter queue. If such a write is in flight, they wait until it finishes.
+    /// Sends records to the dead-letter queue. If such a write is in flight, they wait until it
+    /// finishes.
     fn write_dead_letters(self: &Arc<Self>, active: &mut Active) {
         if let Some(ranges) = active.records.take_dead_letters() {
             self.spawn(Arc::clone(self).archive(ranges));
@@ -464,7 +489,8 @@ impl SharePartition {
             self.dead_letters.clone().write(letters).await;
         }
         if self.led().is_err() {
-            // The write may have stopped early. The records keep their state, so that the next leader writes them.
+            // The write may have stopped early. The records keep their state, so that the next
+            // leader writes them.
             self.retire_and_remove();
         } else if let State::Active(active) = &mut *self.lock_state() {
             active.records.dead_letters_written();
@@ -497,8 +523,8 @@ async fn first_offset(
 }
 
 async fn ended(written: oneshot::Receiver<Result<(), ErrorCode>>) -> Result<(), ErrorCode> {
-    // The channel is closed without a result if the share partition has ended. The new leader does not know about the
-    // acknowledgement, so the client must refresh its metadata.
+    // The channel is closed without a result if the share partition has ended. The new leader does
+    // not know about the acknowledgement, so the client must refresh its metadata.
     written.await.unwrap_or(Err(ErrorCode::NotLeaderOrFollower))
 }
 
@@ -509,7 +535,9 @@ fn member_error(error: ErrorCode) -> ErrorCode {
         | ErrorCode::CoordinatorNotAvailable
         | ErrorCode::CoordinatorLoadInProgress => ErrorCode::CoordinatorNotAvailable,
         ErrorCode::GroupIdNotFound | ErrorCode::UnknownTopicOrPartition => error,
-        ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch => ErrorCode::NotLeaderOrFollower,
+        ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch => {
+            ErrorCode::NotLeaderOrFollower
+        }
         _ => ErrorCode::UnknownServerError,
     }
 }
@@ -518,6 +546,8 @@ fn member_error(error: ErrorCode) -> ErrorCode {
 fn is_final(error: ErrorCode) -> bool {
     matches!(
         error,
-        ErrorCode::NotLeaderOrFollower | ErrorCode::GroupIdNotFound | ErrorCode::UnknownTopicOrPartition
+        ErrorCode::NotLeaderOrFollower
+            | ErrorCode::GroupIdNotFound
+            | ErrorCode::UnknownTopicOrPartition
     )
 }

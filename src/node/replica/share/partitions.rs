@@ -1,5 +1,5 @@
-//! Share partitions of this node, by group. They are created by the first fetch and removed when the group has no
-//! members left on this node.
+//! Share partitions of this node, by group. They are created by the first fetch and removed when
+//! the group has no members left on this node.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -27,8 +27,8 @@ pub struct SharePartitions {
     failed_loads: FailedLoads,
 }
 
-/// Log of partitions whose state could not be loaded: one line per group and minute. A fetch may name thousands of partitions of a
-/// group that does not exist.
+/// Log of partitions whose state could not be loaded: one line per group and minute. A fetch may
+/// name thousands of partitions of a group that does not exist.
 #[derive(Default)]
 pub(super) struct FailedLoads {
     limit: LogLimit,
@@ -53,7 +53,8 @@ impl SharePartitions {
         })
     }
 
-    /// Returns the share partition of this group. Creates it if necessary; its state is then still being loaded.
+    /// Returns the share partition of this group. Creates it if necessary; its state is then still
+    /// being loaded.
     pub fn get_or_load(
         self: &Arc<Self>,
         group_id: &str,
@@ -73,9 +74,9 @@ impl SharePartitions {
         if let Some(current) = existing.filter(|existing| existing.is_current()) {
             return Ok(Arc::clone(current));
         }
-        // Remove share partitions that have moved to another leader or were deleted, because no request asks for them
-        // any more. This only runs when the number of partitions is a power of two, so that a request for many
-        // partitions does not scan all of them each time.
+        // Remove share partitions that have moved to another leader or were deleted, because no
+        // request asks for them any more. This only runs when the number of partitions is a power
+        // of two, so that a request for many partitions does not scan all of them each time.
         if group.len().is_power_of_two() {
             group
                 .extract_if(|_, share| share.led().is_err())
@@ -93,7 +94,10 @@ impl SharePartitions {
     }
 
     pub(super) fn log_failed_load(&self, key: &SharePartitionKey, error: ErrorCode) {
-        let SharePartitionKey { group_id, partition } = key;
+        let SharePartitionKey {
+            group_id,
+            partition,
+        } = key;
         if let Some(suppressed) = self.failed_loads.admit(group_id, Instant::now()) {
             tracing::warn!(%group_id, ?partition, %error, suppressed, "could not load the share group's state of partitions");
         }
@@ -112,7 +116,10 @@ impl SharePartitions {
             Some(group) => group.values().cloned().collect(),
             None => Vec::new(),
         };
-        let released: Vec<_> = partitions.iter().map(|share| share.release(member)).collect();
+        let released: Vec<_> = partitions
+            .iter()
+            .map(|share| share.release(member))
+            .collect();
         async move {
             join_all(released).await;
         }
@@ -149,7 +156,8 @@ impl SharePartitions {
 }
 
 impl FailedLoads {
-    /// Returns `None` if the line must not be written, else the number of suppressed lines of other groups.
+    /// Returns `None` if the line must not be written, else the number of suppressed lines of other
+    /// groups.
     fn admit(&self, group_id: &str, now: Instant) -> Option<u32> {
         let mut logged = self.logged.lock();
         let (_, groups) = match &mut *logged {
@@ -172,8 +180,15 @@ mod tests {
     #[test]
     fn a_group_that_cannot_be_loaded_is_logged_once_a_minute() {
         let (failed, now) = (FailedLoads::default(), Instant::now());
-        let lines = |group: &str, now| (0..1000).filter(|_| failed.admit(group, now).is_some()).count();
-        assert_eq!((lines("a", now), lines("b", now), lines("a", now)), (1, 1, 0));
+        let lines = |group: &str, now| {
+            (0..1000)
+                .filter(|_| failed.admit(group, now).is_some())
+                .count()
+        };
+        assert_eq!(
+            (lines("a", now), lines("b", now), lines("a", now)),
+            (1, 1, 0)
+        );
         assert_eq!(lines("a", now + LOG_INTERVAL), 1);
         let many = (0..1000).filter(|group| failed.admit(&group.to_string(), now).is_some());
         assert!(many.count() < 100);

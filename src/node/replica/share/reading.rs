@@ -1,5 +1,5 @@
-//! Log reads for share groups. Only the batch headers are read; the records stay in the file until they are sent to the
-//! socket.
+//! Log reads for share groups. Only the batch headers are read; the records stay in the file until
+//! they are sent to the socket.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
@@ -10,7 +10,9 @@ use bytes::Bytes;
 use ottla_base::{ErrorCode, FileSlice};
 use ottla_storage::batch::{AnyBatch, BatchError};
 use ottla_storage::batch_iter::{BatchIter, BatchIterError, PositionedBatch, headers_in};
-use ottla_storage::{AbortedRange, Blocking, ReadBound, ReadError, ReadOptions, ReadResult, StorageError};
+use ottla_storage::{
+    AbortedRange, Blocking, ReadBound, ReadError, ReadOptions, ReadResult, StorageError,
+};
 
 use super::acquire::{AcquireRequest, AcquiredRecords, LogBatch};
 use super::partition::SharePartition;
@@ -75,7 +77,8 @@ impl Batches {
         match self {
             Self::File(slice) => {
                 let end = self.positions().end;
-                let mut walk = BatchIter::headers(&slice.file, slice.position, end).with_blocking(blocking);
+                let mut walk =
+                    BatchIter::headers(&slice.file, slice.position, end).with_blocking(blocking);
                 Box::new(std::iter::from_fn(move || walk.next_header()))
             }
             Self::Downloaded(bytes) => Box::new(headers_in(bytes)),
@@ -134,13 +137,14 @@ impl SharePartition {
                     found => found?,
                 }
             }
-            // Either the log start offset has advanced, which is taken into account before the next read, or the log
-            // was truncated and will reach this offset again.
+            // Either the log start offset has advanced, which is taken into account before the next
+            // read, or the log was truncated and will reach this offset again.
             Err(error) if error.code() == ErrorCode::OffsetOutOfRange => return Ok(None),
             Err(error) if partition.awaits_repair(&error) => return Ok(None),
             found => found?,
         };
-        // Up to `record_locks_max` offsets after the first available record may already be acquired by other members.
+        // Up to `record_locks_max` offsets after the first available record may already be acquired
+        // by other members.
         let reach = settings.record_locks_max.saturating_add(read.records_max);
         UnacquiredBatches::of(from, reach, found, read.blocking)
     }
@@ -156,8 +160,14 @@ impl AcquiredData {
 }
 
 impl UnacquiredBatches {
-    /// Parses the batches up to `reach` offsets after `from`. The slice may contain many more batches.
-    fn of(from: i64, reach: i64, read: ReadResult, blocking: Blocking) -> Result<Option<Self>, ReplicaError> {
+    /// Parses the batches up to `reach` offsets after `from`. The slice may contain many more
+    /// batches.
+    fn of(
+        from: i64,
+        reach: i64,
+        read: ReadResult,
+        blocking: Blocking,
+    ) -> Result<Option<Self>, ReplicaError> {
         let Some(slice) = read
             .slice
             .map(Batches::File)
@@ -182,8 +192,8 @@ impl UnacquiredBatches {
             let last = positioned.batch.last_offset();
             let first = match positioned.batch {
                 AnyBatch::Current(header) => header.base_offset,
-                // The first field of a legacy batch contains the offset of its last record. Its first record follows
-                // the previous batch.
+                // The first field of a legacy batch contains the offset of its last record. Its
+                // first record follows the previous batch.
                 AnyBatch::Legacy(_) => batches
                     .last()
                     .map_or(from, |before: &LogBatch| before.last + 1)
@@ -213,7 +223,8 @@ impl UnacquiredBatches {
         self.slice.len_bytes()
     }
 
-    /// Acquires records for a member. Returns `None` if other members have acquired all of them first.
+    /// Acquires records for a member. Returns `None` if other members have acquired all of them
+    /// first.
     pub fn acquire(
         self,
         share: &Arc<SharePartition>,
@@ -222,7 +233,8 @@ impl UnacquiredBatches {
     ) -> Option<AcquiredData> {
         let acquired = share.acquire(request, settings, self.from, &self.batches);
         let (first, last) = (acquired.first()?.first_offset, acquired.last()?.last_offset);
-        // Send the batches from the one that contains the first record to the one that contains the last.
+        // Send the batches from the one that contains the first record to the one that contains the
+        // last.
         let begin = self.batches.partition_point(|batch| batch.last < first);
         let behind = self.batches.partition_point(|batch| batch.first <= last);
         let end_of = |count: usize| count.checked_sub(1).and_then(|at| self.ends.get(at));

@@ -1,21 +1,24 @@
-//! Delivery state of a partition's records for a share group. A state machine without I/O: the time and the batches of
-//! the log are passed in.
+//! Delivery state of a partition's records for a share group. A state machine without I/O: the time
+//! and the batches of the log are passed in.
 //!
 //! ```text
 //!  start                                                         next
 //!    | acquired by a | finished | available | acquired by b | ... |  not delivered yet
 //! ```
-//! `start` advances past finished records; the state before it is dropped. `next` follows the last offset that was ever
-//! delivered. Each offset between them is in a run, or in a gap that a previous leader delivered and no member
-//! acknowledged. Gaps are read and delivered again.
+//! `start` advances past finished records; the state before it is dropped. `next` follows the last
+//! offset that was ever delivered. Each offset between them is in a run, or in a gap that a
+//! previous leader delivered and no member acknowledged. Gaps are read and delivered again.
 //!
-//! An acknowledgement takes effect when it is written. Until then the member keeps the record, and no other member can
-//! acquire it. One write is in flight at a time; acknowledgements that arrive meanwhile go into the next one.
+//! An acknowledgement takes effect when it is written. Until then the member keeps the record, and
+//! no other member can acquire it. One write is in flight at a time; acknowledgements that arrive
+//! meanwhile go into the next one.
 //!
-//! Delivery is implemented in [`super::acquire`], acknowledgement in [`super::acknowledge`], and archiving with a
-//! dead-letter queue in [`super::dead_letters`].
+//! Delivery is implemented in [`super::acquire`], acknowledgement in [`super::acknowledge`], and
+//! archiving with a dead-letter queue in [`super::dead_letters`].
 
-use super::offset_ranges::{Cause, DeadLetterRange, DeliveryState, OffsetRange, OffsetRanges, Outcome};
+use super::offset_ranges::{
+    Cause, DeadLetterRange, DeliveryState, OffsetRange, OffsetRanges, Outcome,
+};
 use super::settings::ShareSettings;
 use super::states::{ShareState, StateBatch};
 
@@ -43,7 +46,8 @@ pub struct Write {
 }
 
 impl Records {
-    /// Creates the state of a partition from which the group has not read any records. It starts at offset `start`.
+    /// Creates the state of a partition from which the group has not read any records. It starts at
+    /// offset `start`.
     pub fn new(start: i64) -> Self {
         Self {
             start,
@@ -56,8 +60,8 @@ impl Records {
         }
     }
 
-    /// Restores the state that the coordinator has stored. Returns `None` if it is inconsistent. `start` is the group's
-    /// start offset.
+    /// Restores the state that the coordinator has stored. Returns `None` if it is inconsistent.
+    /// `start` is the group's start offset.
     pub fn load(start: i64, state: &ShareState, settings: &ShareSettings) -> Option<Self> {
         let mut records = Self::new(start);
         for batch in &state.batches {
@@ -93,15 +97,16 @@ impl Records {
         self.next
     }
 
-    /// Returns the offset for the next read, if there are records to deliver again or the limit of record locks is not
-    /// reached.
+    /// Returns the offset for the next read, if there are records to deliver again or the limit of
+    /// record locks is not reached.
     pub fn next_read_offset(&self, settings: &ShareSettings) -> Option<i64> {
         let offset = self.first_open();
         let is_again = offset < self.next;
         (is_again || self.in_flight() < settings.record_locks_max).then_some(offset)
     }
 
-    /// Returns the number of records between `start` and `next`, excluding offsets without a record.
+    /// Returns the number of records between `start` and `next`, excluding offsets without a
+    /// record.
     pub fn in_flight(&self) -> i64 {
         let absent = self
             .runs
@@ -133,11 +138,15 @@ impl Records {
     pub fn expire(&mut self, now_ms: i64, settings: &ShareSettings) -> bool {
         let (write, mut has_expired) = (self.write, false);
         self.runs.change_all(|run| {
-            if run.acquired_by().is_some_and(|(_, until_ms)| until_ms <= now_ms) {
+            if run
+                .acquired_by()
+                .is_some_and(|(_, until_ms)| until_ms <= now_ms)
+            {
                 let outcome = released_state(run.delivery_count, settings);
                 run.state = outcome.into();
                 match outcome {
-                    // The write to the dead-letter queue waits for this write, as after an acknowledgement.
+                    // The write to the dead-letter queue waits for this write, as after an
+                    // acknowledgement.
                     Outcome::Archiving(_) => run.acknowledgement = Some((write, outcome)),
                     _ => run.is_unsaved = true,
                 }
@@ -148,9 +157,11 @@ impl Records {
         has_expired
     }
 
-    /// Applies a new log start offset. The records before it are dropped, even if members have acquired them.
+    /// Applies a new log start offset. The records before it are dropped, even if members have
+    /// acquired them.
     ///
-    /// `start` stops at the first record that must still be written to the dead-letter queue. A later call advances it.
+    /// `start` stops at the first record that must still be written to the dead-letter queue. A
+    /// later call advances it.
     pub fn log_starts_at(&mut self, offset: i64) {
         if offset <= self.start {
             return;
@@ -163,8 +174,8 @@ impl Records {
         self.advance();
     }
 
-    /// Returns the changes to write, or `None` if there are none or a write is in flight. The caller must then call
-    /// [`Self::written`].
+    /// Returns the changes to write, or `None` if there are none or a write is in flight. The
+    /// caller must then call [`Self::written`].
     pub fn take_write(&mut self) -> Option<Write> {
         if self.is_writing || !self.has_unwritten_changes {
             return None;
@@ -183,7 +194,8 @@ impl Records {
         Some(write)
     }
 
-    /// Whether no changes and no writes to the dead-letter queue are pending. Changes of a failed write do not count.
+    /// Whether no changes and no writes to the dead-letter queue are pending. Changes of a failed
+    /// write do not count.
     pub fn has_no_pending_writes(&self) -> bool {
         !self.is_writing && !self.has_unwritten_changes && !self.is_writing_dead_letters()
     }
@@ -243,16 +255,19 @@ impl Records {
         batches
     }
 
-    /// Returns the number of acknowledged and archived offsets, including those in the current write.
+    /// Returns the number of acknowledged and archived offsets, including those in the current
+    /// write.
     fn complete_count(&self) -> i32 {
-        let complete = self
-            .runs
-            .iter()
-            .filter(|(_, run)| match (&run.state, run.acknowledgement) {
-                (_, Some((_, outcome))) => matches!(outcome, Outcome::Acknowledged | Outcome::Archived),
-                (DeliveryState::Acknowledged | DeliveryState::Archived, None) => true,
-                _ => false,
-            });
+        let complete =
+            self.runs
+                .iter()
+                .filter(|(_, run)| match (&run.state, run.acknowledgement) {
+                    (_, Some((_, outcome))) => {
+                        matches!(outcome, Outcome::Acknowledged | Outcome::Archived)
+                    }
+                    (DeliveryState::Acknowledged | DeliveryState::Archived, None) => true,
+                    _ => false,
+                });
         let count: i64 = complete.map(|(first, run)| run.last - first + 1).sum();
         i32::try_from(count).unwrap_or(i32::MAX)
     }
@@ -299,7 +314,9 @@ fn unwritten_change(run: &OffsetRange, write: u64) -> Option<(Outcome, i16)> {
         // The record was released and delivered again before the first delivery was written.
         (DeliveryState::Acquired { .. }, _) => Some((Outcome::Available, count - 1)),
         (DeliveryState::Archived, _) => Some((Outcome::Archived, count)),
-        (DeliveryState::Acknowledged | DeliveryState::Archiving(_) | DeliveryState::Absent, _) => None,
+        (DeliveryState::Acknowledged | DeliveryState::Archiving(_) | DeliveryState::Absent, _) => {
+            None
+        }
     }
 }
 

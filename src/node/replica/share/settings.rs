@@ -20,18 +20,22 @@ pub struct ShareSettings {
     pub may_renew: bool,
     pub reads_committed: bool,
     pub offset_reset: ShareOffsetReset,
-    /// Whether rejected and undeliverable records go to a dead-letter queue before they are archived.
+    /// Whether rejected and undeliverable records go to a dead-letter queue before they are
+    /// archived.
     pub has_dead_letter_queue: bool,
 }
 
 impl ShareSettings {
-    /// Returns the settings of a group. Its own values are limited to the broker's bounds, which may have changed since
-    /// the values were set.
+    /// Returns the settings of a group. Its own values are limited to the broker's bounds, which
+    /// may have changed since the values were set.
     pub fn of(broker: &EffectiveConfig, image: &Image, group_id: &str) -> Self {
         let own = image
             .configs
             .get(&ConfigResource::new(ConfigKind::Group, group_id));
-        let group = broker.group(own.iter().map(|(key, value)| (key.as_str(), value.as_str())));
+        let group = broker.group(
+            own.iter()
+                .map(|(key, value)| (key.as_str(), value.as_str())),
+        );
         let bounded = |key: Key<i32, keys::Group>, least: Key<i32>, most: Key<i32>| {
             if own.contains_key(key.name()) {
                 group.get(key).max(broker.get(least)).min(broker.get(most))
@@ -62,7 +66,8 @@ impl ShareSettings {
             lock_duration_ms,
             may_renew: group.get(keys::group::SHARE_RENEW_ACKNOWLEDGE_ENABLE),
             reads_committed: group.get(keys::group::SHARE_ISOLATION_LEVEL) == "read_committed",
-            offset_reset: ShareOffsetReset::parse(&offset_reset).unwrap_or(ShareOffsetReset::Latest),
+            offset_reset: ShareOffsetReset::parse(&offset_reset)
+                .unwrap_or(ShareOffsetReset::Latest),
             has_dead_letter_queue: !queue.is_empty()
                 && image.features.level(SHARE_VERSION) >= DEAD_LETTER_QUEUES_FROM,
         }

@@ -1,7 +1,8 @@
 //! Interface of a partition leader to the persisted state of share partitions.
 //!
-//! The share coordinator of the group stores the state in `__share_group_state`, on this node or on another one. Leader
-//! and coordinator do not depend on each other: the composition root connects them.
+//! The share coordinator of the group stores the state in `__share_group_state`, on this node or on
+//! another one. Leader and coordinator do not depend on each other: the composition root connects
+//! them.
 
 use std::sync::Arc;
 
@@ -38,19 +39,20 @@ pub struct ShareStateChange {
     pub batches: Vec<StateBatch>,
 }
 
-/// Client for the share coordinators of all groups. Errors are the codes of `ReadShareGroupState` and
-/// `WriteShareGroupState`, after the implementation has retried where useful. Implementations may combine several calls
-/// into one request.
+/// Client for the share coordinators of all groups. Errors are the codes of `ReadShareGroupState`
+/// and `WriteShareGroupState`, after the implementation has retried where useful. Implementations
+/// may combine several calls into one request.
 pub trait ShareStates: Send + Sync {
-    /// Reads the state for a leader. Afterwards, the coordinator rejects writes of leaders with an older epoch.
+    /// Reads the state for a leader. Afterwards, the coordinator rejects writes of leaders with an
+    /// older epoch.
     fn read(
         self: Arc<Self>,
         key: SharePartitionKey,
         leader_epoch: i32,
     ) -> BoxFuture<'static, Result<ShareState, ErrorCode>>;
 
-    /// Returns when the change is as durable as a committed offset. The caller has at most one write in flight for each
-    /// key.
+    /// Returns when the change is as durable as a committed offset. The caller has at most one
+    /// write in flight for each key.
     fn write(
         self: Arc<Self>,
         key: SharePartitionKey,

@@ -17,8 +17,8 @@ pub fn open(path: &Path) -> Arc<LogDirs> {
     open_on(&[path], |path| Disk::new(path))
 }
 
-/// Opens formatted directories without logs, on disks that the test provides. All but the first may fail without
-/// stopping the process.
+/// Opens formatted directories without logs, on disks that the test provides. All but the first may
+/// fail without stopping the process.
 pub fn open_on(paths: &[&Path], disk: impl Fn(&Path) -> Disk) -> Arc<LogDirs> {
     for (path, id) in paths.iter().zip(1000..) {
         let identity = ClusterIdentity {
@@ -32,8 +32,10 @@ pub fn open_on(paths: &[&Path], disk: impl Fn(&Path) -> Disk) -> Arc<LogDirs> {
         meta.write(&Disk::new(*path)).unwrap();
     }
     let paths: Vec<_> = paths.iter().map(|path| path.to_path_buf()).collect();
-    let dirs =
-        LogDirs::open_available(&paths, paths.first().map(PathBuf::as_path), |path| disk(path)).unwrap();
+    let dirs = LogDirs::open_available(&paths, paths.first().map(PathBuf::as_path), |path| {
+        disk(path)
+    })
+    .unwrap();
     load(&dirs);
     Arc::new(dirs)
 }
@@ -51,8 +53,8 @@ pub fn load(dirs: &LogDirs) {
     .unwrap();
 }
 
-/// Waits for a condition that other threads establish. The time limit is generous, because these threads may get little
-/// CPU time on a busy machine.
+/// Waits for a condition that other threads establish. The time limit is generous, because these
+/// threads may get little CPU time on a busy machine.
 pub async fn until(what: &str, done: impl Fn() -> bool) {
     for _ in 0..6000 {
         if done() {

@@ -53,7 +53,8 @@ impl TestNode {
         Self::on(dir_count, |path| Disk::new(path))
     }
 
-    /// Like [`TestNode::new`], with custom disks. The directories are named `dir0`, `dir1` and so on.
+    /// Like [`TestNode::new`], with custom disks. The directories are named `dir0`, `dir1` and so
+    /// on.
     pub fn on(dir_count: usize, disk: impl Fn(&PathBuf) -> Disk) -> Self {
         Self::of_cluster(NODE_ID, dir_count, disk)
     }
@@ -117,8 +118,9 @@ impl TestNode {
         self.image = image;
     }
 
-    /// Damages the newest segment of partition 0 of topic `t`, which must not be in use. Depending on `kind`, its end
-    /// is lost or some bytes are wrong. Returns false if there is nothing to damage.
+    /// Damages the newest segment of partition 0 of topic `t`, which must not be in use. Depending
+    /// on `kind`, its end is lost or some bytes are wrong. Returns false if there is nothing to
+    /// damage.
     pub fn damage_log(&self, kind: u64, at: u64) -> bool {
         let Ok(entries) = std::fs::read_dir(self.folder.path().join("dir0/t-0")) else {
             return false;
@@ -131,7 +133,11 @@ impl TestNode {
         match kind % 3 {
             0 => bytes.truncate(at),
             // Overwrite enough bytes to reach the part of a batch that the checksum covers.
-            _ => bytes.iter_mut().skip(at).take(24).for_each(|byte| *byte = 0xff),
+            _ => bytes
+                .iter_mut()
+                .skip(at)
+                .take(24)
+                .for_each(|byte| *byte = 0xff),
         }
         std::fs::write(&path, &bytes).unwrap();
         !bytes.is_empty()
@@ -227,7 +233,9 @@ fn manager(
     let settings = settings
         .iter()
         .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-    let overrides: Vec<_> = settings.chain([("node.id".to_owned(), id.to_string())]).collect();
+    let overrides: Vec<_> = settings
+        .chain([("node.id".to_owned(), id.to_string())])
+        .collect();
     let source = Source {
         file: None,
         overrides: &overrides,
@@ -251,7 +259,8 @@ pub fn partition(replicas: &[i32], isr: &[i32]) -> PartitionRecord {
     }
 }
 
-/// Returns the name of the config that marks the move of a partition to `target` as one of the balancer.
+/// Returns the name of the config that marks the move of a partition to `target` as one of the
+/// balancer.
 pub fn move_directive(partition: i32, target: &[i32]) -> String {
     let directive = MoveDirective {
         partition: TopicIdPartition {

@@ -21,8 +21,8 @@ const OTHER_ID: Uuid = Uuid::from_u128(0x7777_7777_7777_7777_7777_7777_7777_7777
 const LOG_START: i64 = 3;
 const LOG_END: i64 = 14;
 
-/// A stopped leader of the topic `t` and its files. The log has the epochs 5, 7 and 9, an aborted and an open transaction, and
-/// deleted records.
+/// A stopped leader of the topic `t` and its files. The log has the epochs 5, 7 and 9, an aborted
+/// and an open transaction, and deleted records.
 struct Stopped {
     node: TestNode,
     dir: PathBuf,
@@ -35,14 +35,21 @@ impl Stopped {
         node.create_topic("t", ID, vec![partition(&[NODE_ID, 2], &[NODE_ID])]);
         node.create_topic("u", OTHER_ID, vec![partition(&[2], &[2])]);
         let led = hosted(&node);
-        let append = |batch, origin| assert!(led.append_blocking(batch, origin, Acks::All, 0).is_ok());
+        let append =
+            |batch, origin| assert!(led.append_blocking(batch, origin, Acks::All, 0).is_ok());
         for producer_id in 0..3 {
-            (0..2).for_each(|_| append(batch(2 - usize::from(producer_id == 2)), AppendOrigin::Client));
+            (0..2).for_each(|_| {
+                append(
+                    batch(2 - usize::from(producer_id == 2)),
+                    AppendOrigin::Client,
+                )
+            });
             if producer_id > 0 {
                 append(transactional(producer_id), AppendOrigin::Raft);
             }
             if producer_id == 2 {
-                let marker = ValidBatch::trusted(&end_txn_marker(EndTxn::Abort, 1, 1, 0, 1_000_000));
+                let marker =
+                    ValidBatch::trusted(&end_txn_marker(EndTxn::Abort, 1, 1, 0, 1_000_000));
                 append(
                     marker.unwrap(),
                     AppendOrigin::TxnMarker {
@@ -107,13 +114,15 @@ fn hosted(node: &TestNode) -> Arc<Partition> {
 }
 
 fn change(node: &mut TestNode, leader: i32, isr: &[i32]) {
-    node.apply(&[ottla_metadata::Record::PartitionChange(PartitionChangeRecord {
-        topic_id: ID,
-        partition_id: 0,
-        leader,
-        isr: Some(isr.to_vec()),
-        ..PartitionChangeRecord::default()
-    })]);
+    node.apply(&[ottla_metadata::Record::PartitionChange(
+        PartitionChangeRecord {
+            topic_id: ID,
+            partition_id: 0,
+            leader,
+            isr: Some(isr.to_vec()),
+            ..PartitionChangeRecord::default()
+        },
+    )]);
 }
 
 fn transactional(producer_id: i64) -> ValidBatch {
@@ -130,7 +139,10 @@ fn transactional(producer_id: i64) -> ValidBatch {
 
 fn files_in(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut files = BTreeMap::new();
-    for path in std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
+    for path in std::fs::read_dir(dir)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+    {
         if path.is_dir() {
             files.extend(files_in(&path));
         } else if !path.ends_with(".lock") {
@@ -148,7 +160,10 @@ fn batches(log: &Log) -> Vec<(u64, i64, i32)> {
         .slice
         .unwrap();
     let mut bytes = vec![0; slice.len];
-    slice.file.read_exact_at(&mut bytes, slice.position).unwrap();
+    slice
+        .file
+        .read_exact_at(&mut bytes, slice.position)
+        .unwrap();
     let (mut at, mut batches) = (0, Vec::new());
     while let Ok(batch) = AnyBatch::parse(&bytes[at..]) {
         batches.push((
@@ -161,7 +176,8 @@ fn batches(log: &Log) -> Vec<(u64, i64, i32)> {
     batches
 }
 
-/// Returns the responses to followers at the log end, by their last epoch. The latest is first, because it needs no verification.
+/// Returns the responses to followers at the log end, by their last epoch. The latest is first,
+/// because it needs no verification.
 fn diverging_epochs(led: &Partition) -> Vec<Option<(i32, i64)>> {
     let respond = |last_fetched_epoch| {
         let request = ReadRequest::new(ReadOptions::new(LOG_END, 1, ReadBound::LogEnd));
@@ -188,7 +204,8 @@ fn observed(led: &Partition) -> String {
     )
 }
 
-/// Returns damaged versions of a file: deleted, zeroed, truncated, shifted, and with flipped bits. Text has all flips that yield a digit.
+/// Returns damaged versions of a file: deleted, zeroed, truncated, shifted, and with flipped bits.
+/// Text has all flips that yield a digit.
 fn corruptions(original: &[u8]) -> Vec<Option<Vec<u8>>> {
     let size = original.len();
     let mut all = vec![
@@ -254,7 +271,9 @@ fn a_follower_verifies_its_epochs_before_it_truncates() {
     let follower = stopped.start();
     for _ in 0..2 {
         let position = follower.fetch_position(2).unwrap();
-        follower.truncate_diverging(&position, (7, LOG_END)).unwrap();
+        follower
+            .truncate_diverging(&position, (7, LOG_END))
+            .unwrap();
     }
     assert_eq!(follower.log().log_end_offset(), 9);
 }
@@ -266,7 +285,9 @@ fn a_replica_verifies_its_epochs_before_the_controller_compares_them() {
     stopped.damage("leader-epoch-checkpoint", Some(b"0\n3\n5 3\n7 4\n9 5\n"));
     let entries = stopped.start().log().epoch_entries();
     assert_eq!(
-        entries.last().map(|entry| (entry.epoch, entry.start_offset)),
+        entries
+            .last()
+            .map(|entry| (entry.epoch, entry.start_offset)),
         Some((9, 9))
     );
 }
@@ -277,8 +298,12 @@ fn a_leader_corrects_the_epoch_of_one_of_its_last_batches() {
         let mut stopped = Stopped::new(is_clean);
         let original = batches(&stopped.start().log());
         let segment = format!("{:020}.log", 0);
-        // The last batch gets the epoch of the leader. After a clean shutdown, the others are left to the scrubber.
-        for (from_end, epoch) in [(1, 11), (2, 9)].into_iter().take(2 - usize::from(is_clean)) {
+        // The last batch gets the epoch of the leader. After a clean shutdown, the others are left
+        // to the scrubber.
+        for (from_end, epoch) in [(1, 11), (2, 9)]
+            .into_iter()
+            .take(2 - usize::from(is_clean))
+        {
             let (index, mut bytes) = (original.len() - from_end, stopped.original(&segment));
             bytes[original[index].0 as usize + 13] ^= 1;
             stopped.damage(&segment, Some(&bytes));
@@ -333,12 +358,16 @@ fn a_leader_corrects_a_wrong_epoch_before_a_follower_gets_the_batch() {
         stopped.damage(&segment, Some(&bytes));
         let led = stopped.start();
 
-        assert_eq!(fetched_bytes(&led, last_offset), bytes.len() - position as usize);
+        assert_eq!(
+            fetched_bytes(&led, last_offset),
+            bytes.len() - position as usize
+        );
         assert_eq!(batches(&led.log()), original, "{epoch}");
     }
 }
 
-/// Asserts that a follower can fetch from each batch on without a truncation, and that no batch changes.
+/// Asserts that a follower can fetch from each batch on without a truncation, and that no batch
+/// changes.
 fn assert_copied_unchanged(led: &Partition) {
     let original = batches(&led.log());
     for &(_, last_offset, last_fetched_epoch) in original.iter().rev() {
@@ -468,7 +497,9 @@ fn a_diverged_replica_does_not_repair_a_batch_whose_epoch_is_unknown() {
     let led = stopped.start();
     let state = ottla_metadata::image::Partition::from(&partition(&[NODE_ID, 2, 3], &[NODE_ID, 2]));
     led.repair_round(&state, &mut |id, _| Response::Records {
-        records: if id == 2 { &intact } else { &diverged }[at..].to_vec().into(),
+        records: if id == 2 { &intact } else { &diverged }[at..]
+            .to_vec()
+            .into(),
         high_watermark: LOG_END,
     });
     assert_eq!(batches(&led.log()), original);
@@ -510,7 +541,10 @@ fn a_lagging_follower_keeps_its_copy_of_a_batch_whose_epoch_is_unknown() {
         if has_header {
             assert_eq!((fetch(), batches(&led.log())), (Ok(None), original));
         } else {
-            assert_eq!((fetch(), led.lost_offsets()), (Err(ErrorCode::CorruptMessage), 1));
+            assert_eq!(
+                (fetch(), led.lost_offsets()),
+                (Err(ErrorCode::CorruptMessage), 1)
+            );
             led.accept_loss(last_offset..last_offset + 1);
             repair();
             assert_eq!(fetch(), Ok(Some((7, last_offset))));
@@ -569,7 +603,11 @@ fn a_lost_topic_id_does_not_make_the_last_leader_a_stray() {
         assert_eq!(stopped.load().unwrap(), 1);
     }
     stopped.damage("partition.metadata", Some(&text(Uuid::from_bytes([8; 16]))));
-    assert_eq!(stopped.load().unwrap(), 0, "the directory of a deleted topic");
+    assert_eq!(
+        stopped.load().unwrap(),
+        0,
+        "the directory of a deleted topic"
+    );
 
     stopped = Stopped::new(false);
     stopped.damage("partition.metadata", Some(&[]));
@@ -578,7 +616,11 @@ fn a_lost_topic_id_does_not_make_the_last_leader_a_stray() {
     stopped = Stopped::new(true);
     change(&mut stopped.node, 2, &[2]);
     stopped.damage("partition.metadata", None);
-    assert_eq!(stopped.load().unwrap(), 0, "a replica that can be fetched again");
+    assert_eq!(
+        stopped.load().unwrap(),
+        0,
+        "a replica that can be fetched again"
+    );
 }
 
 #[test]

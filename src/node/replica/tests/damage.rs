@@ -9,7 +9,8 @@ use ottla_storage::{AppendOrigin, ReadBound, ReadOptions};
 use crate::test_node::{NODE_ID, TOPIC_ID, TestNode, batch, partition};
 use crate::{Acks, ReadRequest};
 
-/// Returns the leader and only in-sync replica of a partition with four records. The second one is damaged on disk.
+/// Returns the leader and only in-sync replica of a partition with four records. The second one is
+/// damaged on disk.
 fn damaged_leader() -> TestNode {
     let mut node = TestNode::new(1);
     node.create_topic("t", TOPIC_ID, vec![partition(&[NODE_ID, 2], &[NODE_ID])]);
@@ -100,5 +101,8 @@ fn the_report_contains_the_damage_and_the_log_of_a_partition_without_a_leader() 
         .map(|entry| (entry.epoch, entry.start_offset))
         .collect();
     let expected = [(5, 0)].into_iter().chain((6..26).zip(4..)).collect();
-    assert_eq!((log.leader_epoch, log.end_offset, epochs), (27, 24, expected));
+    assert_eq!(
+        (log.leader_epoch, log.end_offset, epochs),
+        (27, 24, expected)
+    );
 }

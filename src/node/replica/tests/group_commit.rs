@@ -99,8 +99,8 @@ impl Drop for Opened {
     }
 }
 
-/// Creates a node with two log directories. It leads `in_first` partitions of topic `t` in the first directory, whose
-/// syncs wait for the gate, and one partition in the second.
+/// Creates a node with two log directories. It leads `in_first` partitions of topic `t` in the
+/// first directory, whose syncs wait for the gate, and one partition in the second.
 fn node(in_first: usize) -> (TestNode, Opened) {
     let gate = Arc::new(Gate::default());
     // Let all syncs through while the topic is created.
@@ -162,7 +162,9 @@ async fn appends_during_a_sync_share_the_next_one() {
     let led = node.partition(0);
     let mut first = Box::pin(led.sync_if_required(&append(&led)));
     gate.wait_for(1).await;
-    let others: Vec<_> = (0..10).map(|_| led.sync_if_required(&append(&led))).collect();
+    let others: Vec<_> = (0..10)
+        .map(|_| led.sync_if_required(&append(&led)))
+        .collect();
     assert!(
         timeout(SOON, &mut first).await.is_err(),
         "acknowledged before the sync has returned"
@@ -190,13 +192,19 @@ async fn records_are_not_visible_before_they_are_durable() {
         isr: Some(vec![NODE_ID]),
         ..PartitionChangeRecord::default()
     });
-    assert_eq!((led.log().log_end_offset(), led.log().high_watermark()), (2, 0));
+    assert_eq!(
+        (led.log().log_end_offset(), led.log().high_watermark()),
+        (2, 0)
+    );
     assert_eq!(led.is_committed(&appended(&led, 0)), Ok(false));
     gate.allow(1);
     first.await.unwrap();
     // When this append is made, the first append is synced and the second is not.
     let third = led.sync_if_required(&append(&led));
-    assert_eq!((led.log().log_end_offset(), led.log().high_watermark()), (3, 1));
+    assert_eq!(
+        (led.log().log_end_offset(), led.log().high_watermark()),
+        (3, 1)
+    );
     gate.allow(2);
     second.await.unwrap();
     third.await.unwrap();
@@ -212,14 +220,23 @@ async fn a_sync_that_fails_acknowledges_nothing_and_closes_the_directory() {
     let second = led.sync_if_required(&append(&led));
     gate.state.lock().is_broken = true;
     gate.allow(1);
-    assert_eq!(first.await.unwrap_err().code(), ErrorCode::KafkaStorageError);
-    assert_eq!(second.await.unwrap_err().code(), ErrorCode::KafkaStorageError);
+    assert_eq!(
+        first.await.unwrap_err().code(),
+        ErrorCode::KafkaStorageError
+    );
+    assert_eq!(
+        second.await.unwrap_err().code(),
+        ErrorCode::KafkaStorageError
+    );
     assert!(led.log().is_offline());
     assert_eq!((gate.arrived(), led.log().high_watermark()), (1, 0));
     let refused = led.append_blocking(batch(1), AppendOrigin::Client, Acks::All, 0);
     assert_eq!(refused.unwrap_err().code(), ErrorCode::KafkaStorageError);
     let elsewhere = node.partition(1);
-    elsewhere.sync_if_required(&append(&elsewhere)).await.unwrap();
+    elsewhere
+        .sync_if_required(&append(&elsewhere))
+        .await
+        .unwrap();
 }
 
 /// Uses more partitions than a log directory has sync threads.
@@ -235,7 +252,9 @@ async fn a_disk_that_has_stopped_holds_up_no_other() {
     let elsewhere = node.partition(40);
     for _ in 0..10 {
         let settled = timeout(TIMEOUT, elsewhere.sync_if_required(&append(&elsewhere))).await;
-        settled.expect("held up by another directory's disk").unwrap();
+        settled
+            .expect("held up by another directory's disk")
+            .unwrap();
     }
     gate.allow(40);
     for settling in held {
@@ -252,7 +271,10 @@ async fn new_leaders_sync_their_log() {
     let led = node.partition(0);
     led.append_blocking(batch(3), AppendOrigin::Client, Acks::All, 0)
         .unwrap();
-    assert_eq!((led.log().recovery_point(), led.log().high_watermark()), (0, 3));
+    assert_eq!(
+        (led.log().recovery_point(), led.log().high_watermark()),
+        (0, 3)
+    );
     node.set_config("t", "flush.messages", "1");
     node.change(PartitionChangeRecord {
         leader: NODE_ID,

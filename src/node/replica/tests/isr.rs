@@ -90,8 +90,8 @@ fn proposed(isr: &Isr) -> Vec<(i32, i64)> {
 
 #[test]
 fn the_high_watermark_is_the_lowest_log_end_of_the_isr() {
-    /// ISR, (follower, fetch offset) pairs, log end offset of the leader, and expected high watermark. -1 means that it
-    /// cannot advance.
+    /// ISR, (follower, fetch offset) pairs, log end offset of the leader, and expected high
+    /// watermark. -1 means that it cannot advance.
     type Case<'a> = (&'a [i32], &'a [(i32, i64)], i64, i64);
     let cases: &[Case<'_>] = &[
         (&[1], &[], 142, 142),
@@ -116,11 +116,15 @@ fn the_high_watermark_is_the_lowest_log_end_of_the_isr() {
 #[test]
 fn caught_up_followers_join_the_isr() {
     let mut isr = leader(&[1, 2, 3], &[1]);
-    // Offset 90 is above the high watermark but below the start of this leader epoch, so the follower cannot join.
+    // Offset 90 is above the high watermark but below the start of this leader epoch, so the
+    // follower cannot join.
     isr.fetched(&fetch(2, 90), 120, &at(0)).unwrap();
     assert!(!isr.propose_joining(2, 80, &at(0)));
     isr.fetched(&fetch(2, 110), 120, &at(0)).unwrap();
-    assert!(!isr.propose_joining(2, 111, &at(0)), "behind the high watermark");
+    assert!(
+        !isr.propose_joining(2, 111, &at(0)),
+        "behind the high watermark"
+    );
     assert!(isr.propose_joining(2, 110, &at(0)));
     assert_eq!(proposed(&isr), [(1, 10), (2, 20)]);
     assert_eq!(watermark(&isr, 120, &at(2 * LAG_MAX_MS)), Some(110));
@@ -129,7 +133,10 @@ fn caught_up_followers_join_the_isr() {
     assert!(!isr.propose_joining(3, 110, &at(0)), "one change at a time");
     let request = change(&isr).unwrap();
     let response = Ok(state(&[1, 2, 3], &[1, 2], 8));
-    assert_eq!(isr.handle_response(&request, &response), IsrChangeResult::Settled);
+    assert_eq!(
+        isr.handle_response(&request, &response),
+        IsrChangeResult::Settled
+    );
     assert_eq!(change(&isr), None);
     assert!(isr.propose_joining(3, 110, &at(0)));
     assert_eq!(change(&isr).unwrap().partition_epoch, 8);
@@ -144,7 +151,8 @@ fn only_the_process_that_is_registered_joins() {
     };
     let stale = isr.fetched(&of_epoch(19), 120, &at(0));
     assert!(matches!(stale, Err(ReplicaError::NotLeader)));
-    // The metadata does not contain this broker epoch yet: the fetch succeeds, but the follower cannot join the ISR.
+    // The metadata does not contain this broker epoch yet: the fetch succeeds, but the follower
+    // cannot join the ISR.
     isr.fetched(&of_epoch(21), 120, &at(0)).unwrap();
     assert!(!isr.propose_joining(2, 100, &at(0)));
     isr.fetched(&of_epoch(-1), 120, &at(0)).unwrap();
@@ -161,7 +169,8 @@ fn only_the_process_that_is_registered_joins() {
 fn lagging_followers_leave_the_isr() {
     let mut isr = leader(&[1, 2, 3], &[1, 2, 3]);
     assert!(!isr.propose_leaving(100, &at(LAG_MAX_MS)));
-    // Broker 2 never reaches the log end, but always has everything up to the log end of the previous fetch.
+    // Broker 2 never reaches the log end, but always has everything up to the log end of the
+    // previous fetch.
     for (step, end) in [(0, 110), (20_000, 120), (40_000, 130), (60_000, 140)] {
         isr.fetched(&fetch(2, end - 10), end, &at(step)).unwrap();
     }
@@ -174,7 +183,10 @@ fn lagging_followers_leave_the_isr() {
     let busy = Err(ErrorCode::NetworkException);
     assert_eq!(isr.handle_response(&request, &busy), IsrChangeResult::Retry);
     let refused = Err(ErrorCode::IneligibleReplica);
-    assert_eq!(isr.handle_response(&request, &refused), IsrChangeResult::Settled);
+    assert_eq!(
+        isr.handle_response(&request, &refused),
+        IsrChangeResult::Settled
+    );
     assert_eq!(change(&isr), None);
     assert!(isr.propose_leaving(140, &at(60_000)));
     let done = Ok(state(&[1, 2, 3], &[1, 2], 8));
@@ -188,12 +200,12 @@ fn metadata_supersedes_pending_isr_changes() {
     isr.fetched(&fetch(2, 120), 120, &at(0)).unwrap();
     assert!(isr.propose_joining(2, 100, &at(0)));
     let request = change(&isr).unwrap();
-    // Same partition epoch: the controller may still apply the change, so the high watermark continues to wait for
-    // broker 2.
+    // Same partition epoch: the controller may still apply the change, so the high watermark
+    // continues to wait for broker 2.
     isr.update(&state(&[1, 2, 3], &[1], 7));
     assert_eq!(change(&isr).as_ref(), Some(&request));
-    // Newer partition epoch: the controller has made another change before receiving the request, and can only reject
-    // it.
+    // Newer partition epoch: the controller has made another change before receiving the request,
+    // and can only reject it.
     isr.update(&state(&[1, 2, 3], &[1, 3], 8));
     assert_eq!(change(&isr), None);
     isr.handle_response(&request, &Ok(state(&[1, 2, 3], &[1, 2], 8)));
@@ -273,7 +285,9 @@ fn the_high_watermark_does_not_wait_for_a_removed_follower_whose_broker_is_unfen
 #[test]
 fn a_replica_in_an_offline_log_directory_does_not_join() {
     let mut isr = leader(&[1, 2], &[1, 2]);
-    for (partition_epoch, directory, joins) in [(8, Uuid::from_u128(5001), false), (9, ONLINE_DIR, true)] {
+    for (partition_epoch, directory, joins) in
+        [(8, Uuid::from_u128(5001), false), (9, ONLINE_DIR, true)]
+    {
         isr.update(&image::Partition {
             directories: vec![ONLINE_DIR, directory],
             ..state(&[1, 2], &[1], partition_epoch)

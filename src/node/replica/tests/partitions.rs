@@ -34,7 +34,12 @@ fn fetched(led: &Arc<Partition>, replica_id: i32, offset: i64) -> Result<(), Rep
     fetched_in(led.leader_epoch(), led, replica_id, offset)
 }
 
-fn fetched_in(epoch: i32, led: &Arc<Partition>, replica_id: i32, offset: i64) -> Result<(), ReplicaError> {
+fn fetched_in(
+    epoch: i32,
+    led: &Arc<Partition>,
+    replica_id: i32,
+    offset: i64,
+) -> Result<(), ReplicaError> {
     let fetch = FollowerFetch {
         replica_id,
         broker_epoch: -1,
@@ -72,8 +77,8 @@ fn the_high_watermark_waits_for_the_isr() {
     fetched(&led, 2, 3).unwrap();
     assert_eq!(led.log().high_watermark(), 3);
     assert_eq!(code(fetched(&led, 7, 4)), ErrorCode::UnknownLeaderEpoch);
-    // The controller removes the follower from the ISR within the same leader epoch, so the leader commits the
-    // remaining records alone.
+    // The controller removes the follower from the ISR within the same leader epoch, so the leader
+    // commits the remaining records alone.
     node.change(PartitionChangeRecord {
         isr: Some(vec![NODE_ID]),
         ..PartitionChangeRecord::default()
@@ -145,12 +150,16 @@ fn overwritten_records_are_not_acknowledged() {
 #[test]
 fn old_follower_offsets_are_ignored_after_an_election() {
     let mut node = TestNode::new(1);
-    node.create_topic("t", TOPIC_ID, vec![partition(&[NODE_ID, 2, 3], &[NODE_ID, 2, 3])]);
+    node.create_topic(
+        "t",
+        TOPIC_ID,
+        vec![partition(&[NODE_ID, 2, 3], &[NODE_ID, 2, 3])],
+    );
     let led = node.partition(0);
     append(&led, 2).unwrap();
     fetched(&led, 3, 2).unwrap();
-    // Broker 2 briefly becomes the leader without having these two records, and broker 3 follows it. This node receives
-    // all of these metadata changes at once.
+    // Broker 2 briefly becomes the leader without having these two records, and broker 3 follows
+    // it. This node receives all of these metadata changes at once.
     let lead = |leader| {
         Record::PartitionChange(PartitionChangeRecord {
             topic_id: TOPIC_ID,
@@ -161,9 +170,12 @@ fn old_follower_offsets_are_ignored_after_an_election() {
     };
     let before = led.leader_epoch();
     node.apply(&[lead(2), lead(NODE_ID)]);
-    // The leader read the data for this fetch before the leader epoch changed, but processes the follower's offset only
-    // now.
-    assert_eq!(code(fetched_in(before, &led, 3, 2)), ErrorCode::FencedLeaderEpoch);
+    // The leader read the data for this fetch before the leader epoch changed, but processes the
+    // follower's offset only now.
+    assert_eq!(
+        code(fetched_in(before, &led, 3, 2)),
+        ErrorCode::FencedLeaderEpoch
+    );
     fetched(&led, 2, 2).unwrap();
     assert_eq!(led.log().high_watermark(), 0);
     fetched(&led, 3, 2).unwrap();
@@ -331,7 +343,11 @@ fn partitions_go_where_the_metadata_places_them() {
         vec![placed, partition(&[NODE_ID], &[NODE_ID]), elsewhere],
     );
     assert_eq!(node.partition(0).log().dir_id(), node.dirs[1]);
-    assert_eq!(node.partition(1).log().dir_id(), node.dirs[0], "the emptier one");
+    assert_eq!(
+        node.partition(1).log().dir_id(),
+        node.dirs[0],
+        "the emptier one"
+    );
     let other = TopicIdPartition {
         topic_id: TOPIC_ID,
         partition: 2,
@@ -347,13 +363,22 @@ fn partitions_go_where_the_metadata_places_them() {
 fn records_are_deleted_up_to_the_high_watermark() {
     let (mut node, led) = TestNode::with_leader();
     append(&led, 4).unwrap();
-    assert_eq!(code(led.delete_records_before(5)), ErrorCode::OffsetOutOfRange);
-    assert_eq!(code(led.delete_records_before(-2)), ErrorCode::OffsetOutOfRange);
+    assert_eq!(
+        code(led.delete_records_before(5)),
+        ErrorCode::OffsetOutOfRange
+    );
+    assert_eq!(
+        code(led.delete_records_before(-2)),
+        ErrorCode::OffsetOutOfRange
+    );
     assert_eq!(led.delete_records_before(2).unwrap(), 2);
     assert_eq!(code(led.read(&read(1))), ErrorCode::OffsetOutOfRange);
     assert_eq!(led.delete_records_before(-1).unwrap(), 4);
     node.set_config("t", "cleanup.policy", "compact");
-    assert_eq!(code(led.delete_records_before(-1)), ErrorCode::PolicyViolation);
+    assert_eq!(
+        code(led.delete_records_before(-1)),
+        ErrorCode::PolicyViolation
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -379,7 +404,10 @@ async fn waiting_produce_requests_complete_or_time_out() {
     });
     tokio::task::yield_now().await;
     node.delete_topic(TOPIC_ID);
-    assert_eq!(waiting.await.unwrap(), Err(ErrorCode::UnknownTopicOrPartition));
+    assert_eq!(
+        waiting.await.unwrap(),
+        Err(ErrorCode::UnknownTopicOrPartition)
+    );
 }
 
 #[tokio::test]
@@ -392,7 +420,10 @@ async fn an_append_that_must_be_durable_is_seen_once_it_is() {
     assert!(info.flush_due);
     assert_eq!(led.log().high_watermark(), 0);
     led.sync_if_required(&info).await.unwrap();
-    assert_eq!((led.log().recovery_point(), led.log().high_watermark()), (2, 2));
+    assert_eq!(
+        (led.log().recovery_point(), led.log().high_watermark()),
+        (2, 2)
+    );
 }
 
 #[test]
@@ -433,7 +464,10 @@ fn a_replica_moves_to_another_directory_while_it_is_in_use() {
     );
     assert!(old.path().to_string_lossy().ends_with("-delete"));
     assert_eq!(new.log_end_offset(), 33_000);
-    assert_eq!((new.log_start_offset(), new.high_watermark()), (1500, 33_000));
+    assert_eq!(
+        (new.log_start_offset(), new.high_watermark()),
+        (1500, 33_000)
+    );
     assert_eq!(new.latest_epoch(), Some(5));
     assert!(led.read(&read(1500)).unwrap().slice.is_some());
     assert_eq!(append(&led, 1), Ok(33_000));
@@ -446,7 +480,11 @@ fn a_replica_moves_to_another_directory_while_it_is_in_use() {
         "it is there"
     );
     let delta = ottla_metadata::Delta::from_empty(&node.image);
-    assert_eq!(node.manager.misplaced(&node.image, &delta), [], "before 3.7-IV2");
+    assert_eq!(
+        node.manager.misplaced(&node.image, &delta),
+        [],
+        "before 3.7-IV2"
+    );
     let name = ottla_metadata::features::METADATA_VERSION.to_owned();
     node.apply(&[ottla_metadata::records::FeatureLevelRecord {
         name,

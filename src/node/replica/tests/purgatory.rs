@@ -54,7 +54,10 @@ fn waiters_are_woken_only_by_the_changes_that_they_depend_on() {
     };
     let reader = |bound| waiters.register_reader(&WaitingReader::new(bound));
     assert_eq!(woken(reader(ReadBound::LogEnd)), [true, false, false, true]);
-    assert_eq!(woken(reader(ReadBound::LastStable)), [false, true, true, true]);
+    assert_eq!(
+        woken(reader(ReadBound::LastStable)),
+        [false, true, true, true]
+    );
     assert_eq!(
         woken(waiters.register_commit(&Arc::default(), 7)),
         [false, false, true, true]
@@ -73,7 +76,10 @@ async fn a_change_between_the_look_and_the_wait_is_not_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn waiters_are_notified_of_all_their_partitions() {
-    let (a, b) = (Arc::new(Purgatory::default()), Arc::new(Purgatory::default()));
+    let (a, b) = (
+        Arc::new(Purgatory::default()),
+        Arc::new(Purgatory::default()),
+    );
     let (one, two) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
     let _registrations = [a.register(&one), b.register(&one), b.register(&two)];
     a.wake();

@@ -1,6 +1,8 @@
-//! `.log`: the segment file in chunks of a fixed size. Each chunk is optionally compressed with zstd, and then optionally encrypted.
+//! `.log`: the segment file in chunks of a fixed size. Each chunk is optionally compressed with
+//! zstd, and then optionally encrypted.
 //!
-//! The manifest has the sizes of compressed chunks as base64 of a zstd frame. It contains, in big-endian order:
+//! The manifest has the sizes of compressed chunks as base64 of a zstd frame. It contains, in
+//! big-endian order:
 //!
 //! ```text
 //! one chunk:   i32 1 | i32 size
@@ -57,7 +59,8 @@ impl ChunkEncoder {
         }
     }
 
-    /// Encodes the next bytes of the file. They must be whole chunks, unless the file ends with them or is stored unchanged.
+    /// Encodes the next bytes of the file. They must be whole chunks, unless the file ends with
+    /// them or is stored unchanged.
     pub fn encode(&mut self, plain: Vec<u8>) -> Result<Vec<u8>> {
         if self.transform.is_identity() {
             return Ok(plain);
@@ -148,7 +151,12 @@ impl ChunkDecoder {
     }
 
     /// Passes the bytes of the file at `plain` to `sink`, in order.
-    pub fn decode(&self, plain: &Range<u64>, mut stored: &[u8], mut sink: impl FnMut(&[u8])) -> Result<()> {
+    pub fn decode(
+        &self,
+        plain: &Range<u64>,
+        mut stored: &[u8],
+        mut sink: impl FnMut(&[u8]),
+    ) -> Result<()> {
         if self.transform.is_identity() {
             sink(stored);
             return Ok(());
@@ -168,7 +176,8 @@ impl ChunkDecoder {
             if self.transform.is_compressed {
                 chunk = decompress(&chunk, len as usize)?.into();
             }
-            let wanted = plain.start.saturating_sub(start) as usize..(plain.end - start).min(len) as usize;
+            let wanted =
+                plain.start.saturating_sub(start) as usize..(plain.end - start).min(len) as usize;
             let wanted = chunk.get(wanted).filter(|_| chunk.len() as u64 == len);
             sink(wanted.ok_or_else(|| format!("chunk {number} has a wrong size"))?);
         }
@@ -181,7 +190,8 @@ impl ChunkDecoder {
             let before = self.ends.iter().take(number as usize).next_back();
             return before.copied().unwrap_or(0);
         }
-        (number * self.chunk_bytes).min(self.file_bytes) + number * u64::from(self.transform.overhead_bytes())
+        (number * self.chunk_bytes).min(self.file_bytes)
+            + number * u64::from(self.transform.overhead_bytes())
     }
 
     pub fn memory_bytes(&self) -> usize {
@@ -199,7 +209,8 @@ pub fn stored_bytes(index: &ChunkIndex) -> Result<u64> {
             transformed_chunk_size,
             final_transformed_chunk_size,
             ..
-        } => Ok((count - 1) * u64::from(*transformed_chunk_size) + u64::from(*final_transformed_chunk_size)),
+        } => Ok((count - 1) * u64::from(*transformed_chunk_size)
+            + u64::from(*final_transformed_chunk_size)),
         ChunkIndex::Variable {
             transformed_chunks, ..
         } => Ok(decode_sizes(transformed_chunks, count)?.iter().sum()),
@@ -223,7 +234,9 @@ fn encode_sizes(sizes: &[u32]) -> Result<String> {
         .ok_or("an empty segment cannot be compressed")?;
     let mut bytes = (sizes.len() as u32).to_be_bytes().to_vec();
     if let (Some(base), Some(largest)) = (others.iter().min(), others.iter().max()) {
-        let width = (u32::BITS - (largest - base).leading_zeros()).div_ceil(8).max(1) as usize;
+        let width = (u32::BITS - (largest - base).leading_zeros())
+            .div_ceil(8)
+            .max(1) as usize;
         bytes.extend(base.to_be_bytes());
         bytes.push(width as u8);
         for size in others {
@@ -270,7 +283,11 @@ mod tests {
         assert_eq!(decode_sizes("KLUv/SAIQQAAAAAAAQAAASQ=", 1), Ok(vec![292]));
         for sizes in [&[7][..], &[7, 7], &[300, 44, 1], &[1, 1 << 30, 70_000, 2]] {
             let decoded = decode_sizes(&encode_sizes(sizes).unwrap(), sizes.len() as u64).unwrap();
-            assert!(decoded.into_iter().eq(sizes.iter().map(|size| u64::from(*size))));
+            assert!(
+                decoded
+                    .into_iter()
+                    .eq(sizes.iter().map(|size| u64::from(*size)))
+            );
             assert!(decode_sizes(&encode_sizes(sizes).unwrap(), 5).is_err());
         }
     }

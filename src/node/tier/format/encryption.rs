@@ -1,4 +1,5 @@
-//! Encryption of segments: AES-256-GCM with a random data key for each segment, which RSA-OAEP with SHA3-512 encrypts.
+//! Encryption of segments: AES-256-GCM with a random data key for each segment, which RSA-OAEP with
+//! SHA3-512 encrypts.
 //!
 //! ```text
 //! chunk or index: 12 bytes IV | ciphertext | 16 bytes tag
@@ -34,8 +35,8 @@ impl KeyRing {
     pub fn generate(&self, id: &str) -> Result<WrappedKey> {
         let (key, aad) = (random::<32>()?, random::<32>()?);
         let encrypted = self.pair(id)?.0.oaep_encrypt::<Sha3_512>(&key);
-        let encrypted =
-            encrypted.map_err(|error| format!("key pair {id} cannot encrypt a data key: {error}"))?;
+        let encrypted = encrypted
+            .map_err(|error| format!("key pair {id} cannot encrypt a data key: {error}"))?;
         Ok(WrappedKey {
             data_key: format!("{id}:{}", STANDARD.encode(encrypted)),
             aad: STANDARD.encode(aad),
@@ -45,9 +46,16 @@ impl KeyRing {
     /// Decrypts the data key of a segment. Takes milliseconds.
     pub fn open(&self, wrapped: &WrappedKey) -> Result<Cipher> {
         let decode = |text: &str| STANDARD.decode(text).map_err(|error| error.to_string());
-        let (id, encrypted) = wrapped.data_key.split_once(':').ok_or("the data key has no id")?;
-        let key = self.pair(id)?.1.oaep_decrypt::<Sha3_512>(&decode(encrypted)?);
-        let key = key.map_err(|_| format!("the private key of pair {id} does not decrypt the data key"))?;
+        let (id, encrypted) = wrapped
+            .data_key
+            .split_once(':')
+            .ok_or("the data key has no id")?;
+        let key = self
+            .pair(id)?
+            .1
+            .oaep_decrypt::<Sha3_512>(&decode(encrypted)?);
+        let key =
+            key.map_err(|_| format!("the private key of pair {id} does not decrypt the data key"))?;
         Cipher::new(&key, decode(&wrapped.aad)?)
     }
 
@@ -59,7 +67,8 @@ impl KeyRing {
 
 impl Cipher {
     fn new(key: &[u8], aad: Vec<u8>) -> Result<Self> {
-        let key = UnboundKey::new(&AES_256_GCM, key).map_err(|_| "the data key has a wrong length")?;
+        let key =
+            UnboundKey::new(&AES_256_GCM, key).map_err(|_| "the data key has a wrong length")?;
         let key = LessSafeKey::new(key);
         Ok(Self { key, aad })
     }
@@ -79,9 +88,13 @@ impl Cipher {
     }
 
     pub fn decrypt(&self, stored: &[u8]) -> Result<Vec<u8>> {
-        let (iv, rest) = stored.split_first_chunk().ok_or("encrypted data is truncated")?;
+        let (iv, rest) = stored
+            .split_first_chunk()
+            .ok_or("encrypted data is truncated")?;
         let (nonce, mut data) = (Nonce::assume_unique_for_key(*iv), rest.to_vec());
-        let plain = self.key.open_in_place(nonce, Aad::from(&self.aad), &mut data);
+        let plain = self
+            .key
+            .open_in_place(nonce, Aad::from(&self.aad), &mut data);
         let len = plain
             .map_err(|_| "authentication of encrypted data failed")?
             .len();

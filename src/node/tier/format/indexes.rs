@@ -1,7 +1,9 @@
-//! `.indexes`: the offset index, the time index, the producer snapshot, the leader epochs and the optional transaction index, joined.
-//! Each one has the format of the local file. It is encrypted as a whole unless it is empty, and never compressed.
+//! `.indexes`: the offset index, the time index, the producer snapshot, the leader epochs and the
+//! optional transaction index, joined. Each one has the format of the local file. It is encrypted
+//! as a whole unless it is empty, and never compressed.
 //!
-//! Ottla appends the CRC-32C of each of the five. The plugin reads only the ranges in the manifest, and writes no checksums.
+//! Ottla appends the CRC-32C of each of the five. The plugin reads only the ranges in the manifest,
+//! and writes no checksums.
 
 use ottla_storage::EpochStart;
 use ottla_storage::txn_index::{self, AbortedTxn};
@@ -60,8 +62,8 @@ fn checksum(stored: &[u8]) -> [u8; 4] {
 
 /// Checks an index as it is stored. `checksums` are the bytes after the last index.
 pub fn verify(kind: IndexKind, stored: &[u8], checksums: &[u8]) -> Result<()> {
-    let is_intact =
-        checksums.is_empty() || checksums.as_chunks().0.get(kind as usize) == Some(&checksum(stored));
+    let is_intact = checksums.is_empty()
+        || checksums.as_chunks().0.get(kind as usize) == Some(&checksum(stored));
     is_intact
         .then_some(())
         .ok_or_else(|| format!("the checksum of the {kind:?} index does not match"))
@@ -69,13 +71,17 @@ pub fn verify(kind: IndexKind, stored: &[u8], checksums: &[u8]) -> Result<()> {
 
 /// Returns the offset and the position of each entry.
 pub fn offset_entries(index: &[u8], base_offset: i64) -> impl Iterator<Item = (i64, u64)> {
-    index.as_chunks().0.iter().map(move |&[a, b, c, d, e, f, g, h]| {
-        let relative = i32::from_be_bytes([a, b, c, d]);
-        (
-            base_offset.saturating_add(relative.into()),
-            u32::from_be_bytes([e, f, g, h]).into(),
-        )
-    })
+    index
+        .as_chunks()
+        .0
+        .iter()
+        .map(move |&[a, b, c, d, e, f, g, h]| {
+            let relative = i32::from_be_bytes([a, b, c, d]);
+            (
+                base_offset.saturating_add(relative.into()),
+                u32::from_be_bytes([e, f, g, h]).into(),
+            )
+        })
 }
 
 /// Returns the timestamp and the offset of each entry.
@@ -102,10 +108,14 @@ pub fn decode_epochs(index: &[u8]) -> Result<Vec<EpochStart>> {
         };
         let entries = entries.as_chunks().0.iter().map(|&[epoch, start_offset]| {
             let epoch = epoch.try_into().ok()?;
-            Some(EpochStart { epoch, start_offset })
+            Some(EpochStart {
+                epoch,
+                start_offset,
+            })
         });
         let entries: Vec<_> = entries.collect::<Option<_>>()?;
-        let is_sorted = entries.is_sorted_by(|a, b| a.epoch < b.epoch && a.start_offset <= b.start_offset);
+        let is_sorted =
+            entries.is_sorted_by(|a, b| a.epoch < b.epoch && a.start_offset <= b.start_offset);
         (entries.len() as i64 == *count && is_sorted).then_some(entries)
     };
     parse().ok_or_else(|| "the leader epochs are invalid".to_owned())
@@ -122,6 +132,8 @@ pub fn decode_aborted(index: &[u8], offsets: std::ops::Range<i64>) -> Result<Vec
     let entries = entries
         .iter()
         .map(|entry| AbortedTxn::decode(entry).ok().filter(is_possible));
-    let entries = entries.collect::<Option<Vec<_>>>().filter(|_| rest.is_empty());
+    let entries = entries
+        .collect::<Option<Vec<_>>>()
+        .filter(|_| rest.is_empty());
     entries.ok_or_else(|| "the transaction index is invalid".to_owned())
 }

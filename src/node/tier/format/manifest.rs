@@ -1,4 +1,5 @@
-//! `.rsm-manifest`: JSON with the layout of the other two objects. The plugin cannot read a manifest with additional fields.
+//! `.rsm-manifest`: JSON with the layout of the other two objects. The plugin cannot read a
+//! manifest with additional fields.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -60,13 +61,17 @@ impl Description {
 }
 
 impl Manifest {
-    /// Returns the metadata of the segment without its ids, or `None` if the description is missing or impossible.
+    /// Returns the metadata of the segment without its ids, or `None` if the description is missing
+    /// or impossible.
     pub fn segment_record(&self) -> Option<SegmentRecord> {
         let described = Description::deserialize(&self.remote_log_segment_metadata).ok()?;
         let (start_offset, end_offset) = (described.start_offset, described.end_offset);
         let epochs = described.segment_leader_epochs.into_iter();
         let epochs: Vec<_> = epochs
-            .map(|(epoch, start_offset)| SegmentEpoch { epoch, start_offset })
+            .map(|(epoch, start_offset)| SegmentEpoch {
+                epoch,
+                start_offset,
+            })
             .collect();
         let is_possible = end_offset < i64::MAX
             && (0..=i32::MAX.into()).contains(&end_offset.checked_sub(start_offset)?)
@@ -90,9 +95,14 @@ pub enum Version {
     One,
 }
 
-/// Sizes of the chunks in bytes. "Original" refers to the segment file, and "transformed" to the object.
+/// Sizes of the chunks in bytes. "Original" refers to the segment file, and "transformed" to the
+/// object.
 #[derive(Debug, Serialize, Deserialize)]
-#[serde(tag = "type", rename_all = "camelCase", rename_all_fields = "camelCase")]
+#[serde(
+    tag = "type",
+    rename_all = "camelCase",
+    rename_all_fields = "camelCase"
+)]
 pub enum ChunkIndex {
     Fixed {
         original_chunk_size: u32,
@@ -132,7 +142,8 @@ pub struct IndexRanges {
     pub timestamp: IndexRange,
     pub producer_snapshot: IndexRange,
     pub leader_epoch: IndexRange,
-    /// Can be null, but must be present: a damaged name would otherwise hide the aborted transactions.
+    /// Can be null, but must be present: a damaged name would otherwise hide the aborted
+    /// transactions.
     #[serde(deserialize_with = "Option::deserialize")]
     pub transaction: Option<IndexRange>,
 }
@@ -176,7 +187,8 @@ impl IndexRange {
     }
 }
 
-/// The encrypted data key as `<key pair id>:<base64>`, and the additional authenticated data in base64.
+/// The encrypted data key as `<key pair id>:<base64>`, and the additional authenticated data in
+/// base64.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct WrappedKey {

@@ -93,12 +93,14 @@ impl MetadataRecord {
         let (frame, kind, version) = (reader.uvarint()?, reader.uvarint()?, reader.uvarint()?);
         let version = i16::try_from(version).unwrap_or(i16::MAX);
         match (frame, kind) {
-            (FRAME_VERSION, SEGMENT_TYPE) => {
-                Ok(Some(Self::Segment(SegmentRecord::decode(&mut reader, version)?)))
-            }
-            (FRAME_VERSION, UPDATE_TYPE) => {
-                Ok(Some(Self::Update(UpdateRecord::decode(&mut reader, version)?)))
-            }
+            (FRAME_VERSION, SEGMENT_TYPE) => Ok(Some(Self::Segment(SegmentRecord::decode(
+                &mut reader,
+                version,
+            )?))),
+            (FRAME_VERSION, UPDATE_TYPE) => Ok(Some(Self::Update(UpdateRecord::decode(
+                &mut reader,
+                version,
+            )?))),
             (FRAME_VERSION, PARTITION_DELETION_TYPE) => Ok(None),
             _ => Err(SchemaError::UnsupportedVersion {
                 name: "an unknown record",
@@ -147,11 +149,15 @@ impl SegmentPartition {
     }
 }
 
-/// Returns the partition of `__remote_log_metadata` that has the records of a partition. The key is Java's `Objects.hash` of the
-/// halves of the topic id and the partition number.
+/// Returns the partition of `__remote_log_metadata` that has the records of a partition. The key is
+/// Java's `Objects.hash` of the halves of the topic id and the partition number.
 pub fn metadata_partition(id: TopicIdPartition, count: usize) -> i32 {
     let (high, low) = id.topic_id.as_u64_pair();
-    let parts = [(low ^ low >> 32) as i32, (high ^ high >> 32) as i32, id.partition];
+    let parts = [
+        (low ^ low >> 32) as i32,
+        (high ^ high >> 32) as i32,
+        id.partition,
+    ];
     let hash = parts
         .into_iter()
         .fold(1i32, |hash, part| hash.wrapping_mul(31).wrapping_add(part));
@@ -166,7 +172,8 @@ pub struct ObjectName {
 }
 
 impl ObjectName {
-    /// Replaces the parts that the custom metadata of the plugin contains. It consists of tagged fields.
+    /// Replaces the parts that the custom metadata of the plugin contains. It consists of tagged
+    /// fields.
     pub fn apply(&mut self, custom_metadata: &[u8]) -> Result<(), SchemaError> {
         Reader::new(custom_metadata).tagged_fields(|tag, value| {
             let part = match tag {
@@ -178,13 +185,15 @@ impl ObjectName {
                 .uvarint()?
                 .checked_sub(1)
                 .ok_or(SchemaError::UnexpectedNull)?;
-            let text = str::from_utf8(value.take(len as usize)?).map_err(|_| SchemaError::NotUtf8)?;
+            let text =
+                str::from_utf8(value.take(len as usize)?).map_err(|_| SchemaError::NotUtf8)?;
             text.clone_into(part);
             Ok(())
         })
     }
 
-    /// Returns custom metadata with `fields`, which must be sorted. `stored_bytes` is the size of the three objects.
+    /// Returns custom metadata with `fields`, which must be sorted. `stored_bytes` is the size of
+    /// the three objects.
     pub fn custom_metadata(&self, fields: &[CustomField], stored_bytes: u64) -> Bytes {
         let mut out = Writer::new();
         out.uvarint(fields.len() as u32);
@@ -198,8 +207,10 @@ impl ObjectName {
                 CustomField::ObjectPrefix => put_string(&self.prefix),
                 CustomField::ObjectKey => put_string(&self.path),
                 CustomField::RemoteSize => {
-                    // A zigzag varlong. Its first group of bits leaves the rest small enough for a varint.
-                    let (low, high) = ((stored_bytes << 1) as u8 & 0x7f, (stored_bytes >> 6) as u32);
+                    // A zigzag varlong. Its first group of bits leaves the rest small enough for a
+                    // varint.
+                    let (low, high) =
+                        ((stored_bytes << 1) as u8 & 0x7f, (stored_bytes >> 6) as u32);
                     value.put(&[low | u8::from(high > 0) << 7]);
                     (high > 0).then(|| value.uvarint(high));
                 }
@@ -218,8 +229,7 @@ mod tests {
 
     /// Written by Apache Kafka 4.3.1 to partition 1 of 5.
     const RECORDS: [&str; 2] = [
-        "01000007676f6c64656ea86b3880dc2b40d090c5b0b0f6c2a23700000000003da10a270f7c4bbf8e90463b97abba6b00000000000000000000000000000000\
-         3b00000001000001a2a3e0c612000001a2a4860b9e030000000000000000000000000000000002000000000000001e00000035a9000001000101",
+        "01000007676f6c64656ea86b3880dc2b40d090c5b0b0f6c2a23700000000003da10a270f7c4bbf8e90463b97abba6b000000000000000000000000000000003b00000001000001a2a3e0c612000001a2a4860b9e030000000000000000000000000000000002000000000000001e00000035a9000001000101",
         "01010007676f6c64656ea86b3880dc2b40d090c5b0b0f6c2a23700000000003da10a270f7c4bbf8e90463b97abba6b0000000001000001a2a4860c9c000100",
     ];
 

@@ -71,7 +71,8 @@ async fn the_metadata_log_is_not_fetched_twice_from_a_follower() {
     let server = async {
         let mut stream = fake.accept().await;
         let (header, _) = request(&mut stream).await;
-        let partition = PartitionData::default().with_error_code(ErrorCode::NotLeaderOrFollower.code());
+        let partition =
+            PartitionData::default().with_error_code(ErrorCode::NotLeaderOrFollower.code());
         let topic = FetchableTopicResponse::default().with_partitions(vec![partition]);
         respond(
             &mut stream,
@@ -106,7 +107,9 @@ async fn a_connection_is_replaced_only_if_all_responses_indicate_the_wrong_node(
     peer.check_errors([wrong]);
     let heartbeat = BrokerHeartbeatRequest::default();
     let server = respond_to_heartbeat(&mut stream, ErrorCode::None);
-    tokio::join!(server, peer.call(&heartbeat, LIMIT)).1.unwrap();
+    tokio::join!(server, peer.call(&heartbeat, LIMIT))
+        .1
+        .unwrap();
     tokio::time::sleep(MISROUTED_MAX).await;
     peer.check_errors([wrong]);
     assert_closed(&mut stream).await;
@@ -128,7 +131,9 @@ async fn failure(peer: &Peer, security: Security, server: impl Future<Output = (
     };
     let peer = Peer::new(peer.address().clone(), settings);
     let heartbeat = BrokerHeartbeatRequest::default();
-    tokio::join!(server, peer.call(&heartbeat, LIMIT)).1.unwrap_err()
+    tokio::join!(server, peer.call(&heartbeat, LIMIT))
+        .1
+        .unwrap_err()
 }
 
 /// Accepts a connection, sends `response` and reads until the client closes the connection.
@@ -163,7 +168,12 @@ async fn a_tls_alert_is_a_refusal_and_a_closed_connection_is_not() {
 #[tokio::test]
 async fn the_error_says_that_a_listener_requires_tls() {
     let (fake, peer) = FakeNode::new().await;
-    let error = failure(&peer, Security::none("PLAINTEXT"), respond_with(&fake, &ALERT)).await;
+    let error = failure(
+        &peer,
+        Security::none("PLAINTEXT"),
+        respond_with(&fake, &ALERT),
+    )
+    .await;
     assert!(
         error.to_string().ends_with("the listener requires TLS"),
         "{error}"

@@ -9,14 +9,16 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::{
-    AllocateProducerIdsResponse, AlterPartitionResponse, ApiVersionsResponse, AssignReplicasToDirsResponse,
-    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationResponse, CreateTopicsResponse,
-    EnvelopeResponse, UnregisterBrokerRequest,
+    AllocateProducerIdsResponse, AlterPartitionResponse, ApiVersionsResponse,
+    AssignReplicasToDirsResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse,
+    BrokerRegistrationResponse, CreateTopicsResponse, EnvelopeResponse, UnregisterBrokerRequest,
 };
 use kafka_protocol::protocol::Encodable;
 use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
 use ottla_config::Address;
-use ottla_metadata::controller::{AlterPartition, CreateTopic, Heartbeat, IsrMember, RegisterBroker};
+use ottla_metadata::controller::{
+    AlterPartition, CreateTopic, Heartbeat, IsrMember, RegisterBroker,
+};
 use ottla_metadata::image::{Endpoint, FeatureRange};
 use ottla_wire::header::{RequestHeader, ResponseHeader};
 use ottla_wire::schema;
@@ -30,7 +32,8 @@ use super::{Peer, PeerError, PeerSettings, Security};
 const LIMIT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 1000;
 
-/// A fake node that supports ApiVersions 3, Fetch up to version 13, and BrokerHeartbeat and SaslHandshake up to version 1.
+/// A fake node that supports ApiVersions 3, Fetch up to version 13, and BrokerHeartbeat and
+/// SaslHandshake up to version 1.
 struct FakeNode {
     listener: TcpListener,
 }
@@ -50,9 +53,13 @@ impl FakeNode {
         let (mut stream, _) = self.listener.accept().await.unwrap();
         let (header, _) = request(&mut stream).await;
         assert_eq!((header.api_key, header.api_version), (18, 3));
-        let api = |(key, version)| ApiVersion::default().with_api_key(key).with_max_version(version);
-        let versions =
-            ApiVersionsResponse::default().with_api_keys([(1, 13), (17, 1), (63, 1)].map(api).into());
+        let api = |(key, version)| {
+            ApiVersion::default()
+                .with_api_key(key)
+                .with_max_version(version)
+        };
+        let versions = ApiVersionsResponse::default()
+            .with_api_keys([(1, 13), (17, 1), (63, 1)].map(api).into());
         respond(&mut stream, &header, &versions).await;
         stream
     }
@@ -126,8 +133,8 @@ async fn closed_connections_are_reopened() {
     let (fake, peer) = FakeNode::new().await;
     let heartbeat = BrokerHeartbeatRequest::default();
     let server = async {
-        // The first connection is closed without a response, the second response is too large, and the third has an
-        // unknown correlation id.
+        // The first connection is closed without a response, the second response is too large, and
+        // the third has an unknown correlation id.
         let mut stream = fake.accept().await;
         request(&mut stream).await;
         drop(stream);
@@ -175,7 +182,8 @@ async fn requests_to_an_unresponsive_node_time_out() {
     tokio::join!(server, client);
 }
 
-/// Responds to all requests that a broker sends to the active controller. Returns the API keys of the requests.
+/// Responds to all requests that a broker sends to the active controller. Returns the API keys of
+/// the requests.
 async fn serve_controller(listener: TcpListener) -> Vec<i16> {
     let (mut stream, _) = listener.accept().await.unwrap();
     let (header, _) = request(&mut stream).await;
@@ -205,8 +213,22 @@ async fn serve_controller(listener: TcpListener) -> Vec<i16> {
                 };
                 respond(&mut stream, &header, &BrokerHeartbeatResponse::default()).await;
             }
-            67 => respond(&mut stream, &header, &AllocateProducerIdsResponse::default()).await,
-            73 => respond(&mut stream, &header, &AssignReplicasToDirsResponse::default()).await,
+            67 => {
+                respond(
+                    &mut stream,
+                    &header,
+                    &AllocateProducerIdsResponse::default(),
+                )
+                .await
+            }
+            73 => {
+                respond(
+                    &mut stream,
+                    &header,
+                    &AssignReplicasToDirsResponse::default(),
+                )
+                .await
+            }
             _ => {
                 let refused = ErrorCode::ClusterAuthorizationFailed.code();
                 respond(
@@ -232,7 +254,8 @@ fn broker(log_dir: Uuid) -> RegisterBroker {
     }
 }
 
-/// Returns a client for a controller at this address. The controller remains the leader until the sender is dropped.
+/// Returns a client for a controller at this address. The controller remains the leader until the
+/// sender is dropped.
 fn active_at(listener: &TcpListener) -> (watch::Sender<Option<Leader>>, ActiveController) {
     let address = Address {
         host: "127.0.0.1".to_owned(),
@@ -298,7 +321,10 @@ async fn requests_to_the_controller_have_kafkas_format() {
     let (_leads, controller) = active_at(&listener);
     let id = Uuid::from_u128(1000);
     let calls = async {
-        controller.register_broker("c", &broker(id), LIMIT).await.unwrap();
+        controller
+            .register_broker("c", &broker(id), LIMIT)
+            .await
+            .unwrap();
         let beat = Heartbeat {
             offline_log_dirs: vec![id],
             cordoned_log_dirs: Some(vec![id; 200]),

@@ -1,4 +1,5 @@
-//! Tests of frames whose transfer takes longer than the limit of their request. They use a pipe in memory and a paused clock.
+//! Tests of frames whose transfer takes longer than the limit of their request. They use a pipe in
+//! memory and a paused clock.
 
 use tokio::io::DuplexStream;
 use tokio::time::{Instant, sleep};
@@ -75,7 +76,9 @@ async fn the_parts_of_a_response_are_reported_before_its_end() {
         let mut stream = fake.accept().await;
         request(&mut stream).await;
         stream.write_all(&[0, 0, 0, 100, 0]).await.unwrap();
-        tokio::time::timeout(LIMIT, reported.notified()).await.unwrap();
+        tokio::time::timeout(LIMIT, reported.notified())
+            .await
+            .unwrap();
     };
     let heartbeat = BrokerHeartbeatRequest::default();
     let call = peer.reporting_progress(peer.call(&heartbeat, 2 * LIMIT), || reported.notify_one());

@@ -1,7 +1,7 @@
 //! Hand-written decoder for all versions of Fetch requests.
 //!
-//! Lengths in the request are not trusted: memory is allocated only for as many partitions as the remaining bytes can
-//! contain.
+//! Lengths in the request are not trusted: memory is allocated only for as many partitions as the
+//! remaining bytes can contain.
 
 use bytes::Bytes;
 use kafka_protocol::protocol::StrBytes;
@@ -46,7 +46,8 @@ pub struct FetchRequest {
     pub rack_id: StrBytes,
 }
 
-/// A partition to fetch. Epochs and the log start offset are −1 if the request does not contain them.
+/// A partition to fetch. Epochs and the log start offset are −1 if the request does not contain
+/// them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchPartition {
     pub key: PartitionKey,
@@ -185,13 +186,19 @@ impl Fields<'_> {
         self.skip_tags()
     }
 
-    fn partition_tags(&mut self, version: i16, partition: &mut FetchPartition) -> Result<(), SchemaError> {
+    fn partition_tags(
+        &mut self,
+        version: i16,
+        partition: &mut FetchPartition,
+    ) -> Result<(), SchemaError> {
         if !self.layout.is_flexible() {
             return Ok(());
         }
         self.reader.tagged_fields(|tag, value| {
             match tag {
-                0 if version >= DIRECTORY_ID_FROM => partition.replica_directory_id = value.uuid()?,
+                0 if version >= DIRECTORY_ID_FROM => {
+                    partition.replica_directory_id = value.uuid()?
+                }
                 1 if version >= HIGH_WATERMARK_FROM => partition.high_watermark = value.i64()?,
                 _ => return Ok(()),
             }
@@ -199,7 +206,11 @@ impl Fields<'_> {
         })
     }
 
-    fn request_tags(&mut self, version: i16, request: &mut FetchRequest) -> Result<(), SchemaError> {
+    fn request_tags(
+        &mut self,
+        version: i16,
+        request: &mut FetchRequest,
+    ) -> Result<(), SchemaError> {
         let layout = self.layout;
         if !layout.is_flexible() {
             return Ok(());
@@ -300,7 +311,11 @@ mod tests {
         for (version, body) in samples() {
             let request = read(version, &body).unwrap();
             assert_eq!(request.partitions.len(), 4, "version {version}");
-            assert_eq!(Some(request), generated(version, &body), "version {version}");
+            assert_eq!(
+                Some(request),
+                generated(version, &body),
+                "version {version}"
+            );
         }
     }
 
@@ -327,7 +342,9 @@ mod tests {
             let body = with_many_elements(message, message.last, 1, count, false);
             read(message.last, &body)
         };
-        assert!(read(PARTITIONS_MAX).is_ok_and(|request| request.partitions.len() == PARTITIONS_MAX));
+        assert!(
+            read(PARTITIONS_MAX).is_ok_and(|request| request.partitions.len() == PARTITIONS_MAX)
+        );
         assert!(read(PARTITIONS_MAX + 1).is_err());
     }
 
@@ -349,13 +366,14 @@ mod tests {
             let ours = read(version, &body);
             match schema::check(KEY, version, &body) {
                 Ok(_) => {
-                    // The generated type rejects known tags in versions that do not have them; this decoder skips them.
+                    // The generated type rejects known tags in versions that do not have them; this
+                    // decoder skips them.
                     if let Some(generated) = generated(version, &body) {
                         prop_assert_eq!(ours.ok(), Some(generated));
                     }
                 }
-                // Unlike the schema check, this decoder accepts overlong varints, as the JVM does, and does not limit
-                // the memory of unknown fields.
+                // Unlike the schema check, this decoder accepts overlong varints, as the JVM does,
+                // and does not limit the memory of unknown fields.
                 Err(WireError::Field { problem: Problem::OverlongVarint | Problem::TooExpensive, .. }) => {}
                 Err(error) => prop_assert!(ours.is_err(), "{error}"),
             }

@@ -1,4 +1,5 @@
-//! Reader for the hand-written decoders. Texts and records are references to the bytes of the request, not copies.
+//! Reader for the hand-written decoders. Texts and records are references to the bytes of the
+//! request, not copies.
 
 use bytes::Bytes;
 use kafka_protocol::protocol::StrBytes;
@@ -7,8 +8,8 @@ use ottla_base::schema::{Layout, Reader, SchemaError};
 
 use crate::TopicKey;
 
-/// Maximum number of partitions in a request, more than any cluster has. Until the response is sent, each occupies a
-/// hundred times the memory of its few bytes in the request.
+/// Maximum number of partitions in a request, more than any cluster has. Until the response is
+/// sent, each occupies a hundred times the memory of its few bytes in the request.
 pub(super) const PARTITIONS_MAX: usize = 500_000;
 
 /// The remaining fields of a request.
@@ -48,9 +49,13 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// Reads the element count of an array. Fails if the remaining bytes cannot contain as many elements, or if there
-    /// are too many together with the `known` ones.
-    pub fn bounded_count(&mut self, known: usize, element_bytes_min: usize) -> Result<usize, SchemaError> {
+    /// Reads the element count of an array. Fails if the remaining bytes cannot contain as many
+    /// elements, or if there are too many together with the `known` ones.
+    pub fn bounded_count(
+        &mut self,
+        known: usize,
+        element_bytes_min: usize,
+    ) -> Result<usize, SchemaError> {
         let count = self.count()?;
         if count > self.reader.rest().len() / element_bytes_min {
             return Err(SchemaError::Truncated);

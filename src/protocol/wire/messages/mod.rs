@@ -1,18 +1,20 @@
 //! Messages and versions that kafka-protocol lacks.
 //!
-//! `generate.py` compares Kafka's message schemas with kafka-protocol and writes the missing messages, one module per
-//! API. If a new version has the encoding of an older one, the type of kafka-protocol is used for it, and
-//! [`request_encoded_as`] and [`response_encoded_as`] return the older version.
+//! `generate.py` compares Kafka's message schemas with kafka-protocol and writes the missing
+//! messages, one module per API. If a new version has the encoding of an older one, the type of
+//! kafka-protocol is used for it, and [`request_encoded_as`] and [`response_encoded_as`] return the
+//! older version.
 //!
-//! [`ProduceRequest`] and [`FetchRequest`] have their own decoders for performance, because they are the most frequent
-//! requests.
+//! [`ProduceRequest`] and [`FetchRequest`] have their own decoders for performance, because they
+//! are the most frequent requests.
 
 use bytes::{Buf, Bytes};
 use ottla_base::schema::{Reader, Schema, SchemaError, Writer};
 
 use super::WireError;
 
-/// Implements the request traits for the generated requests, declared as `key module type => response type`.
+/// Implements the request traits for the generated requests, declared as
+/// `key module type => response type`.
 macro_rules! generated_requests {
     ($($key:literal $module:ident $request:ident => $response:ty;)*) => {
         $(
@@ -62,7 +64,8 @@ macro_rules! generated_responses {
             }
         )*
 
-        /// Decodes a response and encodes it again. Returns `None` if the response is not generated.
+        /// Decodes a response and encodes it again. Returns `None` if the response is not
+        /// generated.
         #[cfg(any(test, feature = "test-util"))]
         pub fn repeat_response(key: i16, version: i16, body: &[u8]) -> Option<Result<Vec<u8>, $crate::WireError>> {
             match key {

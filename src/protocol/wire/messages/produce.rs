@@ -1,8 +1,8 @@
-//! Hand-written decoder for all versions of Produce requests. Topics and records are references to the bytes of the
-//! request, not copies.
+//! Hand-written decoder for all versions of Produce requests. Topics and records are references to
+//! the bytes of the request, not copies.
 //!
-//! Lengths in the request are not trusted: memory is allocated only for as many partitions as the remaining bytes can
-//! contain.
+//! Lengths in the request are not trusted: memory is allocated only for as many partitions as the
+//! remaining bytes can contain.
 
 use bytes::Bytes;
 use kafka_protocol::protocol::StrBytes;
@@ -14,8 +14,8 @@ use crate::{RequestBody, TopicKey, WireError};
 
 const FLEXIBLE_FROM: i16 = 9;
 const TOPIC_IDS_FROM: i16 = 13;
-/// Minimum size of a partition in a request: its index, the length of its records, and in flexible versions one byte
-/// for tagged fields.
+/// Minimum size of a partition in a request: its index, the length of its records, and in flexible
+/// versions one byte for tagged fields.
 const PARTITION_BYTES_MIN: usize = 6;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,15 +103,18 @@ mod tests {
     fn generated(version: i16, body: &[u8]) -> Option<ProduceRequest> {
         let request = GeneratedRequest::decode(&mut Bytes::copy_from_slice(body), version).ok()?;
         let partitions = request.topic_data.iter().flat_map(|topic| {
-            topic.partition_data.iter().map(|partition| PartitionRecords {
-                topic: if version >= TOPIC_IDS_FROM {
-                    TopicKey::Id(topic.topic_id)
-                } else {
-                    TopicKey::Name(topic.name.0.clone())
-                },
-                index: partition.index,
-                records: partition.records.clone().unwrap_or_default(),
-            })
+            topic
+                .partition_data
+                .iter()
+                .map(|partition| PartitionRecords {
+                    topic: if version >= TOPIC_IDS_FROM {
+                        TopicKey::Id(topic.topic_id)
+                    } else {
+                        TopicKey::Name(topic.name.0.clone())
+                    },
+                    index: partition.index,
+                    records: partition.records.clone().unwrap_or_default(),
+                })
         });
         Some(ProduceRequest {
             transactional_id: request.transactional_id.clone().map(|id| id.0),
@@ -133,7 +136,11 @@ mod tests {
         for (version, body) in samples() {
             let request = read(version, &body).unwrap();
             assert_eq!(request.partitions.len(), 4, "version {version}");
-            assert_eq!(Some(request), generated(version, &body), "version {version}");
+            assert_eq!(
+                Some(request),
+                generated(version, &body),
+                "version {version}"
+            );
         }
     }
 
@@ -163,7 +170,9 @@ mod tests {
                 &with_many_elements(message, message.last, 1, count, false),
             )
         };
-        assert!(read(PARTITIONS_MAX).is_ok_and(|request| request.partitions.len() == PARTITIONS_MAX));
+        assert!(
+            read(PARTITIONS_MAX).is_ok_and(|request| request.partitions.len() == PARTITIONS_MAX)
+        );
         assert!(read(PARTITIONS_MAX + 1).is_err());
     }
 
@@ -185,8 +194,8 @@ mod tests {
             let ours = read(version, &body);
             match schema::check(KEY, version, &body) {
                 Ok(_) => prop_assert_eq!(ours.ok(), generated(version, &body)),
-                // Unlike the schema check, this decoder accepts overlong varints, as the JVM does, and does not limit
-                // the memory of unknown fields.
+                // Unlike the schema check, this decoder accepts overlong varints, as the JVM does,
+                // and does not limit the memory of unknown fields.
                 Err(WireError::Field { problem: Problem::OverlongVarint | Problem::TooExpensive, .. }) => {}
                 Err(error) => prop_assert!(ours.is_err(), "{error}"),
             }

@@ -1,7 +1,7 @@
 //! Common interface of the requests from brokers to share coordinators (KIP-932).
 //!
-//! All five have the same structure: a group, its topic partitions, and a result for each. The modules give their types
-//! common names.
+//! All five have the same structure: a group, its topic partitions, and a result for each. The
+//! modules give their types common names.
 
 use ottla_base::{TopicIdPartition, Uuid};
 
@@ -18,7 +18,8 @@ pub trait StateCall: PeerRequest {
     fn results(response: Self::Response) -> Vec<(TopicIdPartition, i16, Self::ResponsePartition)>;
 }
 
-/// Declares an API by the names of its types: request, topic of the request, response, topic of the response.
+/// Declares an API by the names of its types: request, topic of the request, response, topic of the
+/// response.
 macro_rules! state_api {
     ($module:ident: $api:ident::{$request:ident, $topic:ident, $response:ident, $result:ident}) => {
         pub mod $module {
@@ -26,8 +27,8 @@ macro_rules! state_api {
 
             use super::StateCall;
             pub use crate::messages::$api::{
-                PartitionData as Partition, PartitionResult, $request as Request, $response as Response,
-                $result as TopicResult, $topic as Topic,
+                PartitionData as Partition, PartitionResult, $request as Request,
+                $response as Response, $result as TopicResult, $topic as Topic,
             };
 
             impl StateCall for Request {

@@ -1,5 +1,5 @@
-//! Tests of the versions that kafka-protocol lacks, against bytes from an independent encoder based on Kafka's JSON
-//! schemas.
+//! Tests of the versions that kafka-protocol lacks, against bytes from an independent encoder based
+//! on Kafka's JSON schemas.
 
 use bytes::Bytes;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -29,7 +29,8 @@ fn topic_id() -> Uuid {
 #[test]
 fn offset_commit_10_names_topics_by_id() {
     let body = bytes(
-        "0267 00000005 026d 0269 02 0102030405060708090a0b0c0d0e0f10 03 00000003 000000000000002a 00000007 036d64 00
+        "0267 00000005 026d 0269 02 0102030405060708090a0b0c0d0e0f10 03 00000003 000000000000002a \
+         00000007 036d64 00
          00000004 0000000000000001 ffffffff 00 00 00 00",
     );
     let request: OffsetCommitRequest = decode(8, 10, body).unwrap();
@@ -52,13 +53,18 @@ fn offset_commit_10_names_topics_by_id() {
         (3, 42, 7)
     );
     assert_eq!(first.committed_metadata.as_deref(), Some("md"));
-    assert_eq!((second.partition_index, second.committed_leader_epoch), (4, -1));
+    assert_eq!(
+        (second.partition_index, second.committed_leader_epoch),
+        (4, -1)
+    );
     assert_eq!(second.committed_metadata, None);
 }
 
 #[test]
 fn offset_commit_9_names_topics_by_name() {
-    let body = bytes("0267 00000005 026d 00 02 0274 02 00000003 000000000000002a 00000007 036d64 00 00 00");
+    let body = bytes(
+        "0267 00000005 026d 00 02 0274 02 00000003 000000000000002a 00000007 036d64 00 00 00",
+    );
     let request: OffsetCommitRequest = decode(8, 9, body).unwrap();
     let [topic] = &request.topics[..] else {
         panic!("{request:?}")
@@ -78,7 +84,11 @@ fn offset_fetch_10_names_topics_by_id() {
         panic!("{request:?}")
     };
     assert_eq!(
-        (&*some.group_id, some.member_id.as_deref(), some.member_epoch),
+        (
+            &*some.group_id,
+            some.member_id.as_deref(),
+            some.member_epoch
+        ),
         ("g", Some("m"), 2)
     );
     let topic = &some.topics.as_ref().unwrap()[0];
@@ -87,7 +97,11 @@ fn offset_fetch_10_names_topics_by_id() {
         (topic_id(), &[0, 1][..])
     );
     assert_eq!(
-        (&*all.group_id, all.member_id.as_deref(), all.topics.as_ref()),
+        (
+            &*all.group_id,
+            all.member_id.as_deref(),
+            all.topics.as_ref()
+        ),
         ("h", None, None)
     );
 }
@@ -131,11 +145,13 @@ fn describe_log_dirs_5_contains_cordoned_directories() {
     let vectors = [
         (
             1,
-            "00000001 00000001 0003 00022f64 00000001 000174 00000001 00000004 0000000000000005 0000000000000006 01",
+            "00000001 00000001 0003 00022f64 00000001 000174 00000001 00000004 0000000000000005 \
+             0000000000000006 01",
         ),
         (
             5,
-            "00000001 0002 02 0003 032f64 02 0274 02 00000004 0000000000000005 0000000000000006 01 00 00
+            "00000001 0002 02 0003 032f64 02 0274 02 00000004 0000000000000005 0000000000000006 \
+             01 00 00
              0000000000000007 0000000000000008 01 00 00",
         ),
     ];

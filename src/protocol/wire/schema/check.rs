@@ -31,28 +31,30 @@ pub enum Problem {
     TooManyTags(u32),
 }
 
-/// Maximum length of a string in Kafka, even in versions whose encoding allows more. Metadata records and older
-/// responses cannot store longer ones.
+/// Maximum length of a string in Kafka, even in versions whose encoding allows more. Metadata
+/// records and older responses cannot store longer ones.
 const TEXT_BYTES_MAX: usize = i16::MAX as usize;
 
-/// Memory limit for the elements of large bodies. These consist mostly of records and other byte fields, which are not
-/// copied. The limit is sufficient for half a million partitions, more than any cluster has.
+/// Memory limit for the elements of large bodies. These consist mostly of records and other byte
+/// fields, which are not copied. The limit is sufficient for half a million partitions, more than
+/// any cluster has.
 const ELEMENTS_BYTES_MAX: usize = 64 << 20;
 
-/// Minimum memory counted per element of a primitive array in a request. Most of these arrays contain partition
-/// indexes, and the response has an entry for each.
+/// Minimum memory counted per element of a primitive array in a request. Most of these arrays
+/// contain partition indexes, and the response has an entry for each.
 const LISTED_BYTES_MIN: usize = 32;
 
-/// Returns the maximum memory that a body of this size may occupy when decoded. The size of elements is overestimated,
-/// so the actual allocations are smaller.
+/// Returns the maximum memory that a body of this size may occupy when decoded. The size of
+/// elements is overestimated, so the actual allocations are smaller.
 pub fn memory_limit_bytes(body_bytes: usize) -> usize {
     (16 * body_bytes + (1 << 20)).min(body_bytes + ELEMENTS_BYTES_MAX)
 }
 
-/// Checks that `body` starts with a complete request of this key and version, and returns the number of bytes after it.
+/// Checks that `body` starts with a complete request of this key and version, and returns the
+/// number of bytes after it.
 ///
-/// Kafka ignores trailing bytes, and clients rely on it: librdkafka 2.12 and newer append three bytes to Metadata
-/// requests for all topics.
+/// Kafka ignores trailing bytes, and clients rely on it: librdkafka 2.12 and newer append three
+/// bytes to Metadata requests for all topics.
 pub fn check(key: i16, version: i16, body: &[u8]) -> Result<usize, WireError> {
     check_shape(message(key), key, version, body, LISTED_BYTES_MIN)
 }
@@ -67,7 +69,8 @@ pub fn contains_error(code: i16, key: i16, version: i16, body: &[u8]) -> bool {
     error_codes(key, version, body).contains(&code)
 }
 
-/// Returns the error codes other than NONE in all fields of a response. Returns none if the response is invalid.
+/// Returns the error codes other than NONE in all fields of a response. Returns none if the
+/// response is invalid.
 pub fn error_codes(key: i16, version: i16, body: &[u8]) -> Vec<i16> {
     let Some(response) = response_message(key) else {
         return Vec::new();
@@ -211,8 +214,8 @@ impl<'a> Walk<'a> {
             }
             self.rest = behind;
         }
-        // kafka-protocol stores unknown tagged fields in a B-tree map. The first field needs more memory, because it
-        // allocates a tree node.
+        // kafka-protocol stores unknown tagged fields in a B-tree map. The first field needs more
+        // memory, because it allocates a tree node.
         self.spend(if unknown > 0 { 512 + 96 * unknown } else { 0 })
     }
 
@@ -240,8 +243,8 @@ impl<'a> Walk<'a> {
         self.bounded(announced, nullable)
     }
 
-    /// Validates a length. An element takes at least one byte, so a length or count above the number of remaining bytes
-    /// is invalid.
+    /// Validates a length. An element takes at least one byte, so a length or count above the
+    /// number of remaining bytes is invalid.
     pub fn bounded(&self, announced: i64, nullable: bool) -> Result<usize, Problem> {
         match usize::try_from(announced) {
             Ok(len) if len <= self.rest.len() => Ok(len),
@@ -289,7 +292,8 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// Returns the memory of one decoded array element. Strings and byte fields are references into the request.
+/// Returns the memory of one decoded array element. Strings and byte fields are references into the
+/// request.
 fn memory_of(kind: &Kind) -> usize {
     match kind {
         Kind::Fixed(len) => *len,

@@ -1,5 +1,5 @@
-//! Decodes all requests and responses of kafka-protocol by key, for tests and the fuzzer, which do not use request
-//! handlers.
+//! Decodes all requests and responses of kafka-protocol by key, for tests and the fuzzer, which do
+//! not use request handlers.
 
 use std::fmt::{Debug, Display};
 
@@ -24,8 +24,13 @@ enum Task {
     PrintResponse,
 }
 
-/// Decodes a request and encodes it again. Returns `None` if kafka-protocol lacks the key or the version.
-pub fn through_kafka_protocol(key: i16, version: i16, body: &[u8]) -> Option<Result<Vec<u8>, WireError>> {
+/// Decodes a request and encodes it again. Returns `None` if kafka-protocol lacks the key or the
+/// version.
+pub fn through_kafka_protocol(
+    key: i16,
+    version: i16,
+    body: &[u8],
+) -> Option<Result<Vec<u8>, WireError>> {
     by_key(Task::RepeatRequest, key, version, body)
 }
 
@@ -39,7 +44,8 @@ pub fn decode_response(key: i16, version: i16, body: &[u8]) -> Option<Result<(),
     by_key(Task::ReadResponse, key, version, body).map(|read| read.map(drop))
 }
 
-/// Decodes a response and encodes it again. Returns `None` if kafka-protocol lacks the key or the version.
+/// Decodes a response and encodes it again. Returns `None` if kafka-protocol lacks the key or the
+/// version.
 pub fn response_through_kafka_protocol(
     key: i16,
     version: i16,
@@ -48,12 +54,14 @@ pub fn response_through_kafka_protocol(
     by_key(Task::RepeatResponse, key, version, body)
 }
 
-/// Returns the body of a response with default values, or `None` if kafka-protocol lacks the key or the version.
+/// Returns the body of a response with default values, or `None` if kafka-protocol lacks the key or
+/// the version.
 pub fn default_response(key: i16, version: i16) -> Option<Vec<u8>> {
     by_key(Task::DefaultResponse, key, version, &[])?.ok()
 }
 
-/// Formats the body of a response as text. Returns `None` if kafka-protocol lacks the key or the version.
+/// Formats the body of a response as text. Returns `None` if kafka-protocol lacks the key or the
+/// version.
 pub fn print_response(key: i16, version: i16, body: &[u8]) -> Option<Result<String, WireError>> {
     let printed = by_key(Task::PrintResponse, key, version, body)?;
     Some(printed.map(|text| String::from_utf8_lossy(&text).into_owned()))
@@ -68,12 +76,14 @@ fn run<T: Message + Decodable + Encodable + Default + Debug>(
     is_supported.then(|| {
         let mut out = BytesMut::new();
         if task == Task::DefaultResponse {
-            T::default().encode(&mut out, version).map_err(unencodable)?;
+            T::default()
+                .encode(&mut out, version)
+                .map_err(unencodable)?;
             return Ok(out.to_vec());
         }
         let mut body = Bytes::copy_from_slice(body);
-        let message =
-            T::decode(&mut body, version).map_err(|error| WireError::Malformed(error.to_string()))?;
+        let message = T::decode(&mut body, version)
+            .map_err(|error| WireError::Malformed(error.to_string()))?;
         if !body.is_empty() {
             return Err(WireError::Malformed(format!("{} bytes left", body.len())));
         }

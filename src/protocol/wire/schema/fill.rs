@@ -1,4 +1,5 @@
-//! Generates requests from the tables for tests, with values that the caller chooses for each field.
+//! Generates requests from the tables for tests, with values that the caller chooses for each
+//! field.
 
 use super::{Field, Kind, Message};
 
@@ -88,7 +89,8 @@ impl Writer<'_> {
             Kind::Text => {
                 let text = self.values.text(&place);
                 self.length(text.as_ref().map(String::len), 2);
-                self.out.extend_from_slice(text.unwrap_or_default().as_bytes());
+                self.out
+                    .extend_from_slice(text.unwrap_or_default().as_bytes());
             }
             Kind::Blob => {
                 let bytes = self.values.bytes(&place);

@@ -1,4 +1,5 @@
-//! Reads the values of any request, and removes rows from any response, by the names of their fields.
+//! Reads the values of any request, and removes rows from any response, by the names of their
+//! fields.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -9,7 +10,8 @@ use crate::WireError;
 /// Receives the name of a field and one value, without its length. A null string is empty.
 type Visitor<'a> = &'a mut dyn FnMut(&'static str, &[u8]) -> bool;
 
-/// Calls `visit` for each string and each value of fixed size in a request, in their order. Tagged fields are skipped.
+/// Calls `visit` for each string and each value of fixed size in a request, in their order. Tagged
+/// fields are skipped.
 pub fn visit_request(
     key: i16,
     version: i16,
@@ -23,11 +25,23 @@ pub fn visit_request(
     walk(message(key), key, version, body, None, &mut keep)
 }
 
-/// Returns a copy of a response without the array elements that have a field for which `keep` returns false. Only the
-/// innermost element is removed.
-pub fn retain_rows(key: i16, version: i16, body: &[u8], keep: Visitor<'_>) -> Result<Vec<u8>, WireError> {
+/// Returns a copy of a response without the array elements that have a field for which `keep`
+/// returns false. Only the innermost element is removed.
+pub fn retain_rows(
+    key: i16,
+    version: i16,
+    body: &[u8],
+    keep: Visitor<'_>,
+) -> Result<Vec<u8>, WireError> {
     let mut copy = Vec::with_capacity(body.len());
-    walk(response_message(key), key, version, body, Some(&mut copy), keep)?;
+    walk(
+        response_message(key),
+        key,
+        version,
+        body,
+        Some(&mut copy),
+        keep,
+    )?;
     Ok(copy)
 }
 
@@ -62,7 +76,10 @@ struct Rows<'a, 'b, 'c> {
 
 impl<'a> Rows<'a, '_, '_> {
     /// Runs a step of the walk, and copies the bytes that it has read.
-    fn copied<T>(&mut self, step: impl FnOnce(&mut Walk<'a>) -> Result<T, Problem>) -> Result<T, Problem> {
+    fn copied<T>(
+        &mut self,
+        step: impl FnOnce(&mut Walk<'a>) -> Result<T, Problem>,
+    ) -> Result<T, Problem> {
         let before = self.walk.rest;
         let result = step(&mut self.walk)?;
         if let Some(copy) = &mut self.copy {
@@ -98,7 +115,11 @@ impl<'a> Rows<'a, '_, '_> {
             Kind::Struct(fields) => return self.structure(fields),
             Kind::Rows(fields) => return self.array(name, Kind::Struct(fields), nullable),
             Kind::List(element) => return self.array(name, *element, nullable),
-            Kind::Code | Kind::Blob => return self.copied(|walk| walk.scalar(kind, nullable)).map(|()| true),
+            Kind::Code | Kind::Blob => {
+                return self
+                    .copied(|walk| walk.scalar(kind, nullable))
+                    .map(|()| true);
+            }
             Kind::Fixed(len) => len,
             Kind::Text if self.walk.flexible => self.copied(|walk| walk.count(nullable))?,
             Kind::Text => self.copied(|walk| {
@@ -111,7 +132,12 @@ impl<'a> Rows<'a, '_, '_> {
         Ok((self.keep)(name, value))
     }
 
-    fn array(&mut self, name: &'static str, element: Kind, nullable: bool) -> Result<bool, Problem> {
+    fn array(
+        &mut self,
+        name: &'static str,
+        element: Kind,
+        nullable: bool,
+    ) -> Result<bool, Problem> {
         let count_start = self.position();
         let count = self.copied(|walk| walk.count(nullable))?;
         let (count_end, mut kept) = (self.position(), 0_u32);
@@ -124,7 +150,10 @@ impl<'a> Rows<'a, '_, '_> {
             }
         }
         if let Some(copy) = self.copy.as_mut().filter(|_| kept as usize != count) {
-            copy.splice(count_start..count_end, encode_count(kept, self.walk.flexible));
+            copy.splice(
+                count_start..count_end,
+                encode_count(kept, self.walk.flexible),
+            );
         }
         Ok(true)
     }
@@ -165,7 +194,8 @@ mod tests {
     #[test]
     fn the_remaining_rows_are_a_valid_response() {
         let listing = |count: usize, version| {
-            let groups = (0..count).map(|number| ListedGroup::default().with_group_id(group(number)));
+            let groups =
+                (0..count).map(|number| ListedGroup::default().with_group_id(group(number)));
             encode(
                 &ListGroupsResponse::default().with_groups(groups.collect()),
                 version,
@@ -173,7 +203,8 @@ mod tests {
         };
         for version in 0..=5 {
             for (digits_max, count) in [(0, 0), (2, 100), (3, 1000), (4, 2000)] {
-                let mut keep = |field, value: &[u8]| field != "GroupId" || value.len() <= digits_max;
+                let mut keep =
+                    |field, value: &[u8]| field != "GroupId" || value.len() <= digits_max;
                 let copy = retain_rows(16, version, &listing(2000, version), &mut keep).unwrap();
                 assert!(
                     copy == listing(count, version),
@@ -188,7 +219,8 @@ mod tests {
         for version in 0..=5 {
             let request = DescribeGroupsRequest::default().with_groups(vec![group(1), group(22)]);
             let mut groups = Vec::new();
-            let mut visit = |field, value: &[u8]| groups.extend((field == "Groups").then(|| value.to_vec()));
+            let mut visit =
+                |field, value: &[u8]| groups.extend((field == "Groups").then(|| value.to_vec()));
             visit_request(15, version, &encode(&request, version), &mut visit).unwrap();
             assert_eq!(groups, [&b"1"[..], b"22"]);
         }

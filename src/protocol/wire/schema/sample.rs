@@ -29,7 +29,8 @@ pub enum Form {
     Int32,
     /// Compact encoding: length plus one.
     Uvarint,
-    /// Size or number of tagged fields: an unsigned varint that contains the value itself, not the value plus one.
+    /// Size or number of tagged fields: an unsigned varint that contains the value itself, not the
+    /// value plus one.
     Plain,
 }
 
@@ -38,8 +39,8 @@ pub fn sample(message: &Message, version: i16, nulls: bool) -> Sample {
     write(message, version, Contents::Some { nulls })
 }
 
-/// Returns a request whose arrays at this depth have `count` elements of minimum size. With `unknown`, every structure
-/// has an unknown tagged field.
+/// Returns a request whose arrays at this depth have `count` elements of minimum size. With
+/// `unknown`, every structure has an unknown tagged field.
 pub fn with_many_elements(
     message: &Message,
     version: i16,
@@ -140,7 +141,9 @@ impl Writer {
         tagged.sort_by_key(|field| field.tag);
         self.length(tagged.len(), Form::Plain, false);
         for field in tagged {
-            self.out.body.push(u8::try_from(field.tag.unwrap()).unwrap());
+            self.out
+                .body
+                .push(u8::try_from(field.tag.unwrap()).unwrap());
             let mut inner = Writer {
                 out: Sample {
                     body: Vec::new(),
@@ -208,7 +211,11 @@ impl Writer {
             Kind::Fixed(len) => self.out.body.extend(std::iter::repeat_n(1, len)),
             Kind::Code => self.out.body.extend([0, 1]),
             Kind::Text => {
-                let form = if self.flexible { Form::Uvarint } else { Form::Int16 };
+                let form = if self.flexible {
+                    Form::Uvarint
+                } else {
+                    Form::Int16
+                };
                 let text = self.contents.text();
                 self.length(text.len(), form, nullable);
                 self.out.body.extend_from_slice(text);
@@ -222,15 +229,25 @@ impl Writer {
     }
 
     fn count_form(&self) -> Form {
-        if self.flexible { Form::Uvarint } else { Form::Int32 }
+        if self.flexible {
+            Form::Uvarint
+        } else {
+            Form::Int32
+        }
     }
 
     fn length(&mut self, len: usize, form: Form, nullable: bool) {
         let at = self.out.body.len();
         self.out.lengths.push(Length { at, form, nullable });
         match form {
-            Form::Int16 => self.out.body.extend(u16::try_from(len).unwrap().to_be_bytes()),
-            Form::Int32 => self.out.body.extend(u32::try_from(len).unwrap().to_be_bytes()),
+            Form::Int16 => self
+                .out
+                .body
+                .extend(u16::try_from(len).unwrap().to_be_bytes()),
+            Form::Int32 => self
+                .out
+                .body
+                .extend(u32::try_from(len).unwrap().to_be_bytes()),
             Form::Uvarint => self.uvarint(len + 1),
             Form::Plain => self.uvarint(len),
         }

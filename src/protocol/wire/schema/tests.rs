@@ -1,4 +1,5 @@
-//! Checks that the tables match kafka-protocol, and that truncated bodies and wrong lengths are rejected.
+//! Checks that the tables match kafka-protocol, and that truncated bodies and wrong lengths are
+//! rejected.
 
 use counting_allocator::allocated;
 
@@ -43,8 +44,8 @@ fn response_types_agree_with_the_tables() {
 /// Decodes a message and encodes it again.
 type Repeat = fn(i16, i16, &[u8]) -> Option<Result<Vec<u8>, WireError>>;
 
-/// Checks that the types of kafka-protocol and the generated ones do not change the bytes of a sample. Returns the
-/// versions that neither of them has.
+/// Checks that the types of kafka-protocol and the generated ones do not change the bytes of a
+/// sample. Returns the versions that neither of them has.
 fn compare_types(
     tables: &[&[Message]],
     check: fn(i16, i16, &[u8]) -> Result<usize, WireError>,
@@ -98,8 +99,8 @@ fn wrong_lengths_are_rejected_in_every_field() {
         for length in &sample.lengths {
             for body in wrong_lengths(&sample.body, *length) {
                 cases += 1;
-                // Null can be a valid length. The elements of the array then remain as trailing bytes, so the result is
-                // not `Ok(0)`.
+                // Null can be a valid length. The elements of the array then remain as trailing
+                // bytes, so the result is not `Ok(0)`.
                 let result = check(message.key, version, &body);
                 assert!(
                     result != Ok(0),
@@ -141,8 +142,8 @@ fn lengths_of_zero_are_decoded_or_rejected() {
     assert!(valid > 1000, "only {valid} were decoded");
 }
 
-/// Strings of more than 32,767 bytes are rejected. Kafka closes the connection too, because its records could not store
-/// such a group id.
+/// Strings of more than 32,767 bytes are rejected. Kafka closes the connection too, because its
+/// records could not store such a group id.
 #[test]
 fn a_text_is_no_longer_than_in_kafka() {
     const HEARTBEAT: i16 = 12;
@@ -163,13 +164,19 @@ fn a_text_is_no_longer_than_in_kafka() {
 fn the_elements_of_a_large_request_are_limited_too() {
     const METADATA: i16 = 3;
     let metadata = message(METADATA).unwrap();
-    let check = |topics| check(METADATA, 12, &with_many_elements(metadata, 12, 0, topics, false));
+    let check = |topics| {
+        check(
+            METADATA,
+            12,
+            &with_many_elements(metadata, 12, 0, topics, false),
+        )
+    };
     assert_eq!(check(500_000), Ok(0));
     assert!(check(2_000_000).is_err());
 }
 
-/// Returns the body with the length replaced by invalid values: -2, null if it is not allowed, one more than the
-/// remaining bytes, the maximum, and an unterminated varint.
+/// Returns the body with the length replaced by invalid values: -2, null if it is not allowed, one
+/// more than the remaining bytes, the maximum, and an unterminated varint.
 fn wrong_lengths(body: &[u8], length: Length) -> Vec<Vec<u8>> {
     let width = match length.form {
         Form::Int16 => 2,
@@ -246,7 +253,8 @@ fn valid_requests_decode_within_the_memory_limit() {
                 let limit = memory_limit_bytes(body.len());
                 assert!(
                     bytes <= limit,
-                    "{} {version}: {count} elements at depth {depth} (unknown fields: {unknown}) are {} bytes and take {bytes}",
+                    "{} {version}: {count} elements at depth {depth} (unknown fields: {unknown}) \
+                     are {} bytes and take {bytes}",
                     message.name,
                     body.len(),
                 );

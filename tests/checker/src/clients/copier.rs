@@ -1,8 +1,8 @@
-//! Copies one input partition to the output partitions, exactly once: the records and the group's offset are in the
-//! same transaction.
+//! Copies one input partition to the output partitions, exactly once: the records and the group's
+//! offset are in the same transaction.
 //!
-//! The copier aborts some transactions and gives up on some requests. Its earlier incarnations are fenced, but
-//! sometimes keep sending.
+//! The copier aborts some transactions and gives up on some requests. Its earlier incarnations are
+//! fenced, but sometimes keep sending.
 
 use std::collections::BTreeMap;
 
@@ -66,7 +66,10 @@ impl Copier {
         // Ends the open transaction and reads the final committed offset.
         while self.begin().await.is_none() {
             if Instant::now() >= self.shared.last_response_by() {
-                bail!("no coordinator serves the copier of {} any more", self.input);
+                bail!(
+                    "no coordinator serves the copier of {} any more",
+                    self.input
+                );
             }
             sleep(self.shared.pause()).await;
         }
@@ -93,12 +96,15 @@ impl Copier {
         let value = self.shared.number();
         let any = INPUTS + u32::try_from(self.shared.below(u64::from(OUTPUTS)))?;
         let partition = zombie.last_partition().unwrap_or(any);
-        zombie.send(Some(txn), partition, vec![value], vec![]).await?;
+        zombie
+            .send(Some(txn), partition, vec![value], vec![])
+            .await?;
         zombie.end(txn, true).await;
         Ok(())
     }
 
-    /// Copies the latest record of an output partition, so that the open transaction depends on another one.
+    /// Copies the latest record of an output partition, so that the open transaction depends on
+    /// another one.
     async fn copy_output(&mut self, txn: TxnId) -> Result<Outcome> {
         let output = INPUTS + self.input;
         let polled = self
@@ -117,8 +123,8 @@ impl Copier {
             .await
     }
 
-    /// Copies some records in one transaction and returns the next position, or `None` if only a new incarnation can
-    /// continue.
+    /// Copies some records in one transaction and returns the next position, or `None` if only a
+    /// new incarnation can continue.
     async fn transaction(&mut self, position: i64) -> Result<Option<i64>> {
         let polled = self
             .reader

@@ -1,5 +1,5 @@
-//! Retries requests until there is a definite response, and distinguishes requests that failed from those with an
-//! unknown outcome.
+//! Retries requests until there is a definite response, and distinguishes requests that failed from
+//! those with an unknown outcome.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,8 +13,8 @@ use crate::history::Outcome;
 use super::routes::{self, Route, To};
 use super::shared::Shared;
 
-/// Maximum time for the retries of a request. It is longer than the restart of a killed broker, including loading its
-/// coordinators.
+/// Maximum time for the retries of a request. It is longer than the restart of a killed broker,
+/// including loading its coordinators.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(45);
 const RESPONSE_WAIT: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(50);
@@ -26,16 +26,18 @@ const READS: [i16; 5] = [1, 2, 3, 9, 10];
 
 pub const NONE: i16 = 0;
 pub const DUPLICATE_SEQUENCE_NUMBER: i16 = 46;
-/// Retriable errors after which the request has had no effect: the leader or coordinator is not available yet, or is
-/// busy.
+/// Retriable errors after which the request has had no effect: the leader or coordinator is not
+/// available yet, or is busy.
 const RETRIABLE: [i16; 12] = [3, 5, 14, 15, 16, 19, 51, 74, 75, 78, 88, 100];
-/// Errors that leave the outcome unknown: unknown server error, lost leadership, timeout, too few replicas after the
-/// append, disk error.
+/// Errors that leave the outcome unknown: unknown server error, lost leadership, timeout, too few
+/// replicas after the append, disk error.
 const INDEFINITE: [i16; 5] = [-1, 6, 7, 20, 56];
-/// In a cluster, these errors also leave the outcome unknown. A coordinator returns them if it loses the leadership of
-/// its internal partition, or if too few replicas are in sync, while a record is being written.
+/// In a cluster, these errors also leave the outcome unknown. A coordinator returns them if it
+/// loses the leadership of its internal partition, or if too few replicas are in sync, while a
+/// record is being written.
 const INDEFINITE_IN_CLUSTER: [i16; 2] = [15, 16];
-/// Errors after which the leader or coordinator is looked up again, because it or its leader epoch may have changed.
+/// Errors after which the leader or coordinator is looked up again, because it or its leader epoch
+/// may have changed.
 const MOVED: [i16; 7] = [3, 5, 6, 15, 16, 74, 75];
 
 pub struct Link {
@@ -43,8 +45,8 @@ pub struct Link {
     /// Connections by address.
     connections: BTreeMap<String, Connection>,
     routes: BTreeMap<To, Route>,
-    /// Number of times that the cached leader or coordinator of a request was dropped, because it was or might have
-    /// been outdated.
+    /// Number of times that the cached leader or coordinator of a request was dropped, because it
+    /// was or might have been outdated.
     invalidated_routes: u64,
 }
 
@@ -75,9 +77,9 @@ impl Link {
         self.invalidated_routes
     }
 
-    /// Sends a request until its outcome is known or the time is up. `error_of` extracts the error code from a
-    /// response. With `again`, a request without a response is sent again; set it only for requests that are safe to
-    /// repeat.
+    /// Sends a request until its outcome is known or the time is up. `error_of` extracts the error
+    /// code from a response. With `again`, a request without a response is sent again; set it only
+    /// for requests that are safe to repeat.
     pub async fn ask<Q: Request + Clone>(
         &mut self,
         to: &To,
@@ -87,7 +89,8 @@ impl Link {
         error_of: fn(&Q::Response) -> i16,
     ) -> CallResult<Q::Response> {
         let request = |_| request.clone();
-        self.ask_in_epoch(to, version, request, again, error_of).await
+        self.ask_in_epoch(to, version, request, again, error_of)
+            .await
     }
 
     /// Like `ask`, for requests that contain the leader epoch.
@@ -107,7 +110,10 @@ impl Link {
             let route = self.route(to).await;
             let leader_epoch = route.as_ref().map_or(-1, |it| it.leader_epoch);
             let result = match route {
-                Some(route) => self.once(&route.address, version, &request(leader_epoch)).await,
+                Some(route) => {
+                    self.once(&route.address, version, &request(leader_epoch))
+                        .await
+                }
                 None => Err(false),
             };
             let error = match &result {
@@ -154,7 +160,8 @@ impl Link {
     }
 
     fn is_indefinite(&self, error: i16) -> bool {
-        let is_coordinator_error = self.shared.is_cluster() && INDEFINITE_IN_CLUSTER.contains(&error);
+        let is_coordinator_error =
+            self.shared.is_cluster() && INDEFINITE_IN_CLUSTER.contains(&error);
         is_coordinator_error || INDEFINITE.contains(&error)
     }
 
@@ -220,8 +227,8 @@ impl Link {
         }
     }
 
-    /// Returns how long to wait for a response. In a cluster, the time is random, so that some clients switch to
-    /// another node before a frozen node is fenced, and others do not.
+    /// Returns how long to wait for a response. In a cluster, the time is random, so that some
+    /// clients switch to another node before a frozen node is fenced, and others do not.
     fn response_wait(&self) -> Duration {
         if self.shared.is_cluster() {
             Duration::from_millis(1000 + self.shared.below(7000))
@@ -230,8 +237,9 @@ impl Link {
         }
     }
 
-    /// Discards some responses, so that the request is sent again, at once or after a delay in which the broker may
-    /// have been killed and restarted. For the broker, this is the same as a response lost by the network.
+    /// Discards some responses, so that the request is sent again, at once or after a delay in
+    /// which the broker may have been killed and restarted. For the broker, this is the same as a
+    /// response lost by the network.
     async fn drops_response(&self) -> bool {
         let is_lost = self.shared.below(LOST_ONE_IN) == 0;
         if is_lost && self.shared.below(2) == 0 {

@@ -1,9 +1,9 @@
-//! Continuously reads the group's committed offsets, which are committed either by transactions or by this worker
-//! itself.
+//! Continuously reads the group's committed offsets, which are committed either by transactions or
+//! by this worker itself.
 //!
-//! The next commit soon overwrites a committed offset that was lost, so only reads in between can detect the loss. The
-//! copiers read offsets only when they start a new incarnation. A lost offset remains visible only if its partition is
-//! never committed again.
+//! The next commit soon overwrites a committed offset that was lost, so only reads in between can
+//! detect the loss. The copiers read offsets only when they start a new incarnation. A lost offset
+//! remains visible only if its partition is never committed again.
 
 use anyhow::Result;
 use tokio::time::sleep;
@@ -11,8 +11,8 @@ use tokio::time::sleep;
 use super::offsets::Offsets;
 use super::shared::{INPUTS, OUTPUTS, Shared};
 
-/// Number of reads per commit. Commits are rare enough that each committed offset is read before the next commit
-/// overwrites it.
+/// Number of reads per commit. Commits are rare enough that each committed offset is read before
+/// the next commit overwrites it.
 const READS: u64 = 10;
 
 pub async fn poll(shared: Shared) -> Result<()> {
@@ -20,8 +20,8 @@ pub async fn poll(shared: Shared) -> Result<()> {
     let mut offset = 0;
     while !shared.is_over() {
         let partition = u32::try_from(shared.below(u64::from(INPUTS + OUTPUTS)))?;
-        // This worker commits offsets only for the output partitions, because the copiers commit those of the input
-        // partitions.
+        // This worker commits offsets only for the output partitions, because the copiers commit
+        // those of the input partitions.
         if partition >= INPUTS && shared.below(READS) == 0 {
             offset += 1;
             offsets.confirm().await;

@@ -1,15 +1,17 @@
 //! Reads and commits the group's offsets outside of transactions.
 //!
-//! A coordinator that was frozen and has been replaced answers reads from memory until it learns of its successor;
-//! Apache Kafka's does the same. In a cluster, a read therefore counts only if the same coordinator completes a write
-//! after it.
+//! A coordinator that was frozen and has been replaced answers reads from memory until it learns of
+//! its successor; Apache Kafka's does the same. In a cluster, a read therefore counts only if the
+//! same coordinator completes a write after it.
 
 use std::time::Duration;
 
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use kafka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use kafka_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopics,
+};
 use kafka_protocol::messages::{OffsetCommitRequest, OffsetFetchRequest, TopicName};
 use tokio::time::{Instant, sleep};
 
@@ -29,8 +31,8 @@ pub struct Offsets {
     shared: Shared,
     link: Link,
     unconfirmed: Vec<Operation>,
-    /// Value of the link's `invalidated_routes` when the unconfirmed offsets were read. If it has changed, another coordinator may
-    /// have answered some of the reads.
+    /// Value of the link's `invalidated_routes` when the unconfirmed offsets were read. If it has
+    /// changed, another coordinator may have answered some of the reads.
     invalidated_routes: u64,
 }
 
@@ -49,10 +51,13 @@ impl Offsets {
         }
     }
 
-    /// Waits until no open transaction can change the group's offset, and returns it: -1 if there is none, `None` if
-    /// there is no response in time.
+    /// Waits until no open transaction can change the group's offset, and returns it: -1 if there
+    /// is none, `None` if there is no response in time.
     pub async fn committed(&mut self, partition: Partition) -> Option<i64> {
-        let deadline = self.shared.last_response_by().min(Instant::now() + STABLE_WAIT);
+        let deadline = self
+            .shared
+            .last_response_by()
+            .min(Instant::now() + STABLE_WAIT);
         while Instant::now() < deadline {
             if let Stable::At(offset) = self.stable(partition).await?
                 && self.confirm().await
@@ -91,7 +96,13 @@ impl Offsets {
         });
         let result = result.await;
         let response = result.response.filter(|_| result.outcome == Outcome::Ok)?;
-        let response = response.groups.first()?.topics.first()?.partitions.first()?;
+        let response = response
+            .groups
+            .first()?
+            .topics
+            .first()?
+            .partitions
+            .first()?;
         if response.error_code == UNSTABLE_OFFSET_COMMIT {
             return Some(Stable::NotYet);
         }
@@ -107,8 +118,8 @@ impl Offsets {
         Some(Stable::At(offset))
     }
 
-    /// Returns whether the reads since the last call came from the active coordinator. Only then are they added to the
-    /// history.
+    /// Returns whether the reads since the last call came from the active coordinator. Only then
+    /// are they added to the history.
     pub async fn confirm(&mut self) -> bool {
         if !self.shared.is_cluster() {
             return true;
@@ -126,8 +137,8 @@ impl Offsets {
 
     pub async fn set(&mut self, partition: Partition, offset: i64) {
         let called = self.shared.tick();
-        // In a cluster, a request without a response may be executed long after its retry, and even after the next
-        // commit. It is therefore not retried.
+        // In a cluster, a request without a response may be executed long after its retry, and even
+        // after the next commit. It is therefore not retried.
         let again = !self.shared.is_cluster();
         let outcome = self
             .commit(self.shared.topic_partition(partition), offset, again)
@@ -136,7 +147,12 @@ impl Offsets {
             .record(called, Action::SetOffset { partition, offset }, outcome);
     }
 
-    async fn commit(&mut self, (topic, number): (TopicName, i32), offset: i64, again: bool) -> Outcome {
+    async fn commit(
+        &mut self,
+        (topic, number): (TopicName, i32),
+        offset: i64,
+        again: bool,
+    ) -> Outcome {
         let committed = OffsetCommitRequestPartition::default()
             .with_partition_index(number)
             .with_committed_offset(offset);

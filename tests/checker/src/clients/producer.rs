@@ -1,5 +1,6 @@
-//! Idempotent or transactional producer that uses the protocol from before or after KIP-890. Since KIP-890, the broker
-//! adds partitions to transactions itself and each EndTxn bumps the epoch; before it, the client adds the partitions.
+//! Idempotent or transactional producer that uses the protocol from before or after KIP-890. Since
+//! KIP-890, the broker adds partitions to transactions itself and each EndTxn bumps the epoch;
+//! before it, the client adds the partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -11,8 +12,8 @@ use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use kafka_protocol::messages::{
-    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest, ProduceRequest,
-    ProducerId, TransactionalId, TxnOffsetCommitRequest,
+    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest,
+    ProduceRequest, ProducerId, TransactionalId, TxnOffsetCommitRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 
@@ -82,7 +83,8 @@ impl Producer {
         }
     }
 
-    /// Returns a partition of the last transaction if the client added any. A delayed batch for it may still arrive.
+    /// Returns a partition of the last transaction if the client added any. A delayed batch for it
+    /// may still arrive.
     pub fn last_partition(&self) -> Option<Partition> {
         self.added.first().copied()
     }
@@ -103,7 +105,9 @@ impl Producer {
         let called = self.shared.tick();
         let result = self
             .link
-            .ask(&self.coordinator(), version, &request, true, |it| it.error_code)
+            .ask(&self.coordinator(), version, &request, true, |it| {
+                it.error_code
+            })
             .await;
         if let Some(response) = result.response.filter(|_| result.outcome == Outcome::Ok) {
             (self.producer_id, self.epoch) = (response.producer_id.0, response.producer_epoch);
@@ -111,8 +115,13 @@ impl Producer {
             self.forget_partitions();
             if result.has_unknown_attempt {
                 // The request is not idempotent, so that attempt is an incarnation of its own.
-                self.shared
-                    .record(called, Action::Init { producer: self.name }, Outcome::Unknown);
+                self.shared.record(
+                    called,
+                    Action::Init {
+                        producer: self.name,
+                    },
+                    Outcome::Unknown,
+                );
                 self.name.incarnation += 1;
             }
         }
@@ -151,7 +160,11 @@ impl Producer {
         Ok(outcome)
     }
 
-    async fn produce(&mut self, partition: Partition, values: &[Value]) -> Result<(Outcome, Option<i64>)> {
+    async fn produce(
+        &mut self,
+        partition: Partition,
+        values: &[Value],
+    ) -> Result<(Outcome, Option<i64>)> {
         let since = SystemTime::now().duration_since(UNIX_EPOCH)?;
         let sender = Sender {
             producer_id: self.producer_id,
@@ -188,7 +201,10 @@ impl Producer {
                 &request,
                 again,
                 |response| {
-                    let partitions = response.responses.iter().flat_map(|it| &it.partition_responses);
+                    let partitions = response
+                        .responses
+                        .iter()
+                        .flat_map(|it| &it.partition_responses);
                     partitions.map(|it| it.error_code).next().unwrap_or(-1)
                 },
             )
@@ -217,11 +233,20 @@ impl Producer {
             .with_v3_and_below_topics(vec![topic]);
         let result = self
             .link
-            .ask(&self.coordinator(), 3, &request, self.may_repeat(), |response| {
-                let topics = response.results_by_topic_v3_and_below.iter();
-                let errors = topics.flat_map(|it| &it.results_by_partition);
-                errors.map(|it| it.partition_error_code).next().unwrap_or(-1)
-            })
+            .ask(
+                &self.coordinator(),
+                3,
+                &request,
+                self.may_repeat(),
+                |response| {
+                    let topics = response.results_by_topic_v3_and_below.iter();
+                    let errors = topics.flat_map(|it| &it.results_by_partition);
+                    errors
+                        .map(|it| it.partition_error_code)
+                        .next()
+                        .unwrap_or(-1)
+                },
+            )
             .await;
         if result.outcome == Outcome::Ok {
             self.added.insert(partition);
@@ -229,7 +254,12 @@ impl Producer {
         result.outcome == Outcome::Ok
     }
 
-    pub async fn commit_offset(&mut self, txn: TxnId, partition: Partition, offset: i64) -> Outcome {
+    pub async fn commit_offset(
+        &mut self,
+        txn: TxnId,
+        partition: Partition,
+        offset: i64,
+    ) -> Outcome {
         let called = self.shared.tick();
         let outcome = if self.add_offsets().await {
             self.send_offset(partition, offset).await
@@ -281,10 +311,12 @@ impl Producer {
             .with_generation_id(-1)
             .with_topics(vec![topic]);
         let (version, again) = (self.version(3, 5), self.may_repeat());
-        let result = self.link.ask(&To::Group, version, &request, again, |response| {
-            let partitions = response.topics.iter().flat_map(|it| &it.partitions);
-            partitions.map(|it| it.error_code).next().unwrap_or(-1)
-        });
+        let result = self
+            .link
+            .ask(&To::Group, version, &request, again, |response| {
+                let partitions = response.topics.iter().flat_map(|it| &it.partitions);
+                partitions.map(|it| it.error_code).next().unwrap_or(-1)
+            });
         result.await.outcome
     }
 
@@ -294,11 +326,16 @@ impl Producer {
             .with_producer_id(ProducerId(self.producer_id))
             .with_producer_epoch(self.epoch)
             .with_committed(commit);
-        let (version, again) = (self.version(4, 5), self.chooses_to_retry() && self.may_repeat());
+        let (version, again) = (
+            self.version(4, 5),
+            self.chooses_to_retry() && self.may_repeat(),
+        );
         let called = self.shared.tick();
         let result = self
             .link
-            .ask(&self.coordinator(), version, &request, again, |it| it.error_code)
+            .ask(&self.coordinator(), version, &request, again, |it| {
+                it.error_code
+            })
             .await;
         if let Some(response) = result.response.filter(|_| result.outcome == Outcome::Ok) {
             if self.protocol == TxnProtocol::Since890 {
@@ -325,15 +362,16 @@ impl Producer {
         self.offsets_are_added = false;
     }
 
-    /// Returns whether to retry a request without a response. Some requests are not retried, so that the history
-    /// contains unknown outcomes.
+    /// Returns whether to retry a request without a response. Some requests are not retried, so
+    /// that the history contains unknown outcomes.
     fn chooses_to_retry(&self) -> bool {
         self.shared.below(3) > 0
     }
 
-    /// Returns whether transaction requests are safe to repeat. Before KIP-890, coordinators cannot distinguish a
-    /// delayed request from one of the next transaction, and a frozen node of a cluster may execute a request long
-    /// after another node has executed its retry. Only a new incarnation prevents this.
+    /// Returns whether transaction requests are safe to repeat. Before KIP-890, coordinators cannot
+    /// distinguish a delayed request from one of the next transaction, and a frozen node of a
+    /// cluster may execute a request long after another node has executed its retry. Only a new
+    /// incarnation prevents this.
     fn may_repeat(&self) -> bool {
         self.protocol == TxnProtocol::Since890 || !self.shared.is_cluster()
     }

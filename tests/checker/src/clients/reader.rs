@@ -1,4 +1,5 @@
-//! Reads partitions and their end offsets as a consumer does, and records the results in the history.
+//! Reads partitions and their end offsets as a consumer does, and records the results in the
+//! history.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -65,8 +66,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Returns the records from an offset on and the next position, or `None` if there is no response or the offset is
-    /// out of range.
+    /// Returns the records from an offset on and the next position, or `None` if there is no
+    /// response or the offset is out of range.
     pub async fn poll(
         &mut self,
         partition: Partition,
@@ -94,8 +95,9 @@ impl Reader {
     /// Reads a partition from start to end, after all its transactions have ended.
     pub async fn drain(&mut self, partition: Partition, isolation: Isolation) -> Result<()> {
         let called = self.shared.tick();
-        // A new leader may return an outdated high watermark, at which the read would end too early. ListOffsets fails
-        // until the high watermark is current, so read at least up to the end offset that it returns.
+        // A new leader may return an outdated high watermark, at which the read would end too
+        // early. ListOffsets fails until the high watermark is current, so read at least up to the
+        // end offset that it returns.
         let end = if self.shared.is_cluster() {
             self.latest(partition).await.unwrap_or(0)
         } else {
@@ -109,8 +111,8 @@ impl Reader {
             let is_stuck = page.next == next;
             next = page.next;
             records.extend(page.records);
-            let is_whole =
-                next >= page.high_watermark.max(end) && page.last_stable_offset >= page.high_watermark;
+            let is_whole = next >= page.high_watermark.max(end)
+                && page.last_stable_offset >= page.high_watermark;
             if is_whole || (is_stuck && Instant::now() >= self.shared.last_response_by()) {
                 let poll = Poll {
                     isolation,
@@ -163,7 +165,12 @@ impl Reader {
         Some(offset)
     }
 
-    async fn page(&mut self, partition: Partition, isolation: Isolation, from: i64) -> Result<Option<Page>> {
+    async fn page(
+        &mut self,
+        partition: Partition,
+        isolation: Isolation,
+        from: i64,
+    ) -> Result<Option<Page>> {
         let (topic, number) = self.shared.topic_partition(partition);
         let request = |leader_epoch| {
             let wanted = FetchPartition::default()
@@ -193,7 +200,10 @@ impl Reader {
         let Some(response) = result.response.filter(|_| result.outcome == Outcome::Ok) else {
             if result.error == CORRUPT_MESSAGE && self.shared.expects_damage() {
                 sleep(PAUSE).await;
-            } else if result.error > 0 && result.error != OFFSET_OUT_OF_RANGE && !is_temporary(result.error) {
+            } else if result.error > 0
+                && result.error != OFFSET_OUT_OF_RANGE
+                && !is_temporary(result.error)
+            {
                 bail!(
                     "Fetch of partition {partition} from {from}: error {}",
                     result.error

@@ -1,5 +1,5 @@
-//! Reassigns replicas and elects leaders of random partitions, including the coordinators' partitions, as administrators
-//! and their tools do. The other workers observe the effects.
+//! Reassigns replicas and elects leaders of random partitions, including the coordinators'
+//! partitions, as administrators and their tools do. The other workers observe the effects.
 
 use std::time::Duration;
 
@@ -28,15 +28,16 @@ pub async fn reassign(shared: Shared) -> Result<()> {
             continue;
         };
         move_replicas(&mut link, &topic, partition, replicas).await;
-        // Wait, because the preferred leader can be elected only after the new replicas have caught up.
+        // Wait, because the preferred leader can be elected only after the new replicas have caught
+        // up.
         sleep(Duration::from_millis(shared.below(PAUSE_MS_MAX))).await;
         lead_by_the_first(&mut link, topic, partition).await;
     }
     Ok(())
 }
 
-/// Chooses a random partition and random registered brokers for its replicas. If there are enough brokers, the replication
-/// factor varies by one.
+/// Chooses a random partition and random registered brokers for its replicas. If there are enough
+/// brokers, the replication factor varies by one.
 async fn choose(shared: &Shared, link: &mut Link) -> Option<(TopicName, i32, Vec<BrokerId>)> {
     let everything = MetadataRequest::default().with_topics(None);
     let result = link.ask(&To::AnyBroker, 9, &everything, true, |_| 0).await;
@@ -47,7 +48,8 @@ async fn choose(shared: &Shared, link: &mut Link) -> Option<(TopicName, i32, Vec
         return None;
     }
     let count = brokers.len().min(least + shared.below(2) as usize);
-    let replicas = (0..count).map(|_| brokers.swap_remove(shared.below(brokers.len() as u64) as usize));
+    let replicas =
+        (0..count).map(|_| brokers.swap_remove(shared.below(brokers.len() as u64) as usize));
     let replicas = replicas.collect();
     let topic = response
         .topics
@@ -63,7 +65,12 @@ async fn choose(shared: &Shared, link: &mut Link) -> Option<(TopicName, i32, Vec
     ))
 }
 
-async fn move_replicas(link: &mut Link, topic: &TopicName, partition: i32, replicas: Vec<BrokerId>) {
+async fn move_replicas(
+    link: &mut Link,
+    topic: &TopicName,
+    partition: i32,
+    replicas: Vec<BrokerId>,
+) {
     let partition = ReassignablePartition::default()
         .with_partition_index(partition)
         .with_replicas(Some(replicas));
@@ -73,8 +80,10 @@ async fn move_replicas(link: &mut Link, topic: &TopicName, partition: i32, repli
     let request = AlterPartitionReassignmentsRequest::default()
         .with_timeout_ms(TIMEOUT_MS)
         .with_topics(vec![topic]);
-    link.ask(&To::AnyBroker, 0, &request, false, |response| response.error_code)
-        .await;
+    link.ask(&To::AnyBroker, 0, &request, false, |response| {
+        response.error_code
+    })
+    .await;
 }
 
 async fn lead_by_the_first(link: &mut Link, topic: TopicName, partition: i32) {
@@ -84,6 +93,8 @@ async fn lead_by_the_first(link: &mut Link, topic: TopicName, partition: i32) {
     let request = ElectLeadersRequest::default()
         .with_timeout_ms(TIMEOUT_MS)
         .with_topic_partitions(Some(vec![partitions]));
-    link.ask(&To::AnyBroker, 2, &request, false, |response| response.error_code)
-        .await;
+    link.ask(&To::AnyBroker, 2, &request, false, |response| {
+        response.error_code
+    })
+    .await;
 }

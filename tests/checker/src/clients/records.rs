@@ -52,9 +52,13 @@ pub fn pack(sender: Sender, first_sequence: i32, values: &[Value], now_ms: i64) 
     Ok(batch.freeze())
 }
 
-/// Returns the values from offset `from` on that are visible at this isolation level, and the offset at which to
-/// continue.
-pub fn unpack(data: &PartitionData, isolation: Isolation, from: i64) -> Result<(Vec<(i64, Value)>, i64)> {
+/// Returns the values from offset `from` on that are visible at this isolation level, and the
+/// offset at which to continue.
+pub fn unpack(
+    data: &PartitionData,
+    isolation: Isolation,
+    from: i64,
+) -> Result<(Vec<(i64, Value)>, i64)> {
     let mut aborted: Vec<(i64, i64)> = data
         .aborted_transactions
         .iter()
@@ -86,7 +90,10 @@ pub fn unpack(data: &PartitionData, isolation: Isolation, from: i64) -> Result<(
         if is_hidden || record.offset < from {
             continue;
         }
-        let text = record.value.as_deref().context("a record without a value")?;
+        let text = record
+            .value
+            .as_deref()
+            .context("a record without a value")?;
         values.push((record.offset, std::str::from_utf8(text)?.parse()?));
     }
     Ok((values, next))

@@ -1,5 +1,5 @@
-//! Finds partition leaders and the coordinators of groups and transactional ids. As in other clients, any node is
-//! queried and the result is cached until a request fails or is redirected.
+//! Finds partition leaders and the coordinators of groups and transactional ids. As in other
+//! clients, any node is queried and the result is cached until a request fails or is redirected.
 
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseBroker;
@@ -39,7 +39,8 @@ impl Route {
 }
 
 pub fn metadata_request(shared: &Shared, partition: Partition) -> MetadataRequest {
-    let topic = MetadataRequestTopic::default().with_name(Some(shared.topic_partition(partition).0));
+    let topic =
+        MetadataRequestTopic::default().with_name(Some(shared.topic_partition(partition).0));
     MetadataRequest::default().with_topics(Some(vec![topic]))
 }
 
@@ -47,7 +48,10 @@ pub fn leader(shared: &Shared, partition: Partition, response: &MetadataResponse
     let number = shared.topic_partition(partition).1;
     let partitions = &response.topics.first()?.partitions;
     let found = partitions.iter().find(|it| it.partition_index == number)?;
-    let broker = response.brokers.iter().find(|it| it.node_id == found.leader_id)?;
+    let broker = response
+        .brokers
+        .iter()
+        .find(|it| it.node_id == found.leader_id)?;
     Some(Route {
         address: address(broker),
         leader_epoch: found.leader_epoch,
@@ -70,7 +74,10 @@ pub fn find_coordinator_request(shared: &Shared, to: &To) -> Option<FindCoordina
 }
 
 pub fn coordinator(response: &FindCoordinatorResponse) -> Option<Route> {
-    let found = response.coordinators.first().filter(|it| it.error_code == 0)?;
+    let found = response
+        .coordinators
+        .first()
+        .filter(|it| it.error_code == 0)?;
     Some(Route::without_epoch(&format!(
         "{}:{}",
         found.host.as_str(),

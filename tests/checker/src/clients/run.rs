@@ -1,4 +1,5 @@
-//! A run: creates the topics, runs the workers until the time is up, then reads every partition to its end.
+//! A run: creates the topics, runs the workers until the time is up, then reads every partition to
+//! its end.
 
 use std::path::PathBuf;
 
@@ -30,20 +31,23 @@ const INVALID_REPLICATION_FACTOR: i16 = 38;
 
 #[derive(Args)]
 pub struct Options {
-    /// Address of a node, or of several nodes separated by commas. With several, clients look up leaders and coordinators.
+    /// Address of a node, or of several nodes separated by commas. With several, clients look up
+    /// leaders and coordinators.
     #[arg(long)]
     pub bootstrap: String,
-    /// Replicas per partition. With more than one, clients look up leaders and coordinators, and replicas and leaders
-    /// are moved during the run.
+    /// Replicas per partition. With more than one, clients look up leaders and coordinators, and
+    /// replicas and leaders are moved during the run.
     #[arg(long, default_value_t = 1)]
     pub replicas: i16,
     /// Do not move replicas and leaders, because another tool does.
     #[arg(long)]
     pub no_moves: bool,
-    /// Segments are damaged for a while during the run, so consumers retry at damaged batches. The final reads must succeed.
+    /// Segments are damaged for a while during the run, so consumers retry at damaged batches. The
+    /// final reads must succeed.
     #[arg(long)]
     pub temporary_damage: bool,
-    /// Use only the transaction protocol from before KIP-890, for a cluster with `transaction.version` below 2.
+    /// Use only the transaction protocol from before KIP-890, for a cluster with
+    /// `transaction.version` below 2.
     #[arg(long)]
     pub old_transactions: bool,
     /// Time between two requests of a worker.
@@ -58,8 +62,8 @@ pub struct Options {
     /// The workers stop earlier, as soon as this file exists.
     #[arg(long)]
     pub stop_file: Option<PathBuf>,
-    /// Seconds after the workers stop in which everything must complete: the last restart, open transactions and the
-    /// final reads.
+    /// Seconds after the workers stop in which everything must complete: the last restart, open
+    /// transactions and the final reads.
     #[arg(long, default_value_t = 60)]
     pub patience: u64,
     /// Seed for the random choices of the workers. The timing of the broker is not reproducible.
@@ -108,17 +112,20 @@ async fn work(shared: &Shared, options: &Options) -> Result<()> {
     all
 }
 
-/// Creates the test topics, and the coordinators' internal topics by sending the first FindCoordinator request.
+/// Creates the test topics, and the coordinators' internal topics by sending the first
+/// FindCoordinator request.
 async fn prepare(shared: &Shared, topic_config: &[String]) -> Result<()> {
     let topic = |name, partitions: u32| {
         let topic = CreatableTopic::default()
             .with_name(TopicName(shared.text(name)))
             .with_num_partitions(partitions.cast_signed())
             .with_replication_factor(shared.replicas());
-        // Some topics sync records to disk before acknowledging them. This is a different code path in the broker with
-        // the same guarantees.
+        // Some topics sync records to disk before acknowledging them. This is a different code path
+        // in the broker with the same guarantees.
         let flush = (shared.below(2) > 0).then_some(("flush.messages", "1"));
-        let settings = topic_config.iter().filter_map(|setting| setting.split_once('='));
+        let settings = topic_config
+            .iter()
+            .filter_map(|setting| setting.split_once('='));
         let configs = settings.chain(flush).map(|(name, value)| {
             CreatableTopicConfig::default()
                 .with_name(StrBytes::from_string(name.to_owned()))
@@ -135,7 +142,8 @@ async fn prepare(shared: &Shared, topic_config: &[String]) -> Result<()> {
         .with_topics(topics);
     must(shared, 7, &create, |response| {
         let mut errors = response.topics.iter().map(|it| it.error_code);
-        // The topics may already exist, because the broker was killed after creating them and before responding.
+        // The topics may already exist, because the broker was killed after creating them and
+        // before responding.
         match errors.find(|error| ![0, TOPIC_ALREADY_EXISTS].contains(error)) {
             // Too many brokers are fenced at the moment.
             Some(INVALID_REPLICATION_FACTOR) => LEADER_NOT_AVAILABLE,
@@ -165,11 +173,15 @@ async fn must<Q: Request + Clone>(
 ) -> Result<()> {
     let mut link = Link::new(shared.clone());
     loop {
-        let result = link.ask(&To::AnyBroker, version, request, true, error_of).await;
+        let result = link
+            .ask(&To::AnyBroker, version, request, true, error_of)
+            .await;
         if result.outcome == Outcome::Ok {
             return Ok(());
         }
-        if !is_temporary(result.error) || (shared.is_over() && Instant::now() >= shared.last_response_by()) {
+        if !is_temporary(result.error)
+            || (shared.is_over() && Instant::now() >= shared.last_response_by())
+        {
             bail!("error {}", result.error);
         }
     }

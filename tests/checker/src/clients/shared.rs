@@ -1,4 +1,5 @@
-//! State that the workers of a run share: the tick counter, the history, unique numbers and the random generator.
+//! State that the workers of a run share: the tick counter, the history, unique numbers and the
+//! random generator.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -96,8 +97,8 @@ impl Shared {
         self.0.pause
     }
 
-    /// Returns whether no worker has seen a newer leader epoch. The final read of a partition must not use a leader
-    /// that is known to be replaced.
+    /// Returns whether no worker has seen a newer leader epoch. The final read of a partition must
+    /// not use a leader that is known to be replaced.
     pub fn is_new_enough(&self, partition: Partition, leader_epoch: i32) -> bool {
         let mut epochs = self.0.epochs.borrow_mut();
         let newest = epochs.entry(partition).or_insert(leader_epoch);
@@ -120,7 +121,8 @@ impl Shared {
         now >= until.get()
     }
 
-    /// Time by which the broker, which is no longer killed, must have completed and answered everything.
+    /// Time by which the broker, which is no longer killed, must have completed and answered
+    /// everything.
     pub fn last_response_by(&self) -> Instant {
         self.0.until.get() + self.0.patience
     }
@@ -147,8 +149,8 @@ impl Shared {
         self.keep([self.ended(called, action, outcome)]);
     }
 
-    /// Returns an operation that ends now, without adding it to the history. The caller decides later whether to add
-    /// it.
+    /// Returns an operation that ends now, without adding it to the history. The caller decides
+    /// later whether to add it.
     pub fn ended(&self, called: u64, action: Action, outcome: Outcome) -> Operation {
         Operation {
             called,

@@ -1,7 +1,9 @@
-//! Cycles of dependencies between committed transactions: G0 and G1c in Adya's terms, which Jepsen also uses.
+//! Cycles of dependencies between committed transactions: G0 and G1c in Adya's terms, which Jepsen
+//! also uses.
 //!
-//! Kafka takes no write locks, so it permits cycles that depend on the order of two producers in a partition. A write dependency
-//! therefore counts only between transactions of the same transactional id.
+//! Kafka takes no write locks, so it permits cycles that depend on the order of two producers in a
+//! partition. A write dependency therefore counts only between transactions of the same
+//! transactional id.
 
 use std::collections::{BTreeMap, BTreeSet};
 

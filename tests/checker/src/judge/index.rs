@@ -96,7 +96,9 @@ impl<'h> Index<'h> {
         index.sends.sort_by_key(|(operation, _)| operation.called);
         index.polls.sort_by_key(|(operation, _)| operation.called);
         for (at, (_, send)) in index.sends.iter().enumerate() {
-            index.send_of.extend(send.values.iter().map(|value| (*value, at)));
+            index
+                .send_of
+                .extend(send.values.iter().map(|value| (*value, at)));
             if let Some(txn) = send.txn {
                 let transaction = index.transactions.entry(txn).or_default();
                 transaction.sends.push(at);
@@ -134,7 +136,9 @@ impl<'h> Index<'h> {
                 transaction.ends.push((operation, *commit));
                 transaction.producer = Some(*producer);
             }
-            Action::Poll(poll) if operation.outcome == Outcome::Ok => self.add_poll(operation, poll),
+            Action::Poll(poll) if operation.outcome == Outcome::Ok => {
+                self.add_poll(operation, poll)
+            }
             Action::Committed { partition, offset } if operation.outcome == Outcome::Ok => {
                 self.offset_reads.push((operation, *partition, *offset));
             }
@@ -143,7 +147,8 @@ impl<'h> Index<'h> {
                 leader_epoch,
                 offset,
             } if operation.outcome == Outcome::Ok => {
-                self.ends.push((operation, *partition, *leader_epoch, *offset));
+                self.ends
+                    .push((operation, *partition, *leader_epoch, *offset));
             }
             // Reads that failed contain no data to check.
             Action::Latest { .. } | Action::Poll(_) | Action::Committed { .. } => {}
@@ -162,9 +167,13 @@ impl<'h> Index<'h> {
             }
         }
         if poll.is_final {
-            let held = self.finals.entry((poll.partition, poll.isolation)).or_default();
+            let held = self
+                .finals
+                .entry((poll.partition, poll.isolation))
+                .or_default();
             held.by_offset.extend(poll.records.iter().copied());
-            held.values.extend(poll.records.iter().map(|(_, value)| *value));
+            held.values
+                .extend(poll.records.iter().map(|(_, value)| *value));
         }
     }
 
@@ -174,7 +183,10 @@ impl<'h> Index<'h> {
     }
 
     pub fn partitions(&self) -> BTreeSet<Partition> {
-        self.finals.keys().map(|(partition, _)| *partition).collect()
+        self.finals
+            .keys()
+            .map(|(partition, _)| *partition)
+            .collect()
     }
 
     /// Returns the offset of the first value of a batch, as acknowledged or else as read.
@@ -188,15 +200,16 @@ impl<'h> Index<'h> {
         })
     }
 
-    /// Returns whether a value must be visible in the final read: its transaction is known to be committed, or it was
-    /// written outside of transactions.
+    /// Returns whether a value must be visible in the final read: its transaction is known to be
+    /// committed, or it was written outside of transactions.
     pub fn must_count(&self, operation: &Operation, send: &Send) -> bool {
         let txn_outcome = send.txn.and_then(|txn| self.transactions.get(&txn));
         operation.outcome == Outcome::Ok
             && txn_outcome.is_none_or(|txn| txn.txn_outcome() == TxnOutcome::Committed)
     }
 
-    /// Returns the tick at which a later incarnation of the same producer was known to be initialized.
+    /// Returns the tick at which a later incarnation of the same producer was known to be
+    /// initialized.
     pub fn fenced_at(&self, producer: Producer) -> u64 {
         self.later_inits(producer)
             .filter(|operation| operation.outcome == Outcome::Ok)
@@ -205,8 +218,8 @@ impl<'h> Index<'h> {
             .unwrap_or(u64::MAX)
     }
 
-    /// Returns the tick at which a later incarnation was first requested. From then on, the broker may abort the open
-    /// transaction of `producer`.
+    /// Returns the tick at which a later incarnation was first requested. From then on, the broker
+    /// may abort the open transaction of `producer`.
     pub fn fencing_called(&self, producer: Producer) -> u64 {
         self.later_inits(producer)
             .map(|operation| operation.called)
@@ -214,7 +227,8 @@ impl<'h> Index<'h> {
             .unwrap_or(u64::MAX)
     }
 
-    /// Returns whether an earlier InitProducerId request had no response. If it arrives late, it fences this incarnation.
+    /// Returns whether an earlier InitProducerId request had no response. If it arrives late, it
+    /// fences this incarnation.
     pub fn has_unknown_init_before(&self, producer: Producer) -> bool {
         let earlier = self.inits.range(..producer).rev();
         earlier
@@ -234,8 +248,8 @@ impl<'h> Index<'h> {
     }
 }
 
-/// Returns for each span the largest value of the spans that ended before it began. Overlapping spans may have happened
-/// in either order.
+/// Returns for each span the largest value of the spans that ended before it began. Overlapping
+/// spans may have happened in either order.
 pub fn largest_before(spans: &[Span]) -> Vec<Option<i64>> {
     let mut by_call: Vec<usize> = (0..spans.len()).collect();
     let mut by_end = by_call.clone();

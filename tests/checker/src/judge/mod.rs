@@ -1,8 +1,9 @@
-//! Rules that a history must satisfy if the broker guarantees exactly-once semantics. Pure; each rule is one pass over
-//! the history.
+//! Rules that a history must satisfy if the broker guarantees exactly-once semantics. Pure; each
+//! rule is one pass over the history.
 //!
-//! An operation with an unknown outcome may have taken effect or not, but all clients must observe the same result.
-//! Overlapping operations may have happened in either order. Every other contradiction is a finding.
+//! An operation with an unknown outcome may have taken effect or not, but all clients must observe
+//! the same result. Overlapping operations may have happened in either order. Every other
+//! contradiction is a finding.
 
 mod cycles;
 mod index;
@@ -20,15 +21,18 @@ use index::Index;
 /// The names of the variants are used in reports and test cases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Rule {
-    /// A value was read that no client had sent to that partition, or whose batch the broker had rejected.
+    /// A value was read that no client had sent to that partition, or whose batch the broker had
+    /// rejected.
     Phantom,
     /// A value that was acknowledged or read once is missing in the end.
     Lost,
     /// A value was read at two positions.
     Duplicate,
-    /// Two values were read at the same position, or a value at an offset other than the acknowledged one.
+    /// Two values were read at the same position, or a value at an offset other than the
+    /// acknowledged one.
     Moved,
-    /// Records of one producer, or records that were sent one after another, are stored in a different order.
+    /// Records of one producer, or records that were sent one after another, are stored in a
+    /// different order.
     Reordered,
     /// A value of a transaction that was not committed was read with read_committed.
     Aborted,
@@ -38,8 +42,8 @@ pub enum Rule {
     Unstable,
     /// The last stable offset advanced beyond the first record of an open transaction.
     StablePastOpen,
-    /// A poll with read_committed returned records beyond the last stable offset of a later poll, or any poll returned
-    /// records beyond the high watermark of a later one.
+    /// A poll with read_committed returned records beyond the last stable offset of a later poll,
+    /// or any poll returned records beyond the high watermark of a later one.
     BeyondStable,
     /// A fenced producer wrote records or ended a transaction.
     Zombie,
@@ -47,8 +51,8 @@ pub enum Rule {
     WatermarkBack,
     /// A poll skipped records or returned them out of order.
     Skipped,
-    /// An input record below the group's committed offset was not copied exactly once, or a record at or above this
-    /// offset was copied.
+    /// An input record below the group's committed offset was not copied exactly once, or a record
+    /// at or above this offset was copied.
     Copy,
     /// A group's offset decreased, or does not reflect an acknowledged commit.
     OffsetBack,

@@ -1,4 +1,5 @@
-//! Rules for the group's committed offsets, and for the copies of the input records below these offsets.
+//! Rules for the group's committed offsets, and for the copies of the input records below these
+//! offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,12 +14,14 @@ pub fn judge(index: &Index, findings: &mut Findings) {
     inputs_are_copied_once(index, findings);
 }
 
-/// Compares reads and acknowledged commits by their times. The clients never commit a lower offset, but a commit
-/// without a response may be executed at any later time.
+/// Compares reads and acknowledged commits by their times. The clients never commit a lower offset,
+/// but a commit without a response may be executed at any later time.
 fn offsets_only_rise(index: &Index, findings: &mut Findings) {
     let late = index.set_offsets.iter();
     let late = late.filter(|(operation, ..)| operation.outcome == Outcome::Unknown);
-    let late: BTreeSet<(Partition, i64)> = late.map(|(_, partition, offset)| (*partition, *offset)).collect();
+    let late: BTreeSet<(Partition, i64)> = late
+        .map(|(_, partition, offset)| (*partition, *offset))
+        .collect();
     let mut by_partition: BTreeMap<Partition, Vec<Span>> = BTreeMap::new();
     for transaction in index.transactions.values() {
         let committed = transaction
@@ -51,7 +54,10 @@ fn offsets_only_rise(index: &Index, findings: &mut Findings) {
             if !is_late && before.is_some_and(|before| before > span.figure) {
                 findings.add(
                     Rule::OffsetBack,
-                    format!("partition {partition}: offset {} after {before:?}", span.figure),
+                    format!(
+                        "partition {partition}: offset {} after {before:?}",
+                        span.figure
+                    ),
                 );
             }
         }
@@ -85,14 +91,18 @@ fn offsets_come_from_commits(index: &Index, findings: &mut Findings) {
     }
 }
 
-/// Below the group's last offset, each input record must have exactly one committed copy; from that offset on, none.
+/// Below the group's last offset, each input record must have exactly one committed copy; from that
+/// offset on, none.
 fn inputs_are_copied_once(index: &Index, findings: &mut Findings) {
     let mut last: BTreeMap<Partition, (u64, i64)> = BTreeMap::new();
     for (operation, partition, offset) in &index.offset_reads {
-        let newest = last.entry(*partition).or_insert((operation.called, *offset));
+        let newest = last
+            .entry(*partition)
+            .or_insert((operation.called, *offset));
         *newest = (*newest).max((operation.called, *offset));
     }
-    // Skip these partitions: offsets committed outside of transactions do not show how far the inputs were copied.
+    // Skip these partitions: offsets committed outside of transactions do not show how far the
+    // inputs were copied.
     for (_, partition, _) in &index.set_offsets {
         last.remove(partition);
     }
@@ -108,13 +118,18 @@ fn inputs_are_copied_once(index: &Index, findings: &mut Findings) {
                 .get(value)
                 .is_some_and(|at| !index.sends[*at].1.sources.is_empty())
         };
-        for (offset, value) in inputs.by_offset.iter().filter(|(_, value)| !is_copy(*value)) {
+        for (offset, value) in inputs
+            .by_offset
+            .iter()
+            .filter(|(_, value)| !is_copy(*value))
+        {
             let found = copies.get(value).copied().unwrap_or(0);
             if found != u32::from(*offset < end) {
                 findings.add(
                     Rule::Copy,
                     format!(
-                        "input {value} at {partition}@{offset} has {found} copies, with offset {end} committed"
+                        "input {value} at {partition}@{offset} has {found} copies, with offset \
+                         {end} committed"
                     ),
                 );
             }
@@ -129,7 +144,11 @@ fn copies_that_count(index: &Index) -> BTreeMap<Value, u32> {
         for value in held.into_iter().flat_map(|held| &held.values) {
             let sent = index.send_of.get(value).and_then(|at| index.sends.get(*at));
             let Some((_, send)) = sent else { continue };
-            let copied = send.values.iter().zip(&send.sources).find(|(it, _)| *it == value);
+            let copied = send
+                .values
+                .iter()
+                .zip(&send.sources)
+                .find(|(it, _)| *it == value);
             if let Some((_, source)) = copied {
                 *copies.entry(*source).or_insert(0) += 1;
             }

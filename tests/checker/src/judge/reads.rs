@@ -53,7 +53,10 @@ fn end_of_records(poll: &Poll) -> i64 {
 }
 
 fn goes_forward(poll: &Poll, findings: &mut Findings) {
-    let first = poll.records.first().filter(|(offset, _)| *offset < poll.from);
+    let first = poll
+        .records
+        .first()
+        .filter(|(offset, _)| *offset < poll.from);
     let back = poll.records.windows(2).find(|pair| pair[0].0 >= pair[1].0);
     if first.is_some() || back.is_some() {
         findings.add(
@@ -66,8 +69,8 @@ fn goes_forward(poll: &Poll, findings: &mut Findings) {
     }
 }
 
-/// Between its first offset and its last record, a poll must return every record that the final read of the partition
-/// contains.
+/// Between its first offset and its last record, a poll must return every record that the final
+/// read of the partition contains.
 fn leaves_nothing_out(index: &Index, poll: &Poll, findings: &mut Findings) {
     let held = index.last_read(poll.partition, poll.isolation);
     let (Some(held), Some((last, _))) = (held, poll.records.last()) else {
@@ -90,9 +93,9 @@ fn leaves_nothing_out(index: &Index, poll: &Poll, findings: &mut Findings) {
     }
 }
 
-/// Checked per leader, because a new leader learns the high watermark only after its election. On a single node the
-/// rule also applies across restarts. That is more than Apache Kafka guarantees: its leaders may start with the high
-/// watermark of a checkpoint (KIP-207).
+/// Checked per leader, because a new leader learns the high watermark only after its election. On a
+/// single node the rule also applies across restarts. That is more than Apache Kafka guarantees:
+/// its leaders may start with the high watermark of a checkpoint (KIP-207).
 fn limits_only_rise(index: &Index, limit: &Limit, findings: &mut Findings) {
     for ((partition, _), spans) in spans(index, limit.of) {
         let reported: Vec<Span> = spans.iter().map(|(span, _)| *span).collect();
@@ -110,8 +113,8 @@ fn limits_only_rise(index: &Index, limit: &Limit, findings: &mut Findings) {
     }
 }
 
-/// A poll may return records beyond its own limit: Apache Kafka reads the limit before the records, so records appended
-/// in between are included. Polls that start later must not have a lower limit.
+/// A poll may return records beyond its own limit: Apache Kafka reads the limit before the records,
+/// so records appended in between are included. Polls that start later must not have a lower limit.
 fn nothing_lies_beyond(index: &Index, limit: &Limit, findings: &mut Findings) {
     for ((partition, _), spans) in spans(index, limit.shown) {
         let shown: Vec<Span> = spans.iter().map(|(span, _)| *span).collect();
@@ -121,7 +124,8 @@ fn nothing_lies_beyond(index: &Index, limit: &Limit, findings: &mut Findings) {
                 findings.add(
                     Rule::BeyondStable,
                     format!(
-                        "partition {partition}: the {} is {reported}, but an earlier poll read up to {before:?}",
+                        "partition {partition}: the {} is {reported}, but an earlier poll read up \
+                         to {before:?}",
                         limit.name
                     ),
                 );
@@ -130,8 +134,9 @@ fn nothing_lies_beyond(index: &Index, limit: &Limit, findings: &mut Findings) {
     }
 }
 
-/// The end offset of a partition never decreases, even with a new leader (KIP-207), and is not below any earlier high
-/// watermark. A replaced leader that does not know of its successor may return a lower one.
+/// The end offset of a partition never decreases, even with a new leader (KIP-207), and is not
+/// below any earlier high watermark. A replaced leader that does not know of its successor may
+/// return a lower one.
 fn ends_only_rise(index: &Index, findings: &mut Findings) {
     let mut reported: BTreeMap<Partition, Vec<(&Operation, i32, i64, bool)>> = BTreeMap::new();
     for (operation, partition, epoch, offset) in &index.ends {
@@ -139,7 +144,9 @@ fn ends_only_rise(index: &Index, findings: &mut Findings) {
         reported.push((operation, *epoch, *offset, true));
     }
     for (operation, poll) in &index.polls {
-        if let (Some(epoch), Some(reported)) = (poll.leader_epoch, reported.get_mut(&poll.partition)) {
+        if let (Some(epoch), Some(reported)) =
+            (poll.leader_epoch, reported.get_mut(&poll.partition))
+        {
             reported.push((operation, epoch, poll.high_watermark, false));
         }
     }
@@ -150,7 +157,9 @@ fn ends_only_rise(index: &Index, findings: &mut Findings) {
         let mut ended = by_end.into_iter().peekable();
         let mut largest: BTreeMap<i32, i64> = BTreeMap::new();
         for (operation, epoch, offset, _) in by_call.into_iter().filter(|(.., is_end)| *is_end) {
-            while let Some((_, epoch, offset, _)) = ended.next_if(|(end, ..)| end.done < operation.called) {
+            while let Some((_, epoch, offset, _)) =
+                ended.next_if(|(end, ..)| end.done < operation.called)
+            {
                 let largest = largest.entry(epoch).or_insert(offset);
                 *largest = offset.max(*largest);
             }
@@ -158,7 +167,10 @@ fn ends_only_rise(index: &Index, findings: &mut Findings) {
             if before.is_some_and(|before| before > offset) {
                 findings.add(
                     Rule::WatermarkBack,
-                    format!("partition {partition}: it ends at {offset} in epoch {epoch}, but {before:?} was reported earlier"),
+                    format!(
+                        "partition {partition}: it ends at {offset} in epoch {epoch}, but \
+                         {before:?} was reported earlier"
+                    ),
                 );
             }
         }

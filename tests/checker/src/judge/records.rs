@@ -1,4 +1,5 @@
-//! Rules for records: each value is stored once, at the acknowledged offset, in the order of sending, and permanently.
+//! Rules for records: each value is stored once, at the acknowledged offset, in the order of
+//! sending, and permanently.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,10 @@ pub fn judge(index: &Index, findings: &mut Findings) {
 fn each_value_is_known_and_once(index: &Index, findings: &mut Findings) {
     for (value, locations) in &index.locations {
         if locations.len() > 1 {
-            findings.add(Rule::Duplicate, format!("value {value} stands at {locations:?}"));
+            findings.add(
+                Rule::Duplicate,
+                format!("value {value} stands at {locations:?}"),
+            );
         }
         let sent = index.send_of.get(value).and_then(|at| index.sends.get(*at));
         let Some((operation, send)) = sent else {
@@ -66,7 +70,9 @@ fn each_offset_has_one_value(index: &Index, findings: &mut Findings) {
             if let Some(read) = read.filter(|read| !read.contains(&(send.partition, offset))) {
                 findings.add(
                     Rule::Moved,
-                    format!("value {value} was acknowledged at offset {offset} and read at {read:?}"),
+                    format!(
+                        "value {value} was acknowledged at offset {offset} and read at {read:?}"
+                    ),
                 );
             }
         }
@@ -79,10 +85,14 @@ fn each_offset_has_one_value(index: &Index, findings: &mut Findings) {
     }
 }
 
-/// With read_uncommitted, all acknowledged values must be present; with read_committed, all committed ones. A partly
-/// committed transaction is reported as [`Rule::Torn`] instead.
+/// With read_uncommitted, all acknowledged values must be present; with read_committed, all
+/// committed ones. A partly committed transaction is reported as [`Rule::Torn`] instead.
 fn nothing_is_lost(index: &Index, findings: &mut Findings) {
-    for (operation, send) in index.sends.iter().filter(|(it, _)| it.outcome == Outcome::Ok) {
+    for (operation, send) in index
+        .sends
+        .iter()
+        .filter(|(it, _)| it.outcome == Outcome::Ok)
+    {
         let Some(held) = index.last_read(send.partition, Isolation::Uncommitted) else {
             findings.add(
                 Rule::Unread,
@@ -90,7 +100,11 @@ fn nothing_is_lost(index: &Index, findings: &mut Findings) {
             );
             continue;
         };
-        for value in send.values.iter().filter(|value| !held.values.contains(value)) {
+        for value in send
+            .values
+            .iter()
+            .filter(|value| !held.values.contains(value))
+        {
             findings.add(
                 Rule::Lost,
                 format!(
@@ -105,7 +119,11 @@ fn nothing_is_lost(index: &Index, findings: &mut Findings) {
         let Some(counted) = index.last_read(send.partition, Isolation::Committed) else {
             continue;
         };
-        for value in send.values.iter().filter(|value| !counted.values.contains(value)) {
+        for value in send
+            .values
+            .iter()
+            .filter(|value| !counted.values.contains(value))
+        {
             findings.add(
                 Rule::Lost,
                 format!("value {value} does not count under read_committed"),
@@ -135,8 +153,8 @@ fn what_was_read_stays(index: &Index, findings: &mut Findings) {
     }
 }
 
-/// Checks the order of each producer's batches, even those with an unknown outcome, and the order across producers by
-/// the times of the operations.
+/// Checks the order of each producer's batches, even those with an unknown outcome, and the order
+/// across producers by the times of the operations.
 fn order_is_kept(index: &Index, findings: &mut Findings) {
     let mut last_of: BTreeMap<(Producer, Partition), (i64, u64)> = BTreeMap::new();
     let mut by_partition: BTreeMap<Partition, Vec<(Span, u64)>> = BTreeMap::new();
@@ -176,7 +194,8 @@ fn order_is_kept(index: &Index, findings: &mut Findings) {
                 findings.add(
                     Rule::Reordered,
                     format!(
-                        "partition {partition}: {value} got offset {} after {before:?} was acknowledged",
+                        "partition {partition}: {value} got offset {} after {before:?} was \
+                         acknowledged",
                         span.figure
                     ),
                 );

@@ -1,4 +1,5 @@
-//! Rules for transactions: they are atomic, not visible before they end, and contain nothing from a fenced producer.
+//! Rules for transactions: they are atomic, not visible before they end, and contain nothing from a
+//! fenced producer.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +29,10 @@ fn is_whole_or_absent(index: &Index, id: u64, transaction: &Transaction, finding
         .filter(|(operation, _)| operation.outcome == Outcome::Ok)
         .map(|(_, send)| *send)
         .collect();
-    let every = transaction.sends.iter().filter_map(|at| index.sends.get(*at));
+    let every = transaction
+        .sends
+        .iter()
+        .filter_map(|at| index.sends.get(*at));
     let seen: BTreeSet<u64> = every
         .flat_map(|(_, send)| &send.values)
         .filter(|value| index.committed_values.contains(value))
@@ -50,7 +54,11 @@ fn is_whole_or_absent(index: &Index, id: u64, transaction: &Transaction, finding
     let missing: Vec<u64> = sends
         .iter()
         .filter_map(|send| Some((send, index.last_read(send.partition, Isolation::Committed)?)))
-        .flat_map(|(send, held)| send.values.iter().filter(|value| !held.values.contains(value)))
+        .flat_map(|(send, held)| {
+            send.values
+                .iter()
+                .filter(|value| !held.values.contains(value))
+        })
         .copied()
         .collect();
     if missing.is_empty() {
@@ -135,22 +143,29 @@ fn holds_nothing_open(index: &Index, done: u64, poll: &Poll, findings: &mut Find
     }
 }
 
-/// From the acknowledgement of a transactional record until the end of its transaction is requested, the last stable
-/// offset must not pass the record.
+/// From the acknowledgement of a transactional record until the end of its transaction is
+/// requested, the last stable offset must not pass the record.
 fn stable_offsets_wait(index: &Index, findings: &mut Findings) {
     for (operation, send) in &index.sends {
-        let (Outcome::Ok, Some(offset), Some(txn)) = (operation.outcome, send.offset, send.txn) else {
+        let (Outcome::Ok, Some(offset), Some(txn)) = (operation.outcome, send.offset, send.txn)
+        else {
             continue;
         };
         let Some(transaction) = index.transactions.get(&txn) else {
             continue;
         };
         // A fenced producer cannot end its transaction.
-        let has_ended = transaction.ends.iter().any(|(end, _)| end.outcome == Outcome::Ok);
+        let has_ended = transaction
+            .ends
+            .iter()
+            .any(|(end, _)| end.outcome == Outcome::Ok);
         if !has_ended && index.has_unknown_init_before(send.producer) {
             continue;
         }
-        let ends = transaction.ends.iter().map(|(operation, _)| operation.called);
+        let ends = transaction
+            .ends
+            .iter()
+            .map(|(operation, _)| operation.called);
         let ended = ends.min().unwrap_or(u64::MAX);
         let until = ended.min(index.fencing_called(send.producer));
         let first = index
@@ -165,7 +180,8 @@ fn stable_offsets_wait(index: &Index, findings: &mut Findings) {
                 findings.add(
                     Rule::StablePastOpen,
                     format!(
-                        "partition {}: stable up to {} while transaction {txn} was open from {offset}",
+                        "partition {}: stable up to {} while transaction {txn} was open from \
+                         {offset}",
                         poll.partition, poll.last_stable_offset
                     ),
                 );

@@ -2,8 +2,9 @@
 
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData};
 use kafka_protocol::messages::{
-    AlterClientQuotasRequest, CreateDelegationTokenRequest, DeleteAclsRequest, DescribeClientQuotasRequest,
-    DescribeDelegationTokenRequest, DescribeUserScramCredentialsRequest,
+    AlterClientQuotasRequest, CreateDelegationTokenRequest, DeleteAclsRequest,
+    DescribeClientQuotasRequest, DescribeDelegationTokenRequest,
+    DescribeUserScramCredentialsRequest,
 };
 use serde_json::json;
 
@@ -27,12 +28,20 @@ fn compare_reads(user: &mut User) {
         user.compare_get(route, describe);
     }
     let summary = user.page.get("access").json();
-    user.compare("access", !summary["allows_without_acls"].is_null(), describe);
+    user.compare(
+        "access",
+        !summary["allows_without_acls"].is_null(),
+        describe,
+    );
     let found = user.page.get("search?q=u1").json();
     user.compare("search", found["items"][0]["kind"] == "user", describe);
-    let (name, topic) = (user.prefix.replace('t', "u").replace('-', ""), user.topic.clone());
-    let check =
-        format!("acls/check?principal={name}&operation=describe&resource_type=topic&resource={topic}");
+    let (name, topic) = (
+        user.prefix.replace('t', "u").replace('-', ""),
+        user.topic.clone(),
+    );
+    let check = format!(
+        "acls/check?principal={name}&operation=describe&resource_type=topic&resource={topic}"
+    );
     user.compare_get(&check, describe);
     let mut admin = Browser::logged_in(&user.nodes[1], "admin", "p");
     let (answer, by_kafka) = (admin.get(&check).json(), user.may_describe_topic());
@@ -92,5 +101,9 @@ fn compare_tokens(user: &mut User) {
     });
     let listed = user.page.get("tokens").json();
     user.compare("tokens", listed["total"] == by_kafka.len(), true);
-    user.compare_change("expire-token", &json!({"token": own.token_id.as_str()}), true);
+    user.compare_change(
+        "expire-token",
+        &json!({"token": own.token_id.as_str()}),
+        true,
+    );
 }

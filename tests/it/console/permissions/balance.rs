@@ -1,7 +1,10 @@
-//! Comparisons of the routes of the balancer. Most of them need permissions on all topics, which the users receive step by step.
+//! Comparisons of the routes of the balancer. Most of them need permissions on all topics, which
+//! the users receive step by step.
 
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use kafka_protocol::messages::{
     DeleteAclsRequest, DescribeAclsRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest,
     MetadataRequest,
@@ -100,7 +103,10 @@ fn may_write_directives(user: &mut User) -> bool {
 }
 
 fn controls(user: &mut User) {
-    let (write, read) = (may_write_directives(user), may_describe_configs(user, BROKER, ""));
+    let (write, read) = (
+        may_write_directives(user),
+        may_describe_configs(user, BROKER, ""),
+    );
     user.compare_change("pause-balancer", &json!({"is_paused": false}), write);
     user.compare_change("end-maintenance", &json!({"broker": 3}), write);
     // The preview shows the previous value.
@@ -117,11 +123,15 @@ fn whole_cluster(user: &mut User) {
     let visible = topic_names(&mut user.kafka);
     let observe = user.may_describe_cluster()
         && may_describe_configs(user, BROKER, "")
-        && (topics.iter()).all(|name| visible.contains(name) && may_describe_configs(user, TOPIC, name));
+        && (topics.iter())
+            .all(|name| visible.contains(name) && may_describe_configs(user, TOPIC, name));
     user.compare_get("balance", observe);
     if !observe {
         let refusal = user.page.get("balance").body;
-        assert!(topics.iter().all(|name| !refusal.contains(name)), "{refusal}");
+        assert!(
+            topics.iter().all(|name| !refusal.contains(name)),
+            "{refusal}"
+        );
     }
 
     let request = observe && may_write_directives(user);
@@ -134,6 +144,9 @@ fn whole_cluster(user: &mut User) {
     let change = json!({"topic": user.topic, "replication_factor": 3});
     user.compare_change("set-replication-factor", &change, request);
     let key = "leader.replication.throttled.replicas";
-    let stop = request && topics.iter().all(|name| may_set(user, TOPIC, name, key, "0:3"));
+    let stop = request
+        && topics
+            .iter()
+            .all(|name| may_set(user, TOPIC, name, key, "0:3"));
     user.compare_change("stop-balancer", &json!({}), stop);
 }

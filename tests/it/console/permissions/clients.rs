@@ -44,5 +44,10 @@ fn may_subscribe(user: &mut User) -> bool {
         .with_resource_name(text("any"));
     let alter = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     is_authorized(user.kafka.call(4, &describe).results[0].error_code)
-        && is_authorized(user.kafka.call(1, &alter.with_validate_only(true)).responses[0].error_code)
+        && is_authorized(
+            user.kafka
+                .call(1, &alter.with_validate_only(true))
+                .responses[0]
+                .error_code,
+        )
 }

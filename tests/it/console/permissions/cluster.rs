@@ -22,13 +22,18 @@ pub(super) fn compare(user: &mut User) {
     transactions(user);
 }
 
-/// Compares a change that is invalid, so that a permitted attempt fails with another error than 403.
+/// Compares a change that is invalid, so that a permitted attempt fails with another error than
+/// 403.
 #[track_caller]
 pub(super) fn compare_invalid(user: &mut User, name: &str, change: &Value, by_kafka: bool) {
     for step in ["preview", "apply"] {
         let route = format!("changes/{name}/{step}");
         let response = user.page.post(&route, &json!({"change": change}));
-        assert!([400, 403, 404].contains(&response.status), "{}", response.body);
+        assert!(
+            [400, 403, 404].contains(&response.status),
+            "{}",
+            response.body
+        );
         user.compare(&route, response.status != 403, by_kafka);
     }
 }
@@ -68,7 +73,11 @@ fn reads(user: &mut User) {
     let unchecked = health["unchecked"].to_string();
     assert!(unchecked.contains("other topics"), "{health}");
     user.compare("cluster/health", health["topics"] != 0, topic);
-    user.compare("cluster/health", !unchecked.contains("controllers"), cluster);
+    user.compare(
+        "cluster/health",
+        !unchecked.contains("controllers"),
+        cluster,
+    );
 }
 
 fn settings(user: &mut User) {
@@ -109,10 +118,11 @@ fn transactions(user: &mut User) {
     }
     let id = format!("{}txn", user.prefix);
     begin_transaction(&user.nodes[2], &id, &user.topic);
-    let request =
-        DescribeTransactionsRequest::default().with_transactional_ids(vec![TransactionalId(text(&id))]);
+    let request = DescribeTransactionsRequest::default()
+        .with_transactional_ids(vec![TransactionalId(text(&id))]);
     let describe = is_authorized(user.kafka.call(0, &request).transaction_states[0].error_code);
-    let request = InitProducerIdRequest::default().with_transactional_id(Some(TransactionalId(text(&id))));
+    let request =
+        InitProducerIdRequest::default().with_transactional_id(Some(TransactionalId(text(&id))));
     // Broker 2 is not the coordinator, so this has no effect.
     let write = is_authorized(user.kafka.call(4, &request).error_code);
     let topic = user.may_describe_topic();
@@ -122,7 +132,11 @@ fn transactions(user: &mut User) {
         listed["transactions"][1].is_null() && listed["omissions"] == json!([]),
         "{listed}"
     );
-    user.compare("cluster/transactions", own["transactional_id"] == id, describe);
+    user.compare(
+        "cluster/transactions",
+        own["transactional_id"] == id,
+        describe,
+    );
     user.compare(
         "cluster/transactions",
         !own["partitions"][0].is_null(),
@@ -136,9 +150,10 @@ fn transactions(user: &mut User) {
     let named = TopicRequest::default()
         .with_name(TopicName(text(&user.topic)))
         .with_partition_indexes(vec![0]);
-    let response = user
-        .kafka
-        .call(0, &DescribeProducersRequest::default().with_topics(vec![named]));
+    let response = user.kafka.call(
+        0,
+        &DescribeProducersRequest::default().with_topics(vec![named]),
+    );
     let read = is_authorized(response.topics[0].partitions[0].error_code) && topic;
     // `hanging_transactions_need_read_on_their_topic` tests the filter.
     user.compare_get("cluster/transactions/hanging", true);

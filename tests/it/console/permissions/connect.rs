@@ -1,5 +1,5 @@
-//! Comparisons of the routes for Kafka Connect and schemas. These services have no ACLs, so each route is compared with the
-//! permissions that the Kafka API reports for the cluster and the topic.
+//! Comparisons of the routes for Kafka Connect and schemas. These services have no ACLs, so each
+//! route is compared with the permissions that the Kafka API reports for the cluster and the topic.
 
 use std::sync::LazyLock;
 
@@ -17,8 +17,9 @@ use crate::console::stand_in::StandIn;
 const BROKER_CONFIG: i8 = 4;
 
 /// Its connector reads the topics of all users.
-static SERVICE: LazyLock<StandIn> =
-    LazyLock::new(|| StandIn::with_topics((0..ACL_SETS.len()).map(|n| format!("t{n}-old")).collect()));
+static SERVICE: LazyLock<StandIn> = LazyLock::new(|| {
+    StandIn::with_topics((0..ACL_SETS.len()).map(|n| format!("t{n}-old")).collect())
+});
 
 pub(super) fn settings() -> [(&'static str, &'static str); 3] {
     [
@@ -42,9 +43,10 @@ impl Granted {
         let broker = DescribeConfigsResource::default()
             .with_resource_type(BROKER_CONFIG)
             .with_resource_name(text("2"));
-        let response = user
-            .kafka
-            .call(4, &DescribeConfigsRequest::default().with_resources(vec![broker]));
+        let response = user.kafka.call(
+            4,
+            &DescribeConfigsRequest::default().with_resources(vec![broker]),
+        );
         let view = is_authorized(response.results[0].error_code);
         // The controller checks the permission before it rejects the principal.
         let acl = acls::acl(TOPIC, "unused", LITERAL, READ, ALLOW).with_principal(text("invalid"));
@@ -55,7 +57,8 @@ impl Granted {
             .with_include_topic_authorized_operations(true);
         let topic = user.kafka.call(12, &request).topics.remove(0);
         let describe = is_authorized(topic.error_code);
-        let allows = |operation: i8| describe && topic.topic_authorized_operations & (1 << operation) != 0;
+        let allows =
+            |operation: i8| describe && topic.topic_authorized_operations & (1 << operation) != 0;
         Self {
             view,
             operate: view && alter,
@@ -77,7 +80,10 @@ pub(super) fn compare(user: &mut User) {
 fn check_names(user: &mut User, route: &str, is_visible: bool) {
     let body = user.page.get(route).body;
     assert_eq!(body.contains(&user.topic), is_visible, "{route}: {body}");
-    assert!(!body.replace(&user.topic, "").contains("-old"), "{route}: {body}");
+    assert!(
+        !body.replace(&user.topic, "").contains("-old"),
+        "{route}: {body}"
+    );
 }
 
 /// The offsets of the sink are hidden until the user may describe its group.
@@ -103,7 +109,10 @@ fn compare_connect(user: &mut User, granted: &Granted) {
         user.compare_get(&route, granted.view);
         check_names(user, &route, granted.view && granted.describe);
         // The exception could quote a record of any of the connector's topics.
-        assert!(!user.page.get(&route).body.contains("cannot write"), "{route}");
+        assert!(
+            !user.page.get(&route).body.contains("cannot write"),
+            "{route}"
+        );
     }
     user.compare_get("connect/plugins?cluster=main", granted.view);
     user.compare_get("connect/plugin?cluster=main&class=Jdbc", granted.view);
@@ -123,7 +132,8 @@ fn compare_connect(user: &mut User, granted: &Granted) {
         user.compare_change(name, &change, granted.operate);
     }
     let partition = json!({"kafka_topic": user.topic, "kafka_partition": 0}).to_string();
-    let change = json!({"cluster": "main", "connector": "db", "partition": partition, "offset": null});
+    let change =
+        json!({"cluster": "main", "connector": "db", "partition": partition, "offset": null});
     user.compare_change(
         "set-connector-offset",
         &change,

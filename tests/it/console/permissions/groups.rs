@@ -1,4 +1,5 @@
-//! Comparisons of the routes for groups. Their coordinators are spread over the console's broker and the others.
+//! Comparisons of the routes for groups. Their coordinators are spread over the console's broker
+//! and the others.
 
 use kafka_protocol::messages::{DeleteGroupsRequest, DescribeGroupsRequest, GroupId};
 use serde_json::json;
@@ -16,7 +17,10 @@ pub(super) fn compare(user: &mut User) {
     if user.prefix == "t0-" {
         create_with(&mut user.admin(), HIDDEN, &[3], 1);
     }
-    let (group, name) = (format!("{}readers", user.prefix), format!("{}input", user.prefix));
+    let (group, name) = (
+        format!("{}readers", user.prefix),
+        format!("{}input", user.prefix),
+    );
     let topic = create_with(&mut user.admin(), &name, &[3], 1);
     wait_until_led(&Vec::from_iter(&user.nodes[1..]), &topic, 3, &[3]);
     write(&user.nodes[2], &topic, "unread");
@@ -46,7 +50,11 @@ pub(super) fn compare(user: &mut User) {
     assert!(found["items"][1].is_null(), "{found}");
     user.compare("search?group", found["items"][0]["name"] == group, describe);
     let topics = user.page.get("topics?filter=-input").json();
-    user.compare("topics?groups", topics["items"][0]["groups"] == 1, describe_topic);
+    user.compare(
+        "topics?groups",
+        topics["items"][0]["groups"] == 1,
+        describe_topic,
+    );
     let route = format!("group?group={group}");
     user.compare_get(&route, describe);
     let of_hidden = user.page.get(&format!("groups?topic={HIDDEN}")).json();
@@ -57,7 +65,8 @@ pub(super) fn compare(user: &mut User) {
     compare_changes(user, &group, &name, describe, describe_topic, read_topic);
 }
 
-/// A Kafka client also needs Describe on the group to find its coordinator, and on the topic to find its offsets.
+/// A Kafka client also needs Describe on the group to find its coordinator, and on the topic to
+/// find its offsets.
 fn compare_changes(
     user: &mut User,
     group: &str,
@@ -66,7 +75,8 @@ fn compare_changes(
     describe_topic: bool,
     read_topic: bool,
 ) {
-    let move_group = describe_topic && is_authorized(commit_offset(&mut user.kafka, 9, group, topic, 0));
+    let move_group =
+        describe_topic && is_authorized(commit_offset(&mut user.kafka, 9, group, topic, 0));
     let skip = json!({"group": group, "topic": topic, "partition": 0, "offset": "0"});
     user.compare_change("skip-record", &skip, move_group);
     user.compare_change(
@@ -90,9 +100,10 @@ fn compare_changes(
         );
     }
     let absent = GroupId(text(&format!("{}absent", user.prefix)));
-    let response = user
-        .kafka
-        .call(2, &DeleteGroupsRequest::default().with_groups_names(vec![absent]));
+    let response = user.kafka.call(
+        2,
+        &DeleteGroupsRequest::default().with_groups_names(vec![absent]),
+    );
     let delete = describe && is_authorized(response.results[0].error_code);
     // OffsetDelete needs Delete on the group and Read on the topic.
     for (topic, is_allowed) in [(HIDDEN, false), (topic, delete && read_topic)] {

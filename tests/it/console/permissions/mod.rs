@@ -1,5 +1,5 @@
-//! Compares each route with the Kafka API, for many sets of ACLs. The console's broker has no replica of the topics, so their
-//! figures come through the node's own connections.
+//! Compares each route with the Kafka API, for many sets of ACLs. The console's broker has no
+//! replica of the topics, so their figures come through the node's own connections.
 //!
 //! Each area of the API has a module with a function `compare`, which runs once for each [`User`].
 
@@ -116,8 +116,8 @@ fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// Starts a controller and the brokers 2 to 5. The user `uN` has the Nth set of ACLs on the topics, groups and
-/// transactional ids with the prefix `tN-`.
+/// Starts a controller and the brokers 2 to 5. The user `uN` has the Nth set of ACLs on the topics,
+/// groups and transactional ids with the prefix `tN-`.
 fn start_cluster() -> Vec<Node> {
     let common = [
         AUTHORIZER,
@@ -125,7 +125,9 @@ fn start_cluster() -> Vec<Node> {
         ("delegation.token.secret.key", "known to all nodes"),
         ("auto.create.topics.enable", "false"),
     ];
-    let users: Vec<String> = (0..ACL_SETS.len()).map(|n| format!("user_u{n}=\"p\"")).collect();
+    let users: Vec<String> = (0..ACL_SETS.len())
+        .map(|n| format!("user_u{n}=\"p\""))
+        .collect();
     let users = format!(
         "org.apache.kafka.common.security.plain.PlainLoginModule required user_admin=\"p\" {};",
         users.join(" ")
@@ -177,7 +179,8 @@ fn is_authorized(code: i16) -> bool {
     refusals.iter().all(|refusal| refusal.code() != code)
 }
 
-/// Returns whether the console has served a request. Panics if it has failed for another reason than a missing ACL.
+/// Returns whether the console has served a request. Panics if it has failed for another reason
+/// than a missing ACL.
 #[track_caller]
 fn is_served(response: &HttpResponse) -> bool {
     assert!(
@@ -195,7 +198,8 @@ struct User<'a> {
     acls: AclSet,
     /// The prefix of the topics, groups and transactional ids to which the ACLs apply.
     prefix: String,
-    /// An existing topic with the prefix. Its partition is led by broker 3 and has replicas on the brokers 4 and 5.
+    /// An existing topic with the prefix. Its partition is led by broker 3 and has replicas on the
+    /// brokers 4 and 5.
     topic: String,
     kafka: Client,
     page: Browser,
@@ -235,13 +239,22 @@ impl<'a> User<'a> {
 
     /// Returns whether the Kafka API grants Describe on the cluster.
     fn may_describe_cluster(&mut self) -> bool {
-        is_authorized(self.kafka.call(4, &DescribeLogDirsRequest::default()).error_code)
+        is_authorized(
+            self.kafka
+                .call(4, &DescribeLogDirsRequest::default())
+                .error_code,
+        )
     }
 
-    /// Asserts that the console and the Kafka API agree on `route`, such as `topic?topic=t`. A route can be compared repeatedly.
+    /// Asserts that the console and the Kafka API agree on `route`, such as `topic?topic=t`. A
+    /// route can be compared repeatedly.
     #[track_caller]
     fn compare(&mut self, route: &str, by_console: bool, by_kafka: bool) {
-        assert_eq!(by_console, by_kafka, "{route} with the ACLs {:?}", self.acls);
+        assert_eq!(
+            by_console, by_kafka,
+            "{route} with the ACLs {:?}",
+            self.acls
+        );
         let path = route.split('?').next().unwrap();
         self.compared.insert(format!("/{path}"));
     }

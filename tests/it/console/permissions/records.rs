@@ -21,7 +21,8 @@ pub(super) fn compare(user: &mut User) {
     });
     produce(&mut user.nodes[2].client(), &topic, letter);
 
-    // Broker 2 is not the leader, but it checks the ACLs first. A Kafka client also needs Describe, to find the leader.
+    // Broker 2 is not the leader, but it checks the ACLs first. A Kafka client also needs Describe,
+    // to find the leader.
     let describe = user.may_describe_topic();
     let fetched = user.kafka.call(12, &fetch_request(&topic, 12, 0, 0));
     let read = describe && is_authorized(fetched.responses[0].partitions[0].error_code);

@@ -2,7 +2,9 @@
 
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
-use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
 use kafka_protocol::messages::{
@@ -18,7 +20,12 @@ pub(super) fn compare(user: &mut User) {
     compare_reads(user);
     compare_changes(user);
     // DeleteTopics cannot only validate, so the Kafka API deletes another topic with the prefix.
-    let doomed = create_with(&mut user.admin(), &format!("{}doomed", user.prefix), &[3], 1);
+    let doomed = create_with(
+        &mut user.admin(),
+        &format!("{}doomed", user.prefix),
+        &[3],
+        1,
+    );
     let request = DeleteTopicsRequest::default()
         .with_topic_names(vec![doomed.name])
         .with_timeout_ms(5000);
@@ -26,7 +33,8 @@ pub(super) fn compare(user: &mut User) {
     user.compare_change("delete-topic", &json!({"topic": user.topic}), delete);
 }
 
-/// Returns the item of the user's topic, or null. Panics if the list names a resource of another user.
+/// Returns the item of the user's topic, or null. Panics if the list names a resource of another
+/// user.
 fn own_item(user: &mut User, route: &str) -> Value {
     let list = user.page.get(route).json();
     let items = list["items"].as_array().unwrap();
@@ -52,7 +60,11 @@ fn compare_reads(user: &mut User) {
         ("retention_ms", describe && configs),
         ("size_bytes", describe && cluster),
     ] {
-        user.compare(&format!("topics?{field}"), !listed[field].is_null(), by_kafka);
+        user.compare(
+            &format!("topics?{field}"),
+            !listed[field].is_null(),
+            by_kafka,
+        );
     }
     let found = own_item(user, "search?q=-old");
     user.compare("search", !found.is_null(), describe);

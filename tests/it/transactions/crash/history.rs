@@ -1,5 +1,5 @@
-//! Expected results of the crash tests: the responses that the clients of a run received, and the records that
-//! consumers must therefore read.
+//! Expected results of the crash tests: the responses that the clients of a run received, and the
+//! records that consumers must therefore read.
 
 use std::collections::BTreeMap;
 
@@ -65,8 +65,8 @@ impl History {
         }
     }
 
-    /// Adds the step that was in flight when the broker crashed to the history. Returns its producer if the step was a
-    /// commit, whose outcome is unknown.
+    /// Adds the step that was in flight when the broker crashed to the history. Returns its
+    /// producer if the step was a commit, whose outcome is unknown.
     pub fn note_lost(&mut self, step: Step) -> Option<Who> {
         let End(who, COMMIT) = step else { return None };
         self.open.get(who.id())?;
@@ -81,7 +81,10 @@ impl History {
         };
         let mut seen = Seen::default();
         for (_, partition, value) in self.sent.iter().filter(|sent| is_committed(sent.0)) {
-            seen.values.entry(*partition).or_default().push(value.clone());
+            seen.values
+                .entry(*partition)
+                .or_default()
+                .push(value.clone());
         }
         let moved = self.moved.iter().filter(|moved| is_committed(moved.0));
         seen.offsets

@@ -8,7 +8,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use kafka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use kafka_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopics,
+};
 use kafka_protocol::messages::{GroupId, ListTransactionsRequest, OffsetFetchRequest};
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::{Clock, ErrorCode, ManualClock, SystemClock};
@@ -80,7 +82,11 @@ impl Life {
     /// Executes all steps with a crash in between, and checks the result.
     pub fn live(&mut self) {
         if !self.node.is_up() {
-            assert!(self.faults.is_dead(), "{}: the node does not start", self.name);
+            assert!(
+                self.faults.is_dead(),
+                "{}: the node does not start",
+                self.name
+            );
             self.restart();
         }
         for step in LIFE {
@@ -104,19 +110,25 @@ impl Life {
     fn take(&mut self, step: Step) -> Result<(), Lost> {
         match step {
             Begin(who) => {
-                let producer =
-                    Producer::new(self.node.client(), who.id(), self.txn_protocol(who), TIMEOUT_MS);
+                let producer = Producer::new(
+                    self.node.client(),
+                    who.id(),
+                    self.txn_protocol(who),
+                    TIMEOUT_MS,
+                );
                 self.producers.insert(who, producer);
                 self.run_step(step, who, Producer::ask_to_begin)
             }
-            Send(who, partition, value) => {
-                self.run_step(step, who, |producer| producer.ask_to_send(partition, &[value]))
+            Send(who, partition, value) => self.run_step(step, who, |producer| {
+                producer.ask_to_send(partition, &[value])
+            }),
+            Move(who, offset) => {
+                self.run_step(step, who, |producer| producer.ask_to_move(who.id(), offset))
             }
-            Move(who, offset) => self.run_step(step, who, |producer| producer.ask_to_move(who.id(), offset)),
             End(who, committed) => {
                 self.run_step(step, who, |producer| producer.ask_to_end(committed))?;
-                // The commit or abort was acknowledged and is therefore final, even if the broker crashes before it has
-                // written the markers.
+                // The commit or abort was acknowledged and is therefore final, even if the broker
+                // crashes before it has written the markers.
                 match self.until(|life| life.state(who.id()).starts_with("Complete")) {
                     Err(Lost) if self.clients == Clients::AreGone => self.history.note(step),
                     _ => return Ok(()),
@@ -159,7 +171,8 @@ impl Life {
         Ok(())
     }
 
-    /// Repeats a request while it fails with a retriable error or because of the crash, and returns the final result.
+    /// Repeats a request while it fails with a retriable error or because of the crash, and returns
+    /// the final result.
     fn try_step(
         &mut self,
         step: Step,
@@ -218,8 +231,8 @@ impl Life {
         self.died = true;
         let was_up = self.node.is_up();
         self.node.close();
-        // A node deletes the clean shutdown file when it starts, and cannot write it again after the crash. If the file
-        // exists, there was no crash.
+        // A node deletes the clean shutdown file when it starts, and cannot write it again after
+        // the crash. If the file exists, there was no crash.
         let was_clean = was_up && self.node.data().join(".kafka_cleanshutdown").exists();
         assert!(!was_clean, "{}: it was no crash", self.name);
         self.node.restart_in(Environment {
@@ -232,7 +245,9 @@ impl Life {
     }
 
     fn state(&mut self, transactional_id: &'static str) -> String {
-        state(&self.node, transactional_id).transaction_state.to_string()
+        state(&self.node, transactional_id)
+            .transaction_state
+            .to_string()
     }
 
     fn check(&mut self) {
@@ -241,14 +256,17 @@ impl Life {
         let settled = self.until(Self::is_settled);
         assert!(settled.is_ok(), "{}: it dies once", self.name);
         let seen = self.seen();
-        let possible = [Outcome::Aborted, Outcome::Committed].map(|outcome| self.history.seen(outcome));
+        let possible =
+            [Outcome::Aborted, Outcome::Committed].map(|outcome| self.history.seen(outcome));
         assert!(
             possible.contains(&seen),
             "{}: {seen:?} is none of {possible:?}",
             self.name
         );
         if let Some(who) = self.in_doubt {
-            let result = self.try_step(End(who, COMMIT), who, |producer| producer.ask_to_end(COMMIT));
+            let result = self.try_step(End(who, COMMIT), who, |producer| {
+                producer.ask_to_end(COMMIT)
+            });
             let is_confirmed = result.is_ok_and(|result| result.is_ok());
             assert_eq!(
                 is_confirmed,
@@ -260,7 +278,10 @@ impl Life {
     }
 
     fn is_settled(&mut self) -> bool {
-        let listed = self.node.client().call(1, &ListTransactionsRequest::default());
+        let listed = self
+            .node
+            .client()
+            .call(1, &ListTransactionsRequest::default());
         let mut states = listed.transaction_states.iter();
         listed.error_code == 0
             && states.all(|one| {
@@ -269,7 +290,8 @@ impl Life {
             })
     }
 
-    /// Checks that nothing hangs: each transactional id can commit another transaction, and consumers read its records.
+    /// Checks that nothing hangs: each transactional id can commit another transaction, and
+    /// consumers read its records.
     fn check_that_all_goes_on(&mut self) {
         let mut before = self.seen();
         for (who, last) in [(Successor, 1000), (Old, 2000)] {
@@ -302,7 +324,11 @@ impl Life {
         for partition in 0..PARTITIONS {
             let data = fetch(&mut client, partition);
             let ends = (data.last_stable_offset, data.high_watermark);
-            assert_eq!(ends.0, ends.1, "{}: something hangs in {partition}", self.name);
+            assert_eq!(
+                ends.0, ends.1,
+                "{}: something hangs in {partition}",
+                self.name
+            );
             let values = visible(&data);
             if !values.is_empty() {
                 seen.values.insert(partition, values);
@@ -319,7 +345,8 @@ impl Life {
     }
 }
 
-/// Like [`fetch_offset`], but waits until the coordinator of a restarted broker has loaded the group.
+/// Like [`fetch_offset`], but waits until the coordinator of a restarted broker has loaded the
+/// group.
 fn fetch_offset_when_loaded(client: &mut Client, group: &'static str) -> (i16, i64) {
     let deadline = Instant::now() + TIMEOUT;
     loop {
@@ -331,8 +358,8 @@ fn fetch_offset_when_loaded(client: &mut Client, group: &'static str) -> (i16, i
     }
 }
 
-/// Returns the error code and the committed offset of partition 0. Fails while an open transaction has a pending
-/// offset.
+/// Returns the error code and the committed offset of partition 0. Fails while an open transaction
+/// has a pending offset.
 fn fetch_offset(client: &mut Client, group: &'static str) -> (i16, i64) {
     let topic = OffsetFetchRequestTopics::default()
         .with_name(topic_name())
@@ -345,7 +372,10 @@ fn fetch_offset(client: &mut Client, group: &'static str) -> (i16, i64) {
         .with_require_stable(true);
     let response = client.call(8, &request);
     let group = &response.groups[0];
-    let partition = group.topics.first().and_then(|topic| topic.partitions.first());
+    let partition = group
+        .topics
+        .first()
+        .and_then(|topic| topic.partitions.first());
     partition.map_or((group.error_code, -1), |partition| {
         (
             group.error_code.max(partition.error_code),
@@ -366,10 +396,13 @@ impl DiesAfter {
         })
     }
 
-    /// Prevents a crash that has not happened yet, and returns the number of changes that were left.
+    /// Prevents a crash that has not happened yet, and returns the number of changes that were
+    /// left.
     fn heal(&self) -> usize {
         let healed = |left| (left > 0).then_some(NEVER);
-        let before = self.left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, healed);
+        let before = self
+            .left
+            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, healed);
         before.unwrap_or(0)
     }
 
@@ -380,10 +413,13 @@ impl DiesAfter {
 
 impl Faults for DiesAfter {
     fn before(&self, _: DiskOp, _: &Path) -> io::Result<()> {
-        // A successful change leaves the counter at 1 or more, so a value of 0 shows that a change was refused.
+        // A successful change leaves the counter at 1 or more, so a value of 0 shows that a change
+        // was refused.
         let taken = self
             .left
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
+            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
+                left.checked_sub(1)
+            });
         match taken {
             Ok(2..) => Ok(()),
             _ => Err(io::Error::other("the process is gone")),

@@ -1,15 +1,16 @@
-//! Crash tests for transactions. The broker crashes between any two of its disk writes: from one change on, nothing
-//! reaches the disk, the process ends, and another process opens the data. The tests try every change of a complete
-//! run: the coordinator's records, the data, group offsets, the markers in each partition, the metadata, and the writes
-//! during startup.
+//! Crash tests for transactions. The broker crashes between any two of its disk writes: from one
+//! change on, nothing reaches the disk, the process ends, and another process opens the data. The
+//! tests try every change of a complete run: the coordinator's records, the data, group offsets,
+//! the markers in each partition, the metadata, and the writes during startup.
 //!
-//! There are two kinds of clients. If clients reconnect and retry unanswered requests, the result must be the same as
-//! without a crash. If they are gone for good, acknowledged results remain, open transactions are aborted after their
-//! timeout, and a transaction in flight is either complete or absent in both partitions and in the offsets.
+//! There are two kinds of clients. If clients reconnect and retry unanswered requests, the result
+//! must be the same as without a crash. If they are gone for good, acknowledged results remain,
+//! open transactions are aborted after their timeout, and a transaction in flight is either
+//! complete or absent in both partitions and in the offsets.
 //!
-//! A run makes 150 to 200 changes and takes a tenth of a second of CPU time in a debug build. With `transaction.version`
-//! 2, each change is tried with one of the two kinds of clients in turn; with 1 and 0, every fifth change is.
-//! `OTTLA_CRASH_EVERYWHERE=1` tries all of them with both.
+//! A run makes 150 to 200 changes and takes a tenth of a second of CPU time in a debug build. With
+//! `transaction.version` 2, each change is tried with one of the two kinds of clients in turn; with
+//! 1 and 0, every fifth change is. `OTTLA_CRASH_EVERYWHERE=1` tries all of them with both.
 
 mod history;
 mod life;
@@ -24,7 +25,10 @@ use super::{Node, prepare};
 const SETTINGS: [(&str, &str); 5] = [
     ("transaction.state.log.num.partitions", "1"),
     ("offsets.topic.num.partitions", "1"),
-    ("transaction.abort.timed.out.transaction.cleanup.interval.ms", "5"),
+    (
+        "transaction.abort.timed.out.transaction.cleanup.interval.ms",
+        "5",
+    ),
     // The test advances the clock to let transactions time out, which must not fence the broker.
     ("broker.session.timeout.ms", "100000000"),
     ("log.cleaner.enable", "false"),
@@ -35,7 +39,8 @@ const THREADS: usize = 4;
 /// Minimum number of disk changes in a complete run, regardless of machine speed.
 const CHANGES_MIN: usize = 130;
 
-/// The producers: two with the new protocol and the same transactional id, and one with the old protocol.
+/// The producers: two with the new protocol and the same transactional id, and one with the old
+/// protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Who {
     New,
@@ -45,7 +50,8 @@ enum Who {
 use Who::{New, Old, Successor};
 
 impl Who {
-    /// The transactional id, which is also the name of the group whose offsets the producer commits.
+    /// The transactional id, which is also the name of the group whose offsets the producer
+    /// commits.
     fn id(self) -> &'static str {
         match self {
             New | Successor => "new",
@@ -120,7 +126,8 @@ const LIFE: &[Step] = &[
     End(Old, COMMIT),
 ];
 
-/// Returns a closed node that has run once and whose topics exist. Each run starts with a copy of it.
+/// Returns a closed node that has run once and whose topics exist. Each run starts with a copy of
+/// it.
 fn template(level: i16) -> Node {
     let mut node = Node::start_formatted(&SETTINGS, &[("transaction.version", level)]);
     prepare(&node, PARTITIONS);
@@ -128,14 +135,17 @@ fn template(level: i16) -> Node {
     node
 }
 
-/// Tries a crash at every change, or at every n-th one, each with one kind of clients. With `OTTLA_CRASH_EVERYWHERE`,
-/// tries all changes with both kinds.
+/// Tries a crash at every change, or at every n-th one, each with one kind of clients. With
+/// `OTTLA_CRASH_EVERYWHERE`, tries all changes with both kinds.
 fn crash_everywhere(level: i16, every: usize) {
     let template = template(level);
     let mut whole = Life::begin(&template, level, Clients::ComeBack, NEVER);
     whole.live();
     let changes = NEVER - whole.changes_left;
-    assert!(changes >= CHANGES_MIN, "the run made only {changes} changes");
+    assert!(
+        changes >= CHANGES_MIN,
+        "the run made only {changes} changes"
+    );
     let lives: Vec<(usize, Clients)> = match std::env::var_os("OTTLA_CRASH_EVERYWHERE") {
         Some(_) => (1..=changes)
             .flat_map(|change| [(change, Clients::ComeBack), (change, Clients::AreGone)])
@@ -157,7 +167,8 @@ fn crash_everywhere(level: i16, every: usize) {
             });
         }
     });
-    // Periodic writes add changes to a slow run. If the first run was slow, others end before their crash point.
+    // Periodic writes add changes to a slow run. If the first run was slow, others end before their
+    // crash point.
     let deaths = deaths.into_inner();
     assert!(deaths >= CHANGES_MIN / every, "only {deaths} runs crashed");
 }

@@ -39,14 +39,18 @@ pub async fn crash(cluster: &Cluster) -> Result<()> {
 
 pub async fn crash_at_file_call(cluster: &Cluster) -> Result<()> {
     let nodes = cluster.victims().into_iter();
-    let crashes = join_all(nodes.map(|node| crash_repeatedly(node, harmless_crash(cluster, node)))).await;
+    let crashes =
+        join_all(nodes.map(|node| crash_repeatedly(node, harmless_crash(cluster, node)))).await;
     ensure!(crashes.contains(&true), "no crash point was reached");
     Ok(())
 }
 
 /// Crashes a node at file calls, also during its next starts. Returns whether a process has ended.
 pub async fn crash_repeatedly(node: &Node, crash: Crash) -> bool {
-    let (end, mut crashes) = (now() + Duration::from_secs(fastrand::u64(10..DURATION_MAX_S)), 0);
+    let (end, mut crashes) = (
+        now() + Duration::from_secs(fastrand::u64(10..DURATION_MAX_S)),
+        0,
+    );
     node.set_pending_crash(Some(crash));
     while now() < end && crashes < 4 {
         if node.process().is_some() && node.ends_within(end - now()).await {
@@ -114,13 +118,18 @@ pub fn machines(cluster: &Cluster) -> Vec<Ipv4Addr> {
         .collect()
 }
 
-/// Applies an effect between two groups of machines: in one or both directions, and to one or all listeners.
+/// Applies an effect between two groups of machines: in one or both directions, and to one or all
+/// listeners.
 async fn disturb_links(cluster: &Cluster, effect: Effect) -> Result<()> {
     let from = some(machines(cluster));
     let others = machines(cluster)
         .into_iter()
         .filter(|machine| !from.contains(machine));
-    let to = if one_in(3) { some(others) } else { others.collect() };
+    let to = if one_in(3) {
+        some(others)
+    } else {
+        others.collect()
+    };
     ensure!(!to.is_empty(), "all machines are on one side");
     let port = one_in(3).then_some(any([CLIENT_PORT, CONTROLLER_PORT, BROKER_PORT])?);
     let reverse = Rule {
@@ -139,7 +148,11 @@ async fn disturb_links(cluster: &Cluster, effect: Effect) -> Result<()> {
         reverse,
     ];
     with_rules(
-        if one_in(3) { some(rules) } else { rules.to_vec() },
+        if one_in(3) {
+            some(rules)
+        } else {
+            rules.to_vec()
+        },
         wait_up_to(DURATION_MAX_S),
     )
     .await;
@@ -205,10 +218,14 @@ fn any_volume(cluster: &Cluster) -> Result<VolumeId> {
     any(&cluster.victim(|_| true)?.volumes).copied()
 }
 
-/// A log directory that is full when its node starts can stay offline, so the operator then restarts the node.
+/// A log directory that is full when its node starts can stay offline, so the operator then
+/// restarts the node.
 pub async fn full_disk(cluster: &Cluster) -> Result<()> {
     let node = cluster.victim(|_| true)?;
-    let (volume, process) = (*any(&node.volumes)?, node.process().filter(|_| node.is_ready()));
+    let (volume, process) = (
+        *any(&node.volumes)?,
+        node.process().filter(|_| node.is_ready()),
+    );
     let used_bytes = kernel::with(|kernel| kernel.volumes[volume].used_bytes);
     let limit_bytes = Some(any([0, used_bytes, used_bytes + 20_000])?);
     disturb_volume(
@@ -274,7 +291,12 @@ pub async fn slow_disk(cluster: &Cluster) -> Result<()> {
 
 pub async fn cold_cache(_: &Cluster) -> Result<()> {
     for _ in 0..fastrand::u8(1..30) {
-        kernel::with(|kernel| kernel.volumes.iter_mut().for_each(|volume| volume.drop_caches()));
+        kernel::with(|kernel| {
+            kernel
+                .volumes
+                .iter_mut()
+                .for_each(|volume| volume.drop_caches())
+        });
         wait_up_to(3).await;
     }
     Ok(())

@@ -1,4 +1,5 @@
-//! Faults and mistakes that destroy data of one node. They leave out the cases in `docs/developing/repair-limits.md`.
+//! Faults and mistakes that destroy data of one node. They leave out the cases in
+//! `docs/developing/repair-limits.md`.
 
 use std::fs;
 use std::io::{Seek as _, SeekFrom, Write as _};
@@ -18,7 +19,8 @@ use crate::kernel::{self, Crash, Volume, VolumeId};
 use crate::load::is_compacted;
 use crate::node::{Hold, Node, path};
 
-/// Stops or crashes a node. Operators often work on the disks while all brokers are stopped, and start them in any order.
+/// Stops or crashes a node. Operators often work on the disks while all brokers are stopped, and
+/// start them in any order.
 async fn take_down(cluster: &Cluster, node: &'static Node) -> Hold<'static> {
     let stops_all = cluster.is_disturbed.get() && fastrand::bool();
     let others = cluster.nodes_where(|other| stops_all && other.is_broker && other.id != node.id);
@@ -59,7 +61,9 @@ fn files(volumes: &[VolumeId]) -> Vec<String> {
                 .walk()
                 .into_iter()
                 .filter(|(_, inode)| !volume.inode(*inode).is_directory);
-            files.map(|(path, _)| format!("{root}{path}")).collect::<Vec<_>>()
+            files
+                .map(|(path, _)| format!("{root}{path}"))
+                .collect::<Vec<_>>()
         })
     };
     volumes.iter().flat_map(of_volume).collect()
@@ -172,9 +176,11 @@ pub async fn failing_segments(cluster: &Cluster) -> Result<()> {
     let closed = segments
         .array_windows()
         .filter(|[path, next]| Path::new(path).parent() == Path::new(next).parent());
-    let closed = some(closed.filter(|[path, _]| fs::metadata(path).is_ok_and(|file| file.len() >= 512)));
+    let closed =
+        some(closed.filter(|[path, _]| fs::metadata(path).is_ok_and(|file| file.len() >= 512)));
     ensure!(!closed.is_empty(), "there is no closed segment");
-    // No other loss follows an action that has taken time, even if the broker deletes one of these segments meanwhile.
+    // No other loss follows an action that has taken time, even if the broker deletes one of these
+    // segments meanwhile.
     sleep(Duration::from_millis(1)).await;
     sync(node);
     for [path, _] in closed.into_iter().take(3) {
@@ -264,11 +270,12 @@ pub async fn returned_files(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Returns a broker with some of its volumes. A controller keeps its metadata log, as Raft requires.
+/// Returns a broker with some of its volumes. A controller keeps its metadata log, as Raft
+/// requires.
 fn replaceable_volumes(cluster: &Cluster) -> Result<(&'static Node, Vec<VolumeId>)> {
-    let node =
-        any(cluster
-            .nodes_where(|node| node.is_broker && node.volumes.len() > usize::from(node.is_controller)))?;
+    let node = any(cluster.nodes_where(|node| {
+        node.is_broker && node.volumes.len() > usize::from(node.is_controller)
+    }))?;
     let volumes = node.volumes[usize::from(node.is_controller)..].to_vec();
     Ok((node, if one_in(2) { some(volumes) } else { volumes }))
 }
@@ -277,7 +284,8 @@ fn replace(id: VolumeId, snapshot: Option<Volume>) {
     info!("replacing {}", path(id));
     kernel::with(|kernel| {
         let volume = &mut kernel.volumes[id];
-        *volume = snapshot.unwrap_or_else(|| Volume::new(&volume.name, kernel.hardware.has_ordered_journal));
+        *volume = snapshot
+            .unwrap_or_else(|| Volume::new(&volume.name, kernel.hardware.has_ordered_journal));
         volume.faults = Default::default();
     });
 }
@@ -299,7 +307,8 @@ pub async fn old_volume(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Starts standby controllers of a static quorum with new disks. A majority of them needs the protection of decision 14.
+/// Starts standby controllers of a static quorum with new disks. A majority of them needs the
+/// protection of decision 14.
 pub async fn empty_controllers(cluster: &Cluster) -> Result<()> {
     let plan = &cluster.plan;
     ensure!(
@@ -316,7 +325,10 @@ pub async fn empty_controllers(cluster: &Cluster) -> Result<()> {
     );
     let leader = connect().await?.describe_quorum().await?.leader;
     let mut standby = cluster.nodes_where(|node| node.is_controller && node.id != leader);
-    if plan.setting("ottla.first.election.requires.all.voters").is_none() {
+    if plan
+        .setting("ottla.first.election.requires.all.voters")
+        .is_none()
+    {
         standby.truncate(1);
     }
     // The only remaining copy may be offline when the others start.

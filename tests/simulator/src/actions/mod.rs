@@ -1,8 +1,8 @@
-//! Faults and administrative operations. Each is an async function that chooses its targets, and undoes its faults before it
-//! returns.
+//! Faults and administrative operations. Each is an async function that chooses its targets, and
+//! undoes its faults before it returns.
 //!
-//! An error of an action means that it does not apply or was refused, which is normal during faults. An action reports a finding
-//! with [`fail`](crate::report::fail).
+//! An error of an action means that it does not apply or was refused, which is normal during
+//! faults. An action reports a finding with [`fail`](crate::report::fail).
 
 mod faults;
 mod losses;
@@ -36,7 +36,8 @@ pub const FAULTS: &[Action] = actions![faults:
     full_disk, failing_disk, hanging_disk, slow_disk, cold_cache, store_outage,
 ];
 
-/// Faults and mistakes that destroy data of one node. They start in a healthy cluster, one at a time.
+/// Faults and mistakes that destroy data of one node. They start in a healthy cluster, one at a
+/// time.
 pub const LOSSES: &[Action] = actions![losses:
     power_loss, partial_blackout, damaged_files, failing_segments, missing_files, missing_partitions, returned_files,
     empty_volume, old_volume, empty_controllers,
@@ -49,12 +50,14 @@ pub const OPERATIONS: &[Action] = actions![operations:
     toggle_remote_copies, enable_unclean_elections,
 ];
 
-/// Longer work with its own checks. It starts in a healthy cluster, one at a time, and injects its own faults.
+/// Longer work with its own checks. It starts in a healthy cluster, one at a time, and injects its
+/// own faults.
 pub const PROCEDURES: &[Action] = actions![procedures:
     outage, failover, exhaustion, proxy_restart, maintain, roll, replace_controllers, add_broker, decommission,
 ];
 
-/// Returns random actions. A seed disables some actions and prefers others, so that rare combinations are common in some runs.
+/// Returns random actions. A seed disables some actions and prefers others, so that rare
+/// combinations are common in some runs.
 pub fn choose(
     cluster: &Cluster,
     actions: &'static [Action],

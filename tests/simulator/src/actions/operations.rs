@@ -38,10 +38,15 @@ pub async fn grow_topic(cluster: &Cluster) -> Result<()> {
         total: fastrand::i32(2..7),
         ..NewPartitions::default()
     };
-    Ok(any(connect().await?.add_partitions(&[partitions], false).await?)?.1?)
+    Ok(any(connect()
+        .await?
+        .add_partitions(&[partitions], false)
+        .await?)?
+    .1?)
 }
 
-/// Sometimes creates another topic with the same name. It has no checks, because delayed requests address topics by name.
+/// Sometimes creates another topic with the same name. It has no checks, because delayed requests
+/// address topics by name.
 pub async fn delete_topic(cluster: &Cluster) -> Result<()> {
     let stream = any(cluster.streams.borrow().clone())?;
     cluster
@@ -97,7 +102,11 @@ pub async fn reassign(cluster: &Cluster) -> Result<()> {
         brokers.truncate(cluster.plan.replication_factor);
         (partition, Some(brokers))
     };
-    let mut targets: BTreeMap<_, _> = some_partitions(&client).await?.into_iter().map(target).collect();
+    let mut targets: BTreeMap<_, _> = some_partitions(&client)
+        .await?
+        .into_iter()
+        .map(target)
+        .collect();
     info!("reassigning {targets:?}");
     any(client.reassign(&targets, true).await?)?.1?;
     if one_in(4) {
@@ -110,7 +119,10 @@ pub async fn reassign(cluster: &Cluster) -> Result<()> {
 }
 
 pub async fn elect(_: &Cluster) -> Result<()> {
-    connect().await?.elect_leaders(Election::Preferred, None).await?;
+    connect()
+        .await?
+        .elect_leaders(Election::Preferred, None)
+        .await?;
     Ok(())
 }
 
@@ -176,10 +188,19 @@ pub async fn change_min_isr(cluster: &Cluster) -> Result<()> {
     } else {
         ConfigResource::new(ResourceKind::Broker, "")
     };
-    ensure!(!resource.name.starts_with("stream"), "the topic may be deleted");
+    ensure!(
+        !resource.name.starts_with("stream"),
+        "the topic may be deleted"
+    );
     if one_in(4) {
-        let broker = ConfigResource::new(ResourceKind::Broker, any(cluster.brokers())?.id.to_string());
-        return set(&broker, "min.insync.replicas", &cluster.plan.min_isr.to_string()).await;
+        let broker =
+            ConfigResource::new(ResourceKind::Broker, any(cluster.brokers())?.id.to_string());
+        return set(
+            &broker,
+            "min.insync.replicas",
+            &cluster.plan.min_isr.to_string(),
+        )
+        .await;
     }
     let raised = set(
         &resource,
@@ -200,10 +221,12 @@ pub async fn change_min_isr(cluster: &Cluster) -> Result<()> {
     raised
 }
 
-/// Replaces all dynamic settings of a broker or of the cluster, as tools with the old AlterConfigs API do.
+/// Replaces all dynamic settings of a broker or of the cluster, as tools with the old AlterConfigs
+/// API do.
 pub async fn overwrite_settings(cluster: &Cluster) -> Result<()> {
     let node = any(cluster.brokers())?;
-    let mut resource = AlterConfigsResource::default().with_resource_type(ResourceKind::Broker as i8);
+    let mut resource =
+        AlterConfigsResource::default().with_resource_type(ResourceKind::Broker as i8);
     if fastrand::bool() || cluster.has_loss.get() {
         resource.resource_name = text(node.id.to_string());
     } else {
@@ -213,13 +236,20 @@ pub async fn overwrite_settings(cluster: &Cluster) -> Result<()> {
             .push(min_isr.with_value(Some(text(cluster.plan.min_isr.to_string()))));
     }
     let call = async {
-        let mut connection = Connection::open(&format!("{}:{CLIENT_PORT}", node.name), "tool").await?;
+        let mut connection =
+            Connection::open(&format!("{}:{CLIENT_PORT}", node.name), "tool").await?;
         connection
-            .call(2, &AlterConfigsRequest::default().with_resources(vec![resource]))
+            .call(
+                2,
+                &AlterConfigsRequest::default().with_resources(vec![resource]),
+            )
             .await
     };
     let response = tokio::time::timeout(5 * RETRY_INTERVAL, call).await??;
-    Ok(ottla_client::check(any(response.responses)?.error_code, None)?)
+    Ok(ottla_client::check(
+        any(response.responses)?.error_code,
+        None,
+    )?)
 }
 
 /// Upgrades features to their latest levels, or disables ELR.
@@ -266,14 +296,20 @@ pub async fn balance(_: &Cluster) -> Result<()> {
 pub async fn throttle(cluster: &Cluster) -> Result<()> {
     let brokers: BTreeSet<_> = cluster.brokers().iter().map(|node| node.id).collect();
     let moves = async {
-        connect().await?.throttle_log_dirs(brokers.clone(), 2000).await?;
+        connect()
+            .await?
+            .throttle_log_dirs(brokers.clone(), 2000)
+            .await?;
         move_between_disks(cluster).await?;
         wait_up_to(70).await;
         Ok(())
     };
     let result = moves.await;
     must("remove the throttles", async || {
-        Ok(connect().await?.clear_broker_throttles(brokers.clone()).await?)
+        Ok(connect()
+            .await?
+            .clear_broker_throttles(brokers.clone())
+            .await?)
     })
     .await;
     result
@@ -294,7 +330,10 @@ pub async fn toggle_remote_copies(cluster: &Cluster) -> Result<()> {
     ];
     info!("setting {settings:?} for {}", topic.name);
     let settings = settings.map(|(key, value)| (key.to_owned(), Some(value.to_owned())));
-    Ok(connect().await?.alter_configs(&topic, &settings, false).await?)
+    Ok(connect()
+        .await?
+        .alter_configs(&topic, &settings, false)
+        .await?)
 }
 
 pub async fn scrub(_: &Cluster) -> Result<()> {

@@ -62,7 +62,8 @@ pub async fn outage(cluster: &'static Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Waits until TCP has retransmitted all packets that earlier faults have dropped, so that the next fault is the only one.
+/// Waits until TCP has retransmitted all packets that earlier faults have dropped, so that the next
+/// fault is the only one.
 async fn settle() {
     while kernel::with(|kernel| kernel.now < kernel.network.last_drop + RETRANSMISSION_MAX) {
         sleep(RETRY_INTERVAL).await;
@@ -82,9 +83,11 @@ async fn write_promptly(when: &str, transactional_id: Option<&str>) {
     }
 }
 
-/// A broker ends and returns. The times are those of `docs/operating/fast-failover.md`, with a wide margin.
+/// A broker ends and returns. The times are those of `docs/operating/fast-failover.md`, with a wide
+/// margin.
 pub async fn failover(cluster: &'static Cluster) -> Result<()> {
-    let node = any(cluster.nodes_where(|node| !node.is_controller && is_dispensable(cluster, node)))?;
+    let node =
+        any(cluster.nodes_where(|node| !node.is_controller && is_dispensable(cluster, node)))?;
     let unreplicated = NewTopic {
         name: "unreplicated".to_owned(),
         assignment: vec![vec![node.id]],
@@ -110,13 +113,20 @@ pub async fn failover(cluster: &'static Cluster) -> Result<()> {
         drop(node.relocate());
     }
     recovery::await_recovery(cluster).await;
-    connect().await?.elect_leaders(Election::Preferred, None).await?;
+    connect()
+        .await?
+        .elect_leaders(Election::Preferred, None)
+        .await?;
     write_promptly("after the return of a broker", Some("probe")).await;
-    connect().await?.delete_topics(&[&unreplicated.name]).await?;
+    connect()
+        .await?
+        .delete_topics(&[&unreplicated.name])
+        .await?;
     Ok(())
 }
 
-/// A node lacks disk space or file descriptors until the others have taken over (decisions 19 and 25).
+/// A node lacks disk space or file descriptors until the others have taken over (decisions 19 and
+/// 25).
 pub async fn exhaustion(cluster: &'static Cluster) -> Result<()> {
     let node = any(cluster.nodes_where(|node| is_dispensable(cluster, node)))?;
     let (process, volume) = (
@@ -131,7 +141,9 @@ pub async fn exhaustion(cluster: &'static Cluster) -> Result<()> {
                 ..Faults::default()
             },
         ),
-        None => kernel::with(|kernel| kernel.processes[process].is_out_of_descriptors = is_exhausted),
+        None => {
+            kernel::with(|kernel| kernel.processes[process].is_out_of_descriptors = is_exhausted)
+        }
     };
     info!("exhausting {}", node.name);
     set(true);
@@ -148,7 +160,8 @@ pub async fn exhaustion(cluster: &'static Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Some brokers refuse connections for less than a session timeout. No partition may fall below its minimum ISR (decision 13).
+/// Some brokers refuse connections for less than a session timeout. No partition may fall below its
+/// minimum ISR (decision 13).
 pub async fn proxy_restart(cluster: &'static Cluster) -> Result<()> {
     ensure!(
         cluster.plan.setting("replica.lag.time.max.ms").is_none(),
@@ -211,7 +224,8 @@ async fn restart(nodes: Vec<&Node>) {
     }
 }
 
-/// Several operators request maintenance at the same time, and each stops its node if that is granted.
+/// Several operators request maintenance at the same time, and each stops its node if that is
+/// granted.
 pub async fn maintain(cluster: &'static Cluster) -> Result<()> {
     let results = join_all(some(cluster.nodes()).into_iter().map(async |node| {
         wait_up_to(2).await;
@@ -232,12 +246,18 @@ pub async fn maintain(cluster: &'static Cluster) -> Result<()> {
         .await;
         Ok(granted.map(drop)?)
     }));
-    results.await.into_iter().reduce(Result::or).context("no node")?
+    results
+        .await
+        .into_iter()
+        .reduce(Result::or)
+        .context("no node")?
 }
 
 pub async fn roll(cluster: &'static Cluster) -> Result<()> {
     let nodes: Vec<_> = cluster
-        .nodes_where(|node| is_dispensable(cluster, node) && (node.is_broker || node.is_voter.get()))
+        .nodes_where(|node| {
+            is_dispensable(cluster, node) && (node.is_broker || node.is_voter.get())
+        })
         .iter()
         .map(|node| node.id)
         .collect();
@@ -266,7 +286,8 @@ pub async fn roll(cluster: &'static Cluster) -> Result<()> {
         .map_err(|error| fail(error.context("a rolling restart failed")))
 }
 
-/// Replaces some or all voters of a dynamic quorum with new machines. Running nodes keep their bootstrap servers.
+/// Replaces some or all voters of a dynamic quorum with new machines. Running nodes keep their
+/// bootstrap servers.
 pub async fn replace_controllers(cluster: &'static Cluster) -> Result<()> {
     ensure!(cluster.plan.has_dynamic_quorum, "the quorum is static");
     for old in some(cluster.nodes_where(|node| node.is_voter.get())) {
@@ -322,7 +343,8 @@ async fn set_voter(node: &Node, is_voter: bool) -> Result<()> {
 
 pub async fn add_broker(cluster: &'static Cluster) -> Result<()> {
     ensure!(
-        cluster.next_broker_id.get() <= BROKER_ID_MAX && cluster.brokers().len() <= cluster.plan.brokers,
+        cluster.next_broker_id.get() <= BROKER_ID_MAX
+            && cluster.brokers().len() <= cluster.plan.brokers,
         "there are enough brokers"
     );
     let node = cluster.add_node(true, false);
@@ -348,7 +370,9 @@ pub async fn decommission(cluster: &'static Cluster) -> Result<()> {
     info!("draining {}", node.name);
     with_faults(
         cluster,
-        must("start a drain", async || request_goal(Goal::Drain(node.id)).await),
+        must("start a drain", async || {
+            request_goal(Goal::Drain(node.id)).await
+        }),
     )
     .await;
     must("drain a broker", async || {
@@ -365,7 +389,9 @@ pub async fn decommission(cluster: &'static Cluster) -> Result<()> {
     cluster.retire(node).await;
     must("unregister a broker", async || {
         match connect().await?.unregister_broker(node.id).await {
-            Err(error) if error.code() == Some(ottla_base::ErrorCode::BrokerIdNotRegistered) => Ok(()),
+            Err(error) if error.code() == Some(ottla_base::ErrorCode::BrokerIdNotRegistered) => {
+                Ok(())
+            }
             result => Ok(result?),
         }
     })

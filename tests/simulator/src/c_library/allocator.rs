@@ -8,7 +8,8 @@ use crate::kernel::{self, ProcessId, SCENARIO};
 
 const PROCESSES_MAX: usize = 1 << 16;
 
-static ALLOCATED_BYTES: [AtomicUsize; PROCESSES_MAX] = [const { AtomicUsize::new(0) }; PROCESSES_MAX];
+static ALLOCATED_BYTES: [AtomicUsize; PROCESSES_MAX] =
+    [const { AtomicUsize::new(0) }; PROCESSES_MAX];
 
 thread_local! {
     pub(super) static PROCESS: Cell<ProcessId> = const { Cell::new(SCENARIO) };
@@ -28,7 +29,8 @@ fn with_owner(layout: Layout) -> Layout {
     Layout::from_size_align(layout.size() + size_of::<u16>(), layout.align()).unwrap_or(layout)
 }
 
-// SAFETY: the system allocator provides the memory, with room for the owner. It fails if the size leaves no such room.
+// SAFETY: the system allocator provides the memory, with room for the owner. It fails if the size
+// leaves no such room.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let owner = if kernel::is_simulated() {
@@ -39,7 +41,10 @@ unsafe impl GlobalAlloc for Counting {
         unsafe {
             let start = System.alloc(with_owner(layout));
             if !start.is_null() {
-                start.add(layout.size()).cast::<u16>().write_unaligned(owner);
+                start
+                    .add(layout.size())
+                    .cast::<u16>()
+                    .write_unaligned(owner);
                 ALLOCATED_BYTES[usize::from(owner)].fetch_add(layout.size(), Relaxed);
             }
             start

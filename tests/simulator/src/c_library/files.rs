@@ -157,12 +157,16 @@ fn read_bytes(fd: Fd, position: Option<usize>, buffer: &mut [u8]) -> Result<usiz
         preempt();
         return with(|kernel| kernel.read(fd, position, buffer));
     }
-    call(FileCall::Read, fd, |kernel, _| kernel.read(fd, position, buffer))
+    call(FileCall::Read, fd, |kernel, _| {
+        kernel.read(fd, position, buffer)
+    })
 }
 
 pub(super) fn write_bytes(fd: Fd, position: Option<usize>, bytes: &[u8]) -> Result<usize> {
     if with(|kernel| kernel.file(fd).is_ok()) {
-        return call(FileCall::Write, fd, |kernel, _| kernel.write(fd, position, bytes));
+        return call(FileCall::Write, fd, |kernel, _| {
+            kernel.write(fd, position, bytes)
+        });
     }
     let written = with(|kernel| match kernel.object(fd)? {
         Object::Null => Ok(bytes.len()),

@@ -1,12 +1,15 @@
-//! The functions of the C library that this program replaces, so that unchanged code runs on the simulated [`kernel`](crate::kernel).
+//! The functions of the C library that this program replaces, so that unchanged code runs on the
+//! simulated [`kernel`](crate::kernel).
 //!
-//! The linker prefers a definition in the program to one in a shared library. For threads outside the simulation, each function
-//! calls the original. The functions only convert arguments and results, and support only the flags that a node uses.
+//! The linker prefers a definition in the program to one in a shared library. For threads outside
+//! the simulation, each function calls the original. The functions only convert arguments and
+//! results, and support only the flags that a node uses.
 //!
 //! # Safety
 //!
-//! Each function requires of its pointers what its manual page requires. Variadic functions are defined with fixed integer
-//! arguments, which have the same calling convention on x86-64 and ARM64 Linux.
+//! Each function requires of its pointers what its manual page requires. Variadic functions are
+//! defined with fixed integer arguments, which have the same calling convention on x86-64 and ARM64
+//! Linux.
 
 #![allow(unsafe_code)]
 
@@ -17,7 +20,8 @@ use nix::libc::{iovec, timespec};
 
 use crate::kernel::Result;
 
-/// Defines functions of the C library. A body runs if the thread is simulated and the condition holds. Its error becomes `errno`.
+/// Defines functions of the C library. A body runs if the thread is simulated and the condition
+/// holds. Its error becomes `errno`.
 macro_rules! replace {
     ($($(#[$doc:meta])* fn $name:ident($($argument:ident: $type:ty),*) -> $output:ty $(where ($condition:expr))? $body:block)*) => {$(
         $(#[$doc])*
@@ -30,7 +34,8 @@ macro_rules! replace {
                 // SAFETY: see the documentation of the module.
                 return super::Returned::<$output>::returned((|| -> crate::kernel::Result<_> { unsafe { $body } })());
             }
-            // SAFETY: the name ends with a null byte, and the C library defines it with this signature.
+            // SAFETY: the name ends with a null byte, and the C library defines it with this
+            // signature.
             unsafe {
                 if ORIGINAL.load(Relaxed).is_null() {
                     let name = concat!(stringify!($name), "\0");
@@ -82,7 +87,9 @@ impl<T> Returned<*mut T> for Result<*mut T> {
 
 unsafe fn text<'a>(pointer: *const c_char) -> &'a str {
     // SAFETY: the caller passes a C string.
-    unsafe { CStr::from_ptr(pointer) }.to_str().unwrap_or_default()
+    unsafe { CStr::from_ptr(pointer) }
+        .to_str()
+        .unwrap_or_default()
 }
 
 unsafe fn gather(parts: *const iovec, count: usize) -> Vec<u8> {
@@ -90,7 +97,10 @@ unsafe fn gather(parts: *const iovec, count: usize) -> Vec<u8> {
     // SAFETY: the caller passes `count` readable buffers.
     unsafe {
         for part in std::slice::from_raw_parts(parts, count) {
-            bytes.extend_from_slice(std::slice::from_raw_parts(part.iov_base.cast(), part.iov_len));
+            bytes.extend_from_slice(std::slice::from_raw_parts(
+                part.iov_base.cast(),
+                part.iov_len,
+            ));
         }
     }
     bytes

@@ -119,5 +119,8 @@ replace! {
 }
 
 fn encode(address: SocketAddrV4) -> (sockaddr_in, u32) {
-    (SockaddrIn::from(address).into(), size_of::<sockaddr_in>() as u32)
+    (
+        SockaddrIn::from(address).into(),
+        size_of::<sockaddr_in>() as u32,
+    )
 }

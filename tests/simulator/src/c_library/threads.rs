@@ -15,8 +15,9 @@ const UPTIME: Duration = Duration::from_secs(600);
 const PR_FUTEX_HASH: i32 = 78;
 const PR_FUTEX_HASH_SET_SLOTS: u64 = 1;
 const OPEN_FILES_MAX: u64 = 100_000;
-/// parking_lot passes a lock directly to a waiting thread if it has not done so for up to a millisecond. It keeps that time for
-/// each hash of an address, which differs between runs. With this delay, it always passes the lock.
+/// parking_lot passes a lock directly to a waiting thread if it has not done so for up to a
+/// millisecond. It keeps that time for each hash of an address, which differs between runs. With
+/// this delay, it always passes the lock.
 const PARKING_LOT_WAKE: Duration = Duration::from_millis(1);
 
 type Routine = unsafe extern "C" fn(*mut c_void) -> *mut c_void;
@@ -88,13 +89,19 @@ replace! {
 unsafe extern "C" fn run_thread(start: *mut c_void) -> *mut c_void {
     // SAFETY: `pthread_create` passes this box, with a routine and its argument.
     unsafe {
-        let (thread, routine, argument) = *Box::from_raw(start.cast::<(usize, Routine, *mut c_void)>());
+        let (thread, routine, argument) =
+            *Box::from_raw(start.cast::<(usize, Routine, *mut c_void)>());
         super::allocator::PROCESS.set(kernel::enter(thread));
         routine(argument)
     }
 }
 
-unsafe fn futex(word: *mut u32, operation: i32, value: u32, timeout: *const timespec) -> Result<usize> {
+unsafe fn futex(
+    word: *mut u32,
+    operation: i32,
+    value: u32,
+    timeout: *const timespec,
+) -> Result<usize> {
     let (standard, parking_lot) = (Wait::Futex(word.addr()), Wait::ParkingLot(word.addr()));
     // SAFETY: a wait has a valid word and an optional timeout, and no other thread runs.
     let was_woken = unsafe {
@@ -114,15 +121,20 @@ unsafe fn futex(word: *mut u32, operation: i32, value: u32, timeout: *const time
             _ => return Err(Errno::ENOSYS),
         }
     };
-    if was_woken { Ok(0) } else { Err(Errno::ETIMEDOUT) }
+    if was_woken {
+        Ok(0)
+    } else {
+        Err(Errno::ETIMEDOUT)
+    }
 }
 
 fn until(deadline: &timespec) -> Duration {
     duration(deadline).saturating_sub(UPTIME + with(|kernel| kernel.now))
 }
 
-/// Keeps all threads that start later on one real core, where a switch between them is several times faster. `index` counts
-/// the permitted cores; without it, the current one is used. A failure only costs time.
+/// Keeps all threads that start later on one real core, where a switch between them is several
+/// times faster. `index` counts the permitted cores; without it, the current one is used. A failure
+/// only costs time.
 pub fn stay_on_core(index: Option<usize>) {
     // SAFETY: the pointers refer to local variables, and an empty set consists of zeros.
     unsafe {
@@ -133,9 +145,20 @@ pub fn stay_on_core(index: Option<usize>) {
         libc::CPU_ZERO(&mut set);
         libc::CPU_SET(core.unwrap_or(sched_getcpu().max(0) as usize), &mut set);
         libc::sched_setaffinity(0, size_of_val(&set), &raw const set);
-        // The threads of crashed processes wait forever, and would fill the 16 default buckets of Linux 6.17 and later.
-        libc::prctl(PR_FUTEX_HASH, PR_FUTEX_HASH_SET_SLOTS, 4096_u64, 0_u64, 0_u64);
+        // The threads of crashed processes wait forever, and would fill the 16 default buckets of
+        // Linux 6.17 and later.
+        libc::prctl(
+            PR_FUTEX_HASH,
+            PR_FUTEX_HASH_SET_SLOTS,
+            4096_u64,
+            0_u64,
+            0_u64,
+        );
         // A woken thread then does not preempt the previous one, which is about to wait.
-        libc::sched_setscheduler(0, libc::SCHED_BATCH, &libc::sched_param { sched_priority: 0 });
+        libc::sched_setscheduler(
+            0,
+            libc::SCHED_BATCH,
+            &libc::sched_param { sched_priority: 0 },
+        );
     }
 }

@@ -1,5 +1,6 @@
-//! Checks that the checkpoint files of a log directory never promise more than is synced, and never forget a deletion.
-//! Ottla and Apache Kafka trust them at startup. A crash would show a violation only if it came at the right time.
+//! Checks that the checkpoint files of a log directory never promise more than is synced, and never
+//! forget a deletion. Ottla and Apache Kafka trust them at startup. A crash would show a violation
+//! only if it came at the right time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -39,7 +40,8 @@ pub async fn watch(cluster: &Cluster) {
         let streams = cluster.streams.borrow();
         starts.retain(|(_, partition), _| {
             streams.iter().any(|stream| {
-                !stream.may_lose_records.get() && partition.starts_with(&format!("{}-", stream.name))
+                !stream.may_lose_records.get()
+                    && partition.starts_with(&format!("{}-", stream.name))
             })
         });
         for (replica, start) in &starts {
@@ -47,7 +49,8 @@ pub async fn watch(cluster: &Cluster) {
                 && before.checkpointed > start.checkpointed.max(start.first_batch)
             {
                 fail(format!(
-                    "a restart would restore deleted records of {replica:?}: {before:?} has become {start:?}"
+                    "a restart would restore deleted records of {replica:?}: {before:?} has \
+                     become {start:?}"
                 ));
             }
         }
@@ -59,7 +62,8 @@ fn entry<'a>(volume: &'a Volume, name: &str) -> Option<&'a Inode> {
     volume.root().entries.get(name).map(|id| volume.inode(*id))
 }
 
-/// Returns the offsets of a checkpoint file by the directory name of their partition. A node ignores a truncated file.
+/// Returns the offsets of a checkpoint file by the directory name of their partition. A node
+/// ignores a truncated file.
 fn offsets(volume: &Volume, checkpoint: &str) -> BTreeMap<String, i64> {
     let content = entry(volume, checkpoint).map_or(&[][..], |inode| inode.file.written());
     let parse = |line: &str| {
@@ -69,7 +73,11 @@ fn offsets(volume: &Volume, checkpoint: &str) -> BTreeMap<String, i64> {
     let text = String::from_utf8_lossy(content);
     let offsets: BTreeMap<_, _> = text.lines().filter_map(parse).collect();
     let is_complete = text.lines().nth(1) == Some(&offsets.len().to_string());
-    if is_complete { offsets } else { BTreeMap::new() }
+    if is_complete {
+        offsets
+    } else {
+        BTreeMap::new()
+    }
 }
 
 /// After a restart, a log serves its local records from the higher of these offsets.
@@ -113,8 +121,8 @@ fn check_volume(volume: &Volume) -> Result<()> {
             let Some(log) = entry(volume, &partition) else {
                 continue;
             };
-            let (promise, offset) =
-                entry(volume, CLEAN_SHUTDOWN).map_or((checkpoint, offset), |_| (CLEAN_SHUTDOWN, i64::MAX));
+            let (promise, offset) = entry(volume, CLEAN_SHUTDOWN)
+                .map_or((checkpoint, offset), |_| (CLEAN_SHUTDOWN, i64::MAX));
             check_log(volume, log, offset, promise != CLEANER_OFFSETS).with_context(|| {
                 format!(
                     "{promise} of {} covers {partition} up to offset {offset}",
@@ -126,9 +134,13 @@ fn check_volume(volume: &Volume) -> Result<()> {
     Ok(())
 }
 
-/// All batches before `offset` must be synced. With `covers_indexes`, so must the indexes of the segments that end before it.
+/// All batches before `offset` must be synced. With `covers_indexes`, so must the indexes of the
+/// segments that end before it.
 fn check_log(volume: &Volume, log: &Inode, offset: i64, covers_indexes: bool) -> Result<()> {
-    let mut bases = log.entries.keys().filter_map(|name| name.strip_suffix(".log"));
+    let mut bases = log
+        .entries
+        .keys()
+        .filter_map(|name| name.strip_suffix(".log"));
     let recovered = bases.rfind(|base| base.parse().is_ok_and(|base: i64| base <= offset));
     for (name, id) in &log.entries {
         let file = &volume.inode(*id).file;

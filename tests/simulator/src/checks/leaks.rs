@@ -1,4 +1,5 @@
-//! Checks that the nodes release their resources: CPU, files, objects, connections, throttles and memory.
+//! Checks that the nodes release their resources: CPU, files, objects, connections, throttles and
+//! memory.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -41,7 +42,8 @@ pub async fn watch_for_busy_loops(cluster: &Cluster) {
 
 /// Deletes all topics of the clients, and waits until nothing is left of them.
 pub async fn check(cluster: &Cluster) -> Result<()> {
-    // Objects may remain if the brokers crash during the deletion of a topic, so only these topics count.
+    // Objects may remain if the brokers crash during the deletion of a topic, so only these topics
+    // count.
     let ids: Vec<_> = connect()
         .await?
         .all_topics()
@@ -68,7 +70,9 @@ pub async fn check(cluster: &Cluster) -> Result<()> {
     must("release all resources", async || {
         for file in files(cluster) {
             let is_internal = file.contains("/__");
-            let is_temporary = TEMPORARY_SUFFIXES.iter().any(|suffix| file.ends_with(suffix));
+            let is_temporary = TEMPORARY_SUFFIXES
+                .iter()
+                .any(|suffix| file.ends_with(suffix));
             let is_leaked = if is_internal {
                 is_temporary && old.contains(&file)
             } else {
@@ -84,7 +88,8 @@ pub async fn check(cluster: &Cluster) -> Result<()> {
         let mut objects = kernel::with(|kernel| kernel.volumes[cluster.store].walk());
         // A former leader can complete an upload after its deletion.
         kernel::with(|kernel| {
-            objects.retain(|(path, _)| !kernel.volumes[cluster.store].failed_removals.contains(path))
+            objects
+                .retain(|(path, _)| !kernel.volumes[cluster.store].failed_removals.contains(path))
         });
         let object = objects.iter().find(|(path, _)| {
             path.contains('.') && !path.contains('#') && ids.iter().any(|id| path.contains(id))
@@ -102,7 +107,9 @@ fn files(cluster: &Cluster) -> BTreeSet<String> {
             path(*volume),
             kernel::with(|kernel| kernel.volumes[*volume].walk()),
         );
-        files.into_iter().map(move |(file, _)| format!("{root}{file}"))
+        files
+            .into_iter()
+            .map(move |(file, _)| format!("{root}{file}"))
     };
     cluster
         .nodes()
@@ -115,7 +122,10 @@ fn files(cluster: &Cluster) -> BTreeSet<String> {
 /// Checks that no transaction is open and no throttle is set.
 pub async fn check_state(cluster: &Cluster) -> Result<()> {
     let client = connect().await?;
-    for transaction in client.list_transactions(&TransactionFilter::default()).await? {
+    for transaction in client
+        .list_transactions(&TransactionFilter::default())
+        .await?
+    {
         ensure!(
             transaction.state == "Empty" || transaction.state.starts_with("Complete"),
             "{transaction:?}"
@@ -132,8 +142,14 @@ pub async fn check_state(cluster: &Cluster) -> Result<()> {
         .map(|node| ConfigResource::new(ResourceKind::Broker, node.id.to_string()));
     for resource in topics.chain(brokers) {
         for entry in client.describe_configs(&resource).await? {
-            let is_throttle = entry.name.contains("throttled") && entry.source != ConfigSource::Default;
-            ensure!(!is_throttle, "{resource:?} has {}={:?}", entry.name, entry.value);
+            let is_throttle =
+                entry.name.contains("throttled") && entry.source != ConfigSource::Default;
+            ensure!(
+                !is_throttle,
+                "{resource:?} has {}={:?}",
+                entry.name,
+                entry.value
+            );
         }
     }
     Ok(())

@@ -1,4 +1,5 @@
-//! Checks of the cluster. The checks of the records are next to their clients, in [`load`](crate::load).
+//! Checks of the cluster. The checks of the records are next to their clients, in
+//! [`load`](crate::load).
 
 pub mod durability;
 pub mod leaks;
@@ -13,7 +14,8 @@ use tracing::debug;
 
 use crate::report::{fail, now};
 
-/// Time in which the cluster must recover. It includes the remaining faults, the retransmissions of TCP, and timeouts of 5 minutes.
+/// Time in which the cluster must recover. It includes the remaining faults, the retransmissions of
+/// TCP, and timeouts of 5 minutes.
 pub const RECOVERY_MAX: Duration = Duration::from_secs(600);
 pub const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 

@@ -68,7 +68,8 @@ pub async fn await_recovery(cluster: &Cluster) {
 
 /// Waits until a scrub finds no damage. It replaces the weekly pass.
 pub async fn await_repair(cluster: &Cluster) {
-    // The last leader may have had the only copy of uncommitted records. The clients check that no others are dropped.
+    // The last leader may have had the only copy of uncommitted records. The clients check that no
+    // others are dropped.
     if cluster.is_disturbed.get() {
         must("refill the ISRs", async || {
             check_nodes(cluster, None)?;
@@ -82,8 +83,8 @@ pub async fn await_repair(cluster: &Cluster) {
     must("repair all damage", async || check_scrub().await).await;
 }
 
-/// Cuts the power of all nodes, which may lose acknowledged records. The cluster must recover, and its replicas must agree.
-/// Only replicated topics may need an operator who accepts a loss.
+/// Cuts the power of all nodes, which may lose acknowledged records. The cluster must recover, and
+/// its replicas must agree. Only replicated topics may need an operator who accepts a loss.
 pub async fn check_blackout(cluster: &Cluster) -> Result<()> {
     let has_dropped_keys = Cell::new(false);
     join_all(cluster.nodes().into_iter().map(async |node| {
@@ -95,7 +96,8 @@ pub async fn check_blackout(cluster: &Cluster) -> Result<()> {
         check_nodes(cluster, None)?;
         let client = connect().await?;
         let lost = plan_losses(&client).await?;
-        has_dropped_keys.update(|has| has || lost.iter().any(|row| is_compacted(&row.offsets.topic)));
+        has_dropped_keys
+            .update(|has| has || lost.iter().any(|row| is_compacted(&row.offsets.topic)));
         if cluster.plan.replication_factor > 1 {
             repairs::accept_losses(&client, &lost).await?;
         }
@@ -104,9 +106,13 @@ pub async fn check_blackout(cluster: &Cluster) -> Result<()> {
     })
     .await;
     await_recovery(cluster).await;
-    // Compacted replicas can differ if the repair could not use an outdated one (decision 4), or after an election without ELR.
+    // Compacted replicas can differ if the repair could not use an outdated one (decision 4), or
+    // after an election without ELR.
     let may_differ = (has_dropped_keys.get()
-        && cluster.plan.setting("log.cleaner.delete.retention.ms").is_some())
+        && cluster
+            .plan
+            .setting("log.cleaner.delete.retention.ms")
+            .is_some())
         || feature_level("eligible.leader.replicas.version").await? == 0;
     super::replicas::compare_batches(|topic| !(may_differ && is_compacted(topic)))
         .await
@@ -153,7 +159,11 @@ pub async fn check_without(cluster: &Cluster, absent: &Node) -> Result<()> {
         "the health check passes without {}",
         absent.name
     );
-    let names: Vec<_> = state.topics.iter().map(|topic| topic.name.as_str()).collect();
+    let names: Vec<_> = state
+        .topics
+        .iter()
+        .map(|topic| topic.name.as_str())
+        .collect();
     for (name, topic) in client.topics_with_elr(&names, 1000).await? {
         for partition in topic?
             .partitions
@@ -230,13 +240,15 @@ async fn check_moves(cluster: &Cluster, client: &Client) -> Result<()> {
     Ok(())
 }
 
-/// Writes a record with `acks=all` to each partition of the probe topic. With an id, it does so in two transactions, of which
-/// the second needs the markers of the first.
+/// Writes a record with `acks=all` to each partition of the probe topic. With an id, it does so in
+/// two transactions, of which the second needs the markers of the first.
 pub async fn write_to_all_partitions(transactional_id: Option<&str>) -> Result<()> {
     let client = connect().await?;
     let settings = ProducerSettings::new(&client_config(&[
         ("delivery.timeout.ms", "30000"),
-        transactional_id.map_or(("enable.idempotence", "false"), |id| ("transactional.id", id)),
+        transactional_id.map_or(("enable.idempotence", "false"), |id| {
+            ("transactional.id", id)
+        }),
     ])?)?;
     let (sender, errors) = mpsc::channel();
     let producer = Producer::open(client.clone(), settings, move |batch| {

@@ -1,4 +1,5 @@
-//! Reads partitions from each replica as a consumer with `read_committed`, and compares the replicas.
+//! Reads partitions from each replica as a consumer with `read_committed`, and compares the
+//! replicas.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +23,8 @@ const FETCH_MAX: Duration = Duration::from_secs(30);
 pub struct Content {
     pub partition: TopicPartition,
     pub broker: i32,
-    /// The highest log start offset of all replicas. They can differ after a crash that follows DeleteRecords.
+    /// The highest log start offset of all replicas. They can differ after a crash that follows
+    /// DeleteRecords.
     pub start: i64,
     /// Producer ids by offset.
     pub producers: BTreeMap<i64, i64>,
@@ -33,7 +35,8 @@ pub struct Content {
 }
 
 impl Content {
-    /// Checks lookups by timestamp. The partition must have no transactions, and no deleted records.
+    /// Checks lookups by timestamp. The partition must have no transactions, and no deleted
+    /// records.
     pub async fn check_timestamps(&self) -> Result<()> {
         let client = connect().await?;
         for wanted_ms in fastrand::choose_multiple(self.timestamps_ms.values().copied(), 8) {
@@ -43,7 +46,11 @@ impl Content {
                 .find_map(|(offset, ms)| (*ms >= wanted_ms).then_some(*offset));
             let found = must("look up a timestamp", async || {
                 Ok(client
-                    .replica_offset(self.broker, &self.partition, OffsetSpec::Timestamp(wanted_ms))
+                    .replica_offset(
+                        self.broker,
+                        &self.partition,
+                        OffsetSpec::Timestamp(wanted_ms),
+                    )
                     .await?)
             })
             .await;
@@ -65,7 +72,8 @@ impl Content {
     }
 }
 
-/// Reads all replicas of a topic up to the end offsets of the leaders. This requires that all transactions have ended.
+/// Reads all replicas of a topic up to the end offsets of the leaders. This requires that all
+/// transactions have ended.
 pub async fn read_topic(name: &str) -> Vec<Content> {
     must("read all replicas", async || {
         let (client, mut contents) = (connect().await?, Vec::new());
@@ -101,7 +109,10 @@ pub async fn read_topic(name: &str) -> Vec<Content> {
 
 async fn offset(client: &Client, partition: &TopicPartition, spec: OffsetSpec) -> Result<i64> {
     let found = client
-        .lookup_offsets(&[(partition.clone(), spec)].into(), Isolation::ReadUncommitted)
+        .lookup_offsets(
+            &[(partition.clone(), spec)].into(),
+            Isolation::ReadUncommitted,
+        )
         .await;
     any(found)?.1?.offset.context("no offset")
 }
@@ -134,7 +145,8 @@ async fn read(client: &Client, topic: &Topic, content: &mut Content, end: i64) -
             .filter(|batch| batch.transaction != Some(TransactionOutcome::Aborted))
         {
             for record in batch.records(usize::MAX >> 1)? {
-                let record = record.unwrap_or_else(|error| fail(format!("{}: {error}", content.partition)));
+                let record =
+                    record.unwrap_or_else(|error| fail(format!("{}: {error}", content.partition)));
                 if (next..end).contains(&record.offset) {
                     if content.records.keys().next_back() >= Some(&record.offset) {
                         fail(format!(
@@ -142,11 +154,15 @@ async fn read(client: &Client, topic: &Topic, content: &mut Content, end: i64) -
                             record.offset, content.partition
                         ));
                     }
-                    content.timestamps_ms.insert(record.offset, record.timestamp);
+                    content
+                        .timestamps_ms
+                        .insert(record.offset, record.timestamp);
                     if let AnyBatch::Current(header) = batch.header {
                         content.producers.insert(record.offset, header.producer_id);
                     }
-                    content.records.insert(record.offset, (record.key, record.value));
+                    content
+                        .records
+                        .insert(record.offset, (record.key, record.value));
                 }
             }
         }
@@ -187,7 +203,11 @@ pub async fn compare_batches(includes: impl Fn(&str) -> bool) -> Result<()> {
     topics.retain(|topic| includes(&topic.name));
     let comparison = must("compare the replicas", async || {
         let comparison = compare(&client, &topics).await?;
-        ensure!(comparison.unchecked.is_empty(), "{:?}", comparison.unchecked);
+        ensure!(
+            comparison.unchecked.is_empty(),
+            "{:?}",
+            comparison.unchecked
+        );
         Ok(comparison)
     })
     .await;
@@ -209,5 +229,9 @@ fn difference<K: Ord + std::fmt::Debug, V: Eq + std::fmt::Debug>(
         .keys()
         .chain(second.keys())
         .find(|key| first.get(key) != second.get(key))?;
-    Some(format!("{key:?}: {:?} and {:?}", first.get(key), second.get(key)))
+    Some(format!(
+        "{key:?}: {:?} and {:?}",
+        first.get(key),
+        second.get(key)
+    ))
 }

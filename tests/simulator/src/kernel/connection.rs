@@ -1,4 +1,5 @@
-//! One end of a TCP connection. smoltcp implements the protocol: handshake, windows, retransmissions and resets.
+//! One end of a TCP connection. smoltcp implements the protocol: handshake, windows,
+//! retransmissions and resets.
 
 use std::net::SocketAddrV4;
 use std::time::Duration;
@@ -14,7 +15,8 @@ use smoltcp::wire::{HardwareAddress, IpCidr};
 use super::{Fd, Result};
 
 const MTU_BYTES: usize = 9000;
-/// Limit for a handshake, and for a closed socket whose peer does not respond. Linux has similar ones.
+/// Limit for a handshake, and for a closed socket whose peer does not respond. Linux has similar
+/// ones.
 const TIMEOUT: Duration = Duration::from_secs(127);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,13 +49,15 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Creates a socket that listens or connects, depending on its owner. An orphan only responds with resets.
+    /// Creates a socket that listens or connects, depending on its owner. An orphan only responds
+    /// with resets.
     pub fn new(endpoints: Endpoints, owner: Owner, buffer_bytes: usize, seed: u64) -> Self {
         let mut config = Config::new(HardwareAddress::Ip);
         config.random_seed = seed;
         let mut interface = Interface::new(config, &mut Link::default(), Instant::ZERO);
-        interface
-            .update_ip_addrs(|addresses| addresses.extend([IpCidr::new((*endpoints.local.ip()).into(), 0)]));
+        interface.update_ip_addrs(|addresses| {
+            addresses.extend([IpCidr::new((*endpoints.local.ip()).into(), 0)])
+        });
         let buffer = || SocketBuffer::new(vec![0; buffer_bytes]);
         let mut socket = Socket::new(buffer(), buffer());
         socket.set_nagle_enabled(false);
@@ -81,8 +85,13 @@ impl Connection {
         self.sockets.get_mut(self.handle)
     }
 
-    /// Processes a packet and the timers. Returns the packets to send, and the time of the next poll.
-    pub fn poll(&mut self, now: Duration, received: Option<Vec<u8>>) -> (Vec<Vec<u8>>, Option<Duration>) {
+    /// Processes a packet and the timers. Returns the packets to send, and the time of the next
+    /// poll.
+    pub fn poll(
+        &mut self,
+        now: Duration,
+        received: Option<Vec<u8>>,
+    ) -> (Vec<Vec<u8>>, Option<Duration>) {
         let (before, has_packet) = (self.socket().state(), received.is_some());
         let now = Instant::from_micros(now.as_micros() as i64);
         let mut link = Link {

@@ -12,7 +12,8 @@ use super::{Kernel, ProcessId, Result, Wait};
 
 pub type Fd = i32;
 
-/// Lower numbers belong to the real kernel, so a system call that is not simulated fails with EBADF. Numbers are never reused.
+/// Lower numbers belong to the real kernel, so a system call that is not simulated fails with
+/// EBADF. Numbers are never reused.
 pub const FIRST_FD: Fd = 1 << 30;
 
 pub enum Object {
@@ -140,7 +141,8 @@ impl Kernel {
         }
     }
 
-    /// Returns the registration of a descriptor with only the events that are ready, if there are any.
+    /// Returns the registration of a descriptor with only the events that are ready, if there are
+    /// any.
     fn ready(&self, fd: Fd) -> Option<Registration> {
         let descriptor = self.descriptors.open.get(&fd)?;
         let registration = descriptor.registration?;

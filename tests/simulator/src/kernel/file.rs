@@ -28,7 +28,8 @@ impl Content {
 pub struct File {
     current: Content,
     synced: Content,
-    /// Both contents are equal up to this position. `None` if nothing has changed since the last sync.
+    /// Both contents are equal up to this position. `None` if nothing has changed since the last
+    /// sync.
     dirty_from: Option<usize>,
     /// Whether a read needs no disk access.
     pub is_cached: bool,
@@ -104,7 +105,8 @@ impl File {
         }
     }
 
-    /// Keeps all, none or some of the unsynced sectors, with any length between the synced and the current one.
+    /// Keeps all, none or some of the unsynced sectors, with any length between the synced and the
+    /// current one.
     pub(super) fn lose_power(&mut self, random: &mut Rng) {
         self.is_cached = false;
         let Some(from) = self.dirty_from else { return };

@@ -8,9 +8,12 @@ use nix::errno::Errno;
 use nix::libc::{O_ACCMODE, O_APPEND, O_CREAT, O_DIRECTORY, O_EXCL, O_RDONLY, O_TRUNC};
 
 use super::volume::{Entry, InodeId, ROOT_INODE};
-use super::{Fd, Kernel, Object, ProcessId, Result, SCENARIO, VolumeId, Wait, block, preempt, sleep, with};
+use super::{
+    Fd, Kernel, Object, ProcessId, Result, SCENARIO, VolumeId, Wait, block, preempt, sleep, with,
+};
 
-/// The directory in which the volumes are mounted. No other path exists, except for `/dev/null` and the boot id.
+/// The directory in which the volumes are mounted. No other path exists, except for `/dev/null` and
+/// the boot id.
 pub const ROOT: &str = "/sim";
 
 pub struct OpenFile {
@@ -55,7 +58,8 @@ pub enum FileCall {
     Remove,
 }
 
-/// Runs `action` like a call that needs the disk: it may wait, fail, or never return because the process crashes.
+/// Runs `action` like a call that needs the disk: it may wait, fail, or never return because the
+/// process crashes.
 pub fn file_call<T>(
     call: FileCall,
     location: &Location<'_>,
@@ -80,7 +84,13 @@ pub fn file_call<T>(
             kernel.random.bool(),
         )
     });
-    let wait = || if delay.is_zero() { preempt() } else { sleep(delay) };
+    let wait = || {
+        if delay.is_zero() {
+            preempt()
+        } else {
+            sleep(delay)
+        }
+    };
     if !is_early {
         wait();
     }
@@ -113,9 +123,11 @@ pub fn file_call<T>(
 }
 
 impl Kernel {
-    /// Chooses crash points with a preference for rare sequences of calls. Otherwise, nearly all would be appends.
+    /// Chooses crash points with a preference for rare sequences of calls. Otherwise, nearly all
+    /// would be appends.
     ///
-    /// The signature of a call consists of its kind and the extensions of its file, and those of the thread's previous call.
+    /// The signature of a call consists of its kind and the extensions of its file, and those of
+    /// the thread's previous call.
     fn is_crash_point(&mut self, call: FileCall, location: &Location<'_>) -> bool {
         let name = location.label.rsplit('/').next().unwrap_or_default();
         let mut hasher = DefaultHasher::new();
@@ -126,7 +138,10 @@ impl Kernel {
             .filter(|part| part.bytes().all(|byte| byte.is_ascii_lowercase()));
         extensions.for_each(|extension| extension.hash(&mut hasher));
         let previous = std::mem::replace(&mut self.thread().last_file_call, hasher.finish());
-        let count = self.file_calls.entry((previous, hasher.finish())).or_default();
+        let count = self
+            .file_calls
+            .entry((previous, hasher.finish()))
+            .or_default();
         *count += 1;
         self.random.u32(..4 * *count) == 0
     }
@@ -147,7 +162,10 @@ impl Kernel {
                 label,
             });
         }
-        let path = path.strip_prefix(ROOT).ok_or(Errno::ENOENT)?.trim_matches('/');
+        let path = path
+            .strip_prefix(ROOT)
+            .ok_or(Errno::ENOENT)?
+            .trim_matches('/');
         let (name, path) = path.split_once('/').unwrap_or((path, ""));
         let volume = self
             .volumes
@@ -174,7 +192,10 @@ impl Kernel {
     }
 
     fn entry(&self, location: &Location<'_>) -> Result<Entry> {
-        let (parent, name) = location.path.rsplit_once('/').unwrap_or(("", location.path));
+        let (parent, name) = location
+            .path
+            .rsplit_once('/')
+            .unwrap_or(("", location.path));
         let parent = self.volumes[location.volume].find(location.start, parent)?;
         if name.is_empty() {
             Err(Errno::EBUSY)
@@ -281,7 +302,8 @@ impl Kernel {
         Ok(len)
     }
 
-    /// Writes at `position`, or else at the position of the descriptor. On a full volume, it writes the part that fits.
+    /// Writes at `position`, or else at the position of the descriptor. On a full volume, it writes
+    /// the part that fits.
     pub fn write(&mut self, fd: Fd, position: Option<usize>, bytes: &[u8]) -> Result<usize> {
         let &mut OpenFile {
             volume,
@@ -329,7 +351,9 @@ impl Kernel {
     pub fn allocate(&mut self, location: &Location<'_>, len: usize) -> Result<()> {
         match len.saturating_sub(self.status(location)?.len) {
             0 => Ok(()),
-            added if added > self.volumes[location.volume].free_and_total_bytes().0 => Err(Errno::ENOSPC),
+            added if added > self.volumes[location.volume].free_and_total_bytes().0 => {
+                Err(Errno::ENOSPC)
+            }
             _ => self.set_len(location, len),
         }
     }
@@ -369,10 +393,11 @@ impl Kernel {
     }
 
     pub fn remove(&mut self, location: &Location<'_>, is_directory: bool) -> Result<()> {
-        self.check_removal(location, is_directory).inspect_err(|errno| {
-            let path = (*errno == Errno::ENOENT).then(|| format!("/{}", location.label));
-            self.volumes[location.volume].failed_removals.extend(path);
-        })?;
+        self.check_removal(location, is_directory)
+            .inspect_err(|errno| {
+                let path = (*errno == Errno::ENOENT).then(|| format!("/{}", location.label));
+                self.volumes[location.volume].failed_removals.extend(path);
+            })?;
         let (entry, now) = (self.entry(location)?, self.wall_clock());
         self.volumes[location.volume].apply(vec![(entry, None)], now);
         Ok(())
@@ -387,7 +412,10 @@ impl Kernel {
             Err(_) => {}
         }
         let (change, now) = (
-            vec![(self.entry(to)?, Some(source.inode)), (self.entry(from)?, None)],
+            vec![
+                (self.entry(to)?, Some(source.inode)),
+                (self.entry(from)?, None),
+            ],
             self.wall_clock(),
         );
         self.volumes[to.volume].apply(change, now);
@@ -436,12 +464,14 @@ impl Kernel {
 
     /// Returns the deleted files whose space a process keeps allocated.
     pub fn deleted_open_files(&self, process: ProcessId) -> Vec<String> {
-        let deleted = self.objects(process).filter_map(|(_, object)| match object {
-            Object::File(file) if self.volumes[file.volume].inode(file.inode).links == 0 => {
-                Some(file.path.clone())
-            }
-            _ => None,
-        });
+        let deleted = self
+            .objects(process)
+            .filter_map(|(_, object)| match object {
+                Object::File(file) if self.volumes[file.volume].inode(file.inode).links == 0 => {
+                    Some(file.path.clone())
+                }
+                _ => None,
+            });
         deleted.collect()
     }
 }

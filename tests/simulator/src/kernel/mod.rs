@@ -1,7 +1,9 @@
-//! Simulated operating system: one clock, one source of randomness, processes, a network and volumes.
+//! Simulated operating system: one clock, one source of randomness, processes, a network and
+//! volumes.
 //!
-//! Threads are real, but only one of them runs at a time. It runs until its next system call, where the seed decides which
-//! thread continues. If all threads wait, the clock advances to the next event. This module knows nothing about Kafka.
+//! Threads are real, but only one of them runs at a time. It runs until its next system call, where
+//! the seed decides which thread continues. If all threads wait, the clock advances to the next
+//! event. This module knows nothing about Kafka.
 
 mod connection;
 mod descriptors;
@@ -22,7 +24,9 @@ pub use self::descriptors::{FIRST_FD, Fd, Object, Registration};
 pub use self::file::File;
 pub use self::file_calls::{FileCall, Location, ROOT, Status, file_call};
 pub use self::network::{Effect, Rule};
-pub use self::scheduler::{Wait, block, boot, detach, enter, is_simulated, preempt, sleep, spawn, with};
+pub use self::scheduler::{
+    Wait, block, boot, detach, enter, is_simulated, preempt, sleep, spawn, with,
+};
 pub use self::volume::{Faults, Inode, Volume, VolumeId};
 
 pub type Result<T> = std::result::Result<T, Errno>;
@@ -63,7 +67,8 @@ pub struct Process {
     /// Ends the process at one of its next file calls.
     pub pending_crash: Option<Crash>,
     pub is_out_of_descriptors: bool,
-    /// Whether it has run out of space or descriptors in the middle of a truncation, which takes the log directory offline.
+    /// Whether it has run out of space or descriptors in the middle of a truncation, which takes
+    /// the log directory offline.
     pub needs_restart: bool,
     pub has_ended: bool,
     /// Number of times that one of its threads was scheduled.
@@ -89,7 +94,8 @@ impl Process {
     }
 }
 
-/// The state of all machines. It must not contain a `HashMap`, whose order the seed does not determine.
+/// The state of all machines. It must not contain a `HashMap`, whose order the seed does not
+/// determine.
 #[derive(Default)]
 pub struct Kernel {
     pub hardware: Hardware,

@@ -70,7 +70,10 @@ impl Network {
             let has_port = rule
                 .port
                 .is_none_or(|port| port == from.port() || port == to.port());
-            has_port && from.ip() != to.ip() && rule.from.contains(from.ip()) && rule.to.contains(to.ip())
+            has_port
+                && from.ip() != to.ip()
+                && rule.from.contains(from.ip())
+                && rule.to.contains(to.ip())
         };
         self.rules
             .iter()
@@ -95,12 +98,16 @@ impl Kernel {
 
     /// Returns the open connections of a process that the other end has closed.
     pub fn closed_by_peer(&self, process: ProcessId) -> Vec<Endpoints> {
-        let closed = self.objects(process).filter_map(|(_, object)| match object {
-            Object::Stream(endpoints) if self.network.events(*endpoints) & nix::libc::EPOLLRDHUP != 0 => {
-                Some(*endpoints)
-            }
-            _ => None,
-        });
+        let closed = self
+            .objects(process)
+            .filter_map(|(_, object)| match object {
+                Object::Stream(endpoints)
+                    if self.network.events(*endpoints) & nix::libc::EPOLLRDHUP != 0 =>
+                {
+                    Some(*endpoints)
+                }
+                _ => None,
+            });
         closed.collect()
     }
 
@@ -132,7 +139,11 @@ impl Kernel {
     /// Starts the handshake, and fails with EINPROGRESS.
     pub fn connect(&mut self, fd: Fd, remote: SocketAddrV4) -> Result<()> {
         let endpoints = loop {
-            self.network.last_port = self.network.last_port.wrapping_add(1).max(FIRST_EPHEMERAL_PORT);
+            self.network.last_port = self
+                .network
+                .last_port
+                .wrapping_add(1)
+                .max(FIRST_EPHEMERAL_PORT);
             let local = SocketAddrV4::new(self.caller().address, self.network.last_port);
             if !self
                 .network
@@ -200,7 +211,9 @@ impl Kernel {
             self.hardware.socket_buffer_bytes,
             self.random.u64(..),
         );
-        self.network.connections.insert(endpoints, Box::new(connection));
+        self.network
+            .connections
+            .insert(endpoints, Box::new(connection));
     }
 
     pub(super) fn close_stream(&mut self, endpoints: Endpoints) {
@@ -240,7 +253,14 @@ impl Kernel {
             .contains(&Effect::Reject);
         if !self.network.connections.contains_key(&receiver) {
             let listens = self.network.listeners.contains_key(&receiver.local) && !is_rejected;
-            self.add_connection(receiver, if listens { Owner::Listener } else { Owner::Orphan });
+            self.add_connection(
+                receiver,
+                if listens {
+                    Owner::Listener
+                } else {
+                    Owner::Orphan
+                },
+            );
         } else if is_rejected {
             self.reset(receiver);
         }

@@ -11,7 +11,8 @@ use super::{Crash, Fd, Hardware, Kernel, Process, ProcessId, SCENARIO, VolumeId}
 
 pub type ThreadId = usize;
 
-/// Simulated CPU time between two scheduling decisions. It also lets time pass for a thread that never waits.
+/// Simulated CPU time between two scheduling decisions. It also lets time pass for a thread that
+/// never waits.
 const STEP: Duration = Duration::from_micros(5);
 /// Maximum time for which a preempted thread does not run.
 const STALL_MAX: Duration = Duration::from_millis(20);
@@ -19,7 +20,8 @@ const STALL_MAX: Duration = Duration::from_millis(20);
 static KERNEL: LazyLock<Mutex<Kernel>> = LazyLock::new(Mutex::default);
 
 thread_local! {
-    /// `None` outside the simulation and inside the kernel. System calls then go to the real C library.
+    /// `None` outside the simulation and inside the kernel. System calls then go to the real C
+    /// library.
     static CURRENT: Cell<Option<ThreadId>> = const { Cell::new(None) };
     /// Registered before all other thread-local variables, so it is dropped after them.
     static EXIT: Exit = const { Exit };
@@ -69,7 +71,8 @@ pub(super) struct Scheduler {
     sequence: u64,
 }
 
-/// Makes the calling thread the first thread of the simulation. A real process can run only one simulation.
+/// Makes the calling thread the first thread of the simulation. A real process can run only one
+/// simulation.
 pub fn boot(seed: u64, hardware: Hardware, scenario: Process) {
     with(|kernel| {
         kernel.random.seed(seed);
@@ -173,7 +176,8 @@ pub fn sleep(duration: Duration) {
 pub fn preempt() {
     let stall = with(|kernel| {
         let is_preempted = kernel.random.u32(..kernel.hardware.preemption_interval) == 0;
-        (is_preempted && kernel.caller_id() != SCENARIO).then(|| STALL_MAX / (1 << kernel.random.u32(..16)))
+        (is_preempted && kernel.caller_id() != SCENARIO)
+            .then(|| STALL_MAX / (1 << kernel.random.u32(..16)))
     });
     if let Some(stall) = stall {
         sleep(stall);
@@ -226,7 +230,9 @@ impl Kernel {
     }
 
     pub(super) fn remove_threads(&mut self, process: ProcessId) {
-        let Scheduler { threads, waiting, .. } = &mut self.scheduler;
+        let Scheduler {
+            threads, waiting, ..
+        } = &mut self.scheduler;
         waiting.retain(|_, thread| threads[*thread].process != process);
     }
 
@@ -237,14 +243,21 @@ impl Kernel {
 
     pub fn resume(&mut self, process: ProcessId) {
         let suspended = self.processes[process].suspended.take();
-        self.scheduler.runnable.extend(suspended.into_iter().flatten());
+        self.scheduler
+            .runnable
+            .extend(suspended.into_iter().flatten());
     }
 
-    /// Wakes up to `limit` threads in the order in which they started to wait, and returns their number.
+    /// Wakes up to `limit` threads in the order in which they started to wait, and returns their
+    /// number.
     pub fn wake(&mut self, wait: Wait, limit: usize) -> usize {
         let mut woken = 0;
         while woken < limit
-            && let Some((_, thread)) = self.scheduler.waiting.range((wait, 0)..(wait, u64::MAX)).next()
+            && let Some((_, thread)) = self
+                .scheduler
+                .waiting
+                .range((wait, 0)..(wait, u64::MAX))
+                .next()
         {
             self.end_wait(*thread, false);
             woken += 1;

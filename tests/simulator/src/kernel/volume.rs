@@ -1,6 +1,7 @@
 //! A file system in memory that keeps only synced changes for certain when it loses power.
 //!
-//! A sync of a file covers its content, and a sync of a directory covers its entries. A rename is atomic.
+//! A sync of a file covers its content, and a sync of a directory covers its entries. A rename is
+//! atomic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -157,7 +158,12 @@ impl Volume {
         found
     }
 
-    pub(super) fn create(&mut self, entry: Entry, is_directory: bool, now: Duration) -> Result<InodeId> {
+    pub(super) fn create(
+        &mut self,
+        entry: Entry,
+        is_directory: bool,
+        now: Duration,
+    ) -> Result<InodeId> {
         if is_directory && self.free_and_total_bytes().0 == 0 {
             return Err(Errno::ENOSPC);
         }
@@ -207,8 +213,16 @@ impl Volume {
     /// Makes the selected changes durable, with all earlier changes of the same entries.
     fn commit(&mut self, mut is_selected: impl FnMut(usize, &Change) -> bool) {
         let mut committed: BTreeMap<Entry, Option<InodeId>> = BTreeMap::new();
-        for (index, change) in std::mem::take(&mut self.journal).into_iter().enumerate().rev() {
-            if is_selected(index, &change) || change.iter().any(|(entry, _)| committed.contains_key(entry)) {
+        for (index, change) in std::mem::take(&mut self.journal)
+            .into_iter()
+            .enumerate()
+            .rev()
+        {
+            if is_selected(index, &change)
+                || change
+                    .iter()
+                    .any(|(entry, _)| committed.contains_key(entry))
+            {
                 for (entry, inode) in change {
                     committed.entry(entry).or_insert(inode);
                 }
@@ -224,13 +238,20 @@ impl Volume {
         }
     }
 
-    /// Drops a random part of the unsynced changes. No process may use the volume afterwards without opening its files again.
+    /// Drops a random part of the unsynced changes. No process may use the volume afterwards
+    /// without opening its files again.
     pub fn lose_power(&mut self, random: &mut Rng) {
         let (kept, is_ordered) = (
             random.usize(..=self.journal.len()),
             self.has_ordered_journal || random.bool(),
         );
-        self.commit(|index, _| if is_ordered { index < kept } else { random.bool() });
+        self.commit(|index, _| {
+            if is_ordered {
+                index < kept
+            } else {
+                random.bool()
+            }
+        });
         self.journal.clear();
         self.mount_id += 1;
         for inode in self.inodes.values_mut() {
@@ -267,7 +288,11 @@ impl Volume {
     }
 }
 
-fn set(entries: &mut BTreeMap<String, InodeId>, name: &str, inode: Option<InodeId>) -> Option<InodeId> {
+fn set(
+    entries: &mut BTreeMap<String, InodeId>,
+    name: &str,
+    inode: Option<InodeId>,
+) -> Option<InodeId> {
     match inode {
         Some(inode) => entries.insert(name.to_owned(), inode),
         None => entries.remove(name),
@@ -312,7 +337,10 @@ mod tests {
         volume.sync(ROOT_INODE);
         assert_eq!(outcomes(&volume), ["/a[7]"]);
         let entry = |name: &str| (ROOT_INODE, name.to_owned());
-        volume.apply(vec![(entry("a"), None), (entry("b"), Some(file))], Duration::ZERO);
+        volume.apply(
+            vec![(entry("a"), None), (entry("b"), Some(file))],
+            Duration::ZERO,
+        );
         volume.update(file, |inode| inode.file.set_len(0));
         assert_eq!(outcomes(&volume), ["/a[7]", "/a[]", "/b[7]", "/b[]"]);
     }

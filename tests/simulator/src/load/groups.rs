@@ -1,4 +1,5 @@
-//! Groups of each protocol, whose members come and go. Each group must receive all records of a topic.
+//! Groups of each protocol, whose members come and go. Each group must receive all records of a
+//! topic.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +32,11 @@ struct Group {
     accepted: RefCell<BTreeSet<Position>>,
 }
 
-pub async fn run(cluster: &'static Cluster, has_consumer_groups: bool, has_share_groups: bool) -> Result<()> {
+pub async fn run(
+    cluster: &'static Cluster,
+    has_consumer_groups: bool,
+    has_share_groups: bool,
+) -> Result<()> {
     let protocols: &[&[&str]] = if has_consumer_groups {
         &[&["classic"], &["consumer"], &["classic", "consumer"]]
     } else {
@@ -50,7 +55,11 @@ pub async fn run(cluster: &'static Cluster, has_consumer_groups: bool, has_share
         let settings = settings.map(|(key, value)| (key.to_owned(), Some(value.to_owned())));
         connect()
             .await?
-            .alter_configs(&ConfigResource::new(ResourceKind::Group, SHARE), &settings, false)
+            .alter_configs(
+                &ConfigResource::new(ResourceKind::Group, SHARE),
+                &settings,
+                false,
+            )
             .await?;
         groups.push(Group {
             name: SHARE,
@@ -58,20 +67,23 @@ pub async fn run(cluster: &'static Cluster, has_consumer_groups: bool, has_share
         });
     }
     let (stream, is_done) = (Stream::start(cluster, TOPIC, false).await, Cell::new(false));
-    let members = groups.iter().flat_map(|group| [group; MEMBERS]).map(|group| {
-        run_sessions(
-            group.name,
-            || !is_done.get(),
-            async || {
-                let end = Instant::now() + Duration::from_secs(any([5, 20, 60, 200])?);
-                if group.name == SHARE {
-                    group.share(end).await
-                } else {
-                    group.consume(end).await
-                }
-            },
-        )
-    });
+    let members = groups
+        .iter()
+        .flat_map(|group| [group; MEMBERS])
+        .map(|group| {
+            run_sessions(
+                group.name,
+                || !is_done.get(),
+                async || {
+                    let end = Instant::now() + Duration::from_secs(any([5, 20, 60, 200])?);
+                    if group.name == SHARE {
+                        group.share(end).await
+                    } else {
+                        group.consume(end).await
+                    }
+                },
+            )
+        });
     let check = async {
         let records = stream.check().await.unwrap_or_else(|finding| fail(finding));
         must("deliver all records", async || {
@@ -148,12 +160,15 @@ impl Group {
         }
     }
 
-    /// A record whose acceptance was confirmed must not reach a later member. Concurrent members can both succeed, because
-    /// acknowledgements below the start offset are ignored, as in Apache Kafka.
+    /// A record whose acceptance was confirmed must not reach a later member. Concurrent members
+    /// can both succeed, because acknowledgements below the start offset are ignored, as in Apache
+    /// Kafka.
     async fn share(&self, end: Instant) -> Result<()> {
         let confirmed = self.accepted.borrow().clone();
-        let (mut consumer, mut accepted) =
-            (ShareConsumer::new(connect().await?, self.name, TOPIC), Vec::new());
+        let (mut consumer, mut accepted) = (
+            ShareConsumer::new(connect().await?, self.name, TOPIC),
+            Vec::new(),
+        );
         while Instant::now() < end {
             let Some(shared) = consumer.poll(Duration::from_secs(3)).await? else {
                 continue;
@@ -168,7 +183,10 @@ impl Group {
         ensure!(!one_in(4), "the member has crashed");
         consumer.close().await?;
         self.accepted.borrow_mut().extend(&accepted);
-        if let Some(position) = accepted.iter().find(|position| confirmed.contains(*position)) {
+        if let Some(position) = accepted
+            .iter()
+            .find(|position| confirmed.contains(*position))
+        {
             fail(format!(
                 "the share group has accepted {position:?} of {TOPIC} twice"
             ));

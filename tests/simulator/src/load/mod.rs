@@ -1,6 +1,7 @@
 //! The clients of a run, each with the checks of what it has written or read.
 //!
-//! The history checker shares no code with the node. The other clients use `ottla-client`, and so test it as well.
+//! The history checker shares no code with the node. The other clients use `ottla-client`, and so
+//! test it as well.
 
 mod groups;
 mod stream;
@@ -31,7 +32,11 @@ pub struct Load(JoinSet<()>);
 
 impl Load {
     pub async fn start(cluster: &'static Cluster) -> Result<Self> {
-        let (mut load, seed, directory) = (Self(JoinSet::new()), cluster.plan.seed, path(mount("clients")));
+        let (mut load, seed, directory) = (
+            Self(JoinSet::new()),
+            cluster.plan.seed,
+            path(mount("clients")),
+        );
         let has_transactions_v2 = feature_level("transaction.version").await? >= 2;
         if seed.enables("history checker") {
             load.spawn(check_history(cluster, has_transactions_v2, directory));
@@ -81,7 +86,11 @@ impl Load {
     }
 }
 
-async fn check_history(cluster: &Cluster, has_transactions_v2: bool, directory: String) -> Result<()> {
+async fn check_history(
+    cluster: &Cluster,
+    has_transactions_v2: bool,
+    directory: String,
+) -> Result<()> {
     let plan = &cluster.plan;
     let options = Options {
         bootstrap: bootstrap_servers(),
@@ -103,9 +112,11 @@ async fn check_history(cluster: &Cluster, has_transactions_v2: bool, directory: 
     };
     let (history, _, ended) = clients::run(&options).await;
     let mut findings = judge(&history);
-    // Before version 2, a former coordinator cannot tell the end of an empty transaction from a retry of the previous one.
+    // Before version 2, a former coordinator cannot tell the end of an empty transaction from a
+    // retry of the previous one.
     findings.retain(|finding| {
-        has_transactions_v2 || !(finding.rule == Rule::Zombie && finding.text.contains("ended transaction"))
+        has_transactions_v2
+            || !(finding.rule == Rule::Zombie && finding.text.contains("ended transaction"))
     });
     if let Some(first) = findings.first() {
         std::fs::write(format!("{directory}/history.txt"), history.to_string())?;
@@ -114,7 +125,8 @@ async fn check_history(cluster: &Cluster, has_transactions_v2: bool, directory: 
     ended.context("the history checker failed")
 }
 
-/// Returns whether the name of a topic or of a partition belongs to a log whose old records are replaced.
+/// Returns whether the name of a topic or of a partition belongs to a log whose old records are
+/// replaced.
 pub fn is_compacted(name: &str) -> bool {
     [
         "table",
@@ -130,7 +142,8 @@ pub fn is_compacted(name: &str) -> bool {
 pub fn new_topic(cluster: &Cluster, name: &str) -> NewTopic {
     let mut configs = Vec::new();
     configs.extend(
-        fastrand::choice(["4000", "4000", "20000", "1000000"]).map(|bytes| ("internal.segment.bytes", bytes)),
+        fastrand::choice(["4000", "4000", "20000", "1000000"])
+            .map(|bytes| ("internal.segment.bytes", bytes)),
     );
     if is_compacted(name) {
         configs.push(("cleanup.policy", "compact"));

@@ -40,8 +40,8 @@ pub struct Stream {
 impl Stream {
     pub async fn start(cluster: &'static Cluster, name: &str, expires: bool) -> Rc<Self> {
         let mut topic = new_topic(cluster, name);
-        let retention =
-            fastrand::choice([("retention.ms", "30000"), ("retention.bytes", "10000")]).filter(|_| expires);
+        let retention = fastrand::choice([("retention.ms", "30000"), ("retention.bytes", "10000")])
+            .filter(|_| expires);
         topic
             .configs
             .extend(retention.map(|(key, value)| (key.to_owned(), value.to_owned())));
@@ -82,11 +82,15 @@ impl Stream {
             ("delivery.timeout.ms", any(["15000", "120000"])?),
         ])?;
         let (sender, completed) = mpsc::channel();
-        let producer = Producer::open(connect().await?, ProducerSettings::new(&config)?, move |batch| {
-            let _ = batch
-                .result
-                .map(|offset| sender.send((batch.partition, offset, batch.contexts)));
-        })
+        let producer = Producer::open(
+            connect().await?,
+            ProducerSettings::new(&config)?,
+            move |batch| {
+                let _ = batch
+                    .result
+                    .map(|offset| sender.send((batch.partition, offset, batch.contexts)));
+            },
+        )
         .await?;
         let writer = producer.topic(&self.name).await?;
         while self.continues(cluster) && !one_in(200) {
@@ -104,10 +108,14 @@ impl Stream {
                     .await;
             }
             cluster.pace().await;
-            completed.try_iter().for_each(|batch| self.acknowledge(batch));
+            completed
+                .try_iter()
+                .for_each(|batch| self.acknowledge(batch));
         }
         producer.flush().await;
-        completed.try_iter().for_each(|batch| self.acknowledge(batch));
+        completed
+            .try_iter()
+            .for_each(|batch| self.acknowledge(batch));
         Ok(())
     }
 
@@ -137,8 +145,8 @@ impl Stream {
         Ok((TopicPartition::new(self.name.as_str(), partition), offset))
     }
 
-    /// Waits for the producer. Each replica must have each acknowledged record once, at its offset and in the order of sending.
-    /// Returns the values of all records.
+    /// Waits for the producer. Each replica must have each acknowledged record once, at its offset
+    /// and in the order of sending. Returns the values of all records.
     pub async fn check(&self) -> Result<BTreeMap<Position, Option<u64>>> {
         if let Some(producer) = self.producer.take() {
             producer.await?;
@@ -161,11 +169,12 @@ impl Stream {
             if !self.expires && trimmed == 0 {
                 replica.check_timestamps().await.context(place.clone())?;
             }
-            // After OUT_OF_ORDER_SEQUENCE_NUMBER, a producer sends its records again with a new id (decision 9).
+            // After OUT_OF_ORDER_SEQUENCE_NUMBER, a producer sends its records again with a new id
+            // (decision 9).
             let mut values = BTreeSet::new();
             for (offset, (key, value)) in &replica.records {
-                let was_sent =
-                    decode(value.as_ref()).is_some_and(|value| key.as_deref() == Some(&value.to_be_bytes()));
+                let was_sent = decode(value.as_ref())
+                    .is_some_and(|value| key.as_deref() == Some(&value.to_be_bytes()));
                 ensure!(
                     was_sent,
                     "{place} has a record at offset {offset} that was never sent"

@@ -1,4 +1,5 @@
-//! A compacted topic with updates and deletions. In the end, each key has its last committed value on each replica.
+//! A compacted topic with updates and deletions. In the end, each key has its last committed value
+//! on each replica.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc;
@@ -15,7 +16,8 @@ use crate::report;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     Idempotent,
-    /// Before version 2 of the protocol, a delayed request can affect the next transaction of the same epoch (KIP-890).
+    /// Before version 2 of the protocol, a delayed request can affect the next transaction of the
+    /// same epoch (KIP-890).
     Transactional {
         has_v2: bool,
     },
@@ -84,9 +86,13 @@ impl Table {
             config.set("transactional.id", name);
         }
         let (sender, failures) = mpsc::channel();
-        let producer = Producer::open(connect().await?, ProducerSettings::new(&config)?, move |batch| {
-            let _ = batch.result.map_err(|_| sender.send(()));
-        })
+        let producer = Producer::open(
+            connect().await?,
+            ProducerSettings::new(&config)?,
+            move |batch| {
+                let _ = batch.result.map_err(|_| sender.send(()));
+            },
+        )
         .await?;
         let writer = producer.topic(name).await?;
         while cluster.has_load.get() && !one_in(50) {

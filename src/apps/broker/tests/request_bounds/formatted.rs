@@ -11,11 +11,15 @@ use ottla_kraft::format::{FormatOptions, InitialVoter, format};
 pub fn config(folder: &Path, settings: &[(&str, &str)]) -> Arc<BrokerConfig> {
     let data = folder.join("data");
     let own = [
-        ("listeners", "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
+        (
+            "listeners",
+            "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0",
+        ),
         ("log.dirs", data.to_str().unwrap()),
     ];
     let settings = own.iter().chain(settings);
-    let overrides = Vec::from_iter(settings.map(|&(key, value)| (key.to_owned(), value.to_owned())));
+    let overrides =
+        Vec::from_iter(settings.map(|&(key, value)| (key.to_owned(), value.to_owned())));
     let source = Source {
         file: None,
         overrides: &overrides,

@@ -1,5 +1,6 @@
-//! Tests that the memory, CPU time, response and log output of a request are bounded by its size and by the data that
-//! the client may read. The requests are generated from the schemas, for every array of every API.
+//! Tests that the memory, CPU time, response and log output of a request are bounded by its size
+//! and by the data that the client may read. The requests are generated from the schemas, for every
+//! array of every API.
 //!
 //! This is a program of its own, because it measures the whole process.
 
@@ -27,7 +28,8 @@ use requests::{Elements, LONG_BYTES, Long, PARTITIONS, Request, Shape};
 
 /// Number of elements in the array.
 const ELEMENTS: usize = 400;
-/// Background tasks add to the measurements, so a request fails the test only if it exceeds a limit in all attempts.
+/// Background tasks add to the measurements, so a request fails the test only if it exceeds a limit
+/// in all attempts.
 const ATTEMPTS: u32 = 5;
 
 #[test]
@@ -48,7 +50,8 @@ fn no_array_multiplies_a_string_or_stored_data() {
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
 
-/// Each partition needs a record with the group id, but the broker must not hold all of them in memory.
+/// Each partition needs a record with the group id, but the broker must not hold all of them in
+/// memory.
 #[test]
 fn the_partitions_of_a_share_group_share_its_id() {
     const COUNT: usize = 200;
@@ -62,16 +65,19 @@ fn the_partitions_of_a_share_group_share_its_id() {
     let alter = alter.with_text("GroupId", &"g".repeat(LONG_BYTES));
     let (response, cost) = node.measure("PLAINTEXT", &alter).unwrap();
     assert!(error_codes(alter.message.key, 0, &response).is_empty());
-    // One copy for each partition exceeds this limit. The records in flight contain only 1 MiB of group ids.
+    // One copy for each partition exceeds this limit. The records in flight contain only 1 MiB of
+    // group ids.
     assert!(cost.peak_bytes < COUNT * LONG_BYTES, "{cost:?}");
 }
 
-/// Otherwise the broker would keep the names, and return all of them for each small incremental request.
+/// Otherwise the broker would keep the names, and return all of them for each small incremental
+/// request.
 #[test]
 fn fetch_sessions_keep_no_long_names() {
     let _alone = run_alone();
     let node = Node::start();
-    let fetch = |request: Request| FetchResponse::decode(&mut &node.call(&request)[..], 12).unwrap();
+    let fetch =
+        |request: Request| FetchResponse::decode(&mut &node.call(&request)[..], 12).unwrap();
     let long = request("Fetch", 12).with_text("Topic", &"t".repeat(LONG_BYTES));
 
     let full = fetch(long.clone());
@@ -92,7 +98,8 @@ fn fetch_sessions_keep_few_inaccessible_partitions() {
     let _alone = run_alone();
     let node = Node::start();
     deny_everything(&node);
-    let fetch = |request: &Request| FetchResponse::decode(&mut &node.call(request)[..], 12).unwrap();
+    let fetch =
+        |request: &Request| FetchResponse::decode(&mut &node.call(request)[..], 12).unwrap();
 
     for replica_id in [-1, 2] {
         let few = request("Fetch", 12).with_number("ReplicaId", replica_id);
@@ -131,7 +138,8 @@ fn the_errors_of_records_are_limited_for_the_whole_request() {
     assert_eq!(errors, [6000, 4000, 1, 1, 1]);
 }
 
-/// These strings are accepted, and then repeated for stored data that the generated requests do not reach.
+/// These strings are accepted, and then repeated for stored data that the generated requests do not
+/// reach.
 #[test]
 fn long_strings_count_towards_the_limits_of_changes() {
     let _alone = run_alone();
@@ -140,7 +148,12 @@ fn long_strings_count_towards_the_limits_of_changes() {
     let long = "0".repeat(LONG_BYTES) + "1";
     let assert_fails = |request: &Request, error: ErrorCode| {
         let errors = error_codes(request.message.key, request.version, &node.call(request));
-        assert_eq!(errors.first(), Some(&error.code()), "{}", request.message.name);
+        assert_eq!(
+            errors.first(),
+            Some(&error.code()),
+            "{}",
+            request.message.name
+        );
     };
 
     let broker_config = set_topic_config("unknown", "1").with_number("ResourceType", 4);
@@ -167,14 +180,18 @@ fn long_strings_count_towards_the_limits_of_changes() {
     assert_fails(&join, ErrorCode::StreamsInvalidTopology);
 }
 
-/// Like Apache Kafka, the broker logs each transactional id that it leaves out. Other clients have chosen these ids.
+/// Like Apache Kafka, the broker logs each transactional id that it leaves out. Other clients have
+/// chosen these ids.
 #[test]
 fn denials_of_stored_resources_are_logged_with_short_names() {
     const COUNT: usize = 20;
     const TOPIC_NAME_BYTES_MAX: usize = 249;
     let _alone = run_alone();
     let node = Node::start();
-    succeed(&node, &request("FindCoordinator", 3).with_number("KeyType", 1));
+    succeed(
+        &node,
+        &request("FindCoordinator", 3).with_number("KeyType", 1),
+    );
     for number in 0..COUNT {
         let id = number.to_string() + &"t".repeat(LONG_BYTES);
         succeed(
@@ -188,7 +205,10 @@ fn denials_of_stored_resources_are_logged_with_short_names() {
         .measure("PLAINTEXT", &request("ListTransactions", 0))
         .unwrap();
     let line_bytes = cost.log_bytes / COUNT;
-    assert!((TOPIC_NAME_BYTES_MAX..2000).contains(&line_bytes), "{cost:?}");
+    assert!(
+        (TOPIC_NAME_BYTES_MAX..2000).contains(&line_bytes),
+        "{cost:?}"
+    );
 }
 
 fn run_alone() -> MutexGuard<'static, ()> {
@@ -201,7 +221,10 @@ fn check_all(node: &Node, topic_id: u128) -> Vec<String> {
     let mut faults = Vec::new();
     for row in rows().iter().filter(|row| row.handler.is_some()) {
         for request in requests_of(row) {
-            let request = Request { topic_id, ..request };
+            let request = Request {
+                topic_id,
+                ..request
+            };
             for &listener in listeners(row) {
                 let attempts = (0..ATTEMPTS).map(|attempt| {
                     thread::sleep(Duration::from_millis(200) * attempt * attempt);
@@ -212,7 +235,10 @@ fn check_all(node: &Node, topic_id: u128) -> Vec<String> {
                 };
 
                 let array = request.array.join(".");
-                let name = format!("{} v{} {array} {:?}", row.name, request.version, request.elements);
+                let name = format!(
+                    "{} v{} {array} {:?}",
+                    row.name, request.version, request.elements
+                );
                 faults.push(format!("{name} on {listener}: {}", errors[0]));
             }
         }
@@ -228,8 +254,8 @@ fn listeners(row: &Row) -> &'static [&'static str] {
     }
 }
 
-/// Returns the requests for all arrays of the latest version, and of each version whose successor lacks an array or a
-/// string. Such a successor usually has topic ids instead of names.
+/// Returns the requests for all arrays of the latest version, and of each version whose successor
+/// lacks an array or a string. Such a successor usually has topic ids instead of names.
 fn requests_of(row: &Row) -> Vec<Request> {
     let message = message(row.key).unwrap();
     let mut requests = Vec::new();
@@ -240,22 +266,26 @@ fn requests_of(row: &Row) -> Vec<Request> {
         }
 
         for array in &shape.arrays {
-            requests.extend([Elements::Distinct, Elements::Repeated].map(|elements| Request {
-                elements,
-                // The state of each existing partition is stored with the group id. Another test covers that.
-                first_partition: if row.name.contains("Share") {
-                    PARTITIONS - 1
-                } else {
-                    0
-                },
-                ..Request::new(message, version).with_array(array, ELEMENTS)
-            }));
+            requests.extend(
+                [Elements::Distinct, Elements::Repeated].map(|elements| Request {
+                    elements,
+                    // The state of each existing partition is stored with the group id. Another
+                    // test covers that.
+                    first_partition: if row.name.contains("Share") {
+                        PARTITIONS - 1
+                    } else {
+                        0
+                    },
+                    ..Request::new(message, version).with_array(array, ELEMENTS)
+                }),
+            );
         }
     }
     requests
 }
 
-/// Checks a request with short strings against fixed limits, and its variants with long strings against its cost.
+/// Checks a request with short strings against fixed limits, and its variants with long strings
+/// against its cost.
 fn check(node: &Node, listener: &str, request: &Request) -> Result<(), String> {
     let measure = |long| {
         let request = Request {
@@ -290,7 +320,9 @@ fn is_proportional(request: &Request, cost: &Cost) -> bool {
     let response_bytes_max = fixed_bytes + ELEMENTS * element_bytes;
     let log_lines_max = match request.elements {
         // Like Apache Kafka, DeleteTopics logs the denials of both Describe and Delete.
-        Elements::Distinct if request.message.key == ApiKey::DeleteTopics as i16 => 2 * ELEMENTS + 20,
+        Elements::Distinct if request.message.key == ApiKey::DeleteTopics as i16 => {
+            2 * ELEMENTS + 20
+        }
         Elements::Distinct => ELEMENTS + 20,
         Elements::Repeated => 20,
     };
@@ -305,8 +337,8 @@ fn handles_strings_once(short: &Cost, long: &Cost) -> bool {
     // A long name can make the broker reject each element, with a message.
     let added_bytes = long.request_bytes - short.request_bytes;
     let message_bytes = ELEMENTS * 400;
-    // In a debug build, it takes over 100 ms to hash a long string for each element. Comparisons are too fast to be
-    // detected.
+    // In a debug build, it takes over 100 ms to hash a long string for each element. Comparisons
+    // are too fast to be detected.
     let hashing = Duration::from_millis(60);
 
     long.allocated_bytes <= 2 * short.allocated_bytes + 40 * added_bytes + 10 * message_bytes
@@ -329,7 +361,11 @@ fn succeed(node: &Node, request: &Request) -> Vec<u8> {
         if errors.is_empty() {
             return response;
         }
-        assert!(Instant::now() < deadline, "{}: {errors:?}", request.message.name);
+        assert!(
+            Instant::now() < deadline,
+            "{}: {errors:?}",
+            request.message.name
+        );
         thread::sleep(Duration::from_millis(10));
     }
 }
@@ -366,13 +402,19 @@ fn store_large_values(node: &Node) {
     let commit = request("OffsetCommit", 9).with_text("CommittedMetadata", &"m".repeat(4000));
     succeed(node, &commit.with_array(&["Topics", "Partitions"], 4));
     let alter = request("AlterShareGroupOffsets", 0);
-    succeed(node, &alter.with_array(&["Topics", "Partitions"], PARTITIONS));
+    succeed(
+        node,
+        &alter.with_array(&["Topics", "Partitions"], PARTITIONS),
+    );
     succeed(
         node,
         &request("ConsumerGroupHeartbeat", 1).with_text("RackId", &"r".repeat(4000)),
     );
 
-    succeed(node, &request("FindCoordinator", 3).with_number("KeyType", 1));
+    succeed(
+        node,
+        &request("FindCoordinator", 3).with_number("KeyType", 1),
+    );
     let response = succeed(node, &request("InitProducerId", 2));
     let producer = InitProducerIdResponse::decode(&mut &response[..], 2).unwrap();
     let add = request("AddPartitionsToTxn", 3)

@@ -33,7 +33,8 @@ const SETTINGS: &[(&str, &str)] = &[
     ("group.streams.max.session.timeout.ms", "3600000"),
     ("group.streams.session.timeout.ms", "3600000"),
     ("log.retention.ms", "-1"),
-    // Each record of a commit contains the group id, and only the size of a batch limits their number.
+    // Each record of a commit contains the group id, and only the size of a batch limits their
+    // number.
     ("message.max.bytes", "200000"),
     ("offsets.topic.num.partitions", "1"),
     ("share.coordinator.state.topic.num.partitions", "1"),
@@ -61,7 +62,9 @@ pub struct Node {
 
 impl Node {
     pub fn start() -> Self {
-        let _ = tracing_subscriber::fmt().with_writer(|| CountingLog).try_init();
+        let _ = tracing_subscriber::fmt()
+            .with_writer(|| CountingLog)
+            .try_init();
         ottla_base::platform::raise_open_file_limit().unwrap();
 
         let folder = tempfile::tempdir().unwrap();
@@ -81,7 +84,8 @@ impl Node {
         self.measure("PLAINTEXT", request).unwrap().0
     }
 
-    /// Sends the request on a new connection, and returns the body of the response. Fails if there is none.
+    /// Sends the request on a new connection, and returns the body of the response. Fails if there
+    /// is none.
     pub fn measure(&self, listener: &str, request: &Request) -> io::Result<(Vec<u8>, Cost)> {
         let bound = self.broker.as_ref().unwrap().bound();
         let (_, address) = bound.iter().find(|(name, _)| name == listener).unwrap();
@@ -141,7 +145,9 @@ fn exchange(stream: &mut TcpStream, frame: &[u8]) -> io::Result<Vec<u8>> {
 }
 
 fn cpu_time() -> Duration {
-    clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID).unwrap().into()
+    clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID)
+        .unwrap()
+        .into()
 }
 
 struct CountingLog;

@@ -1,5 +1,5 @@
-//! Generates a request around one array of a schema. All other fields have plausible values, so that the request
-//! passes the validation and reaches the code that handles the elements.
+//! Generates a request around one array of a schema. All other fields have plausible values, so
+//! that the request passes the validation and reaches the code that handles the elements.
 
 use std::collections::BTreeSet;
 
@@ -112,7 +112,9 @@ impl Request {
         let is_selected = match self.long {
             Long::Nothing => false,
             // Share groups accept only short member ids.
-            Long::Ids => !is_topic_name(place) && (name(place) != "MemberId" || !self.is_of("Share")),
+            Long::Ids => {
+                !is_topic_name(place) && (name(place) != "MemberId" || !self.is_of("Share"))
+            }
             Long::Everything => true,
         };
         is_selected && self.position(place).unwrap_or(0) == 0
@@ -211,11 +213,21 @@ impl Values for Request {
             // Streams groups must not create their internal topics, which would take long.
             "ReplicationFactor" if self.is_of("Streams") => 2,
             "Acks" | "NumPartitions" | "ReplicationFactor" | "ValidateOnly" | "validateOnly" => 1,
-            "IncludeAuthorizedOperations" | "IncludeDocumentation" | "IncludeSynonyms" | "RequireStable" => 1,
-            "MaxBytes" | "PartitionMaxBytes" | "MaxRecords" | "BatchSize" | "ResponsePartitionLimit" => 100,
+            "IncludeAuthorizedOperations"
+            | "IncludeDocumentation"
+            | "IncludeSynonyms"
+            | "RequireStable" => 1,
+            "MaxBytes"
+            | "PartitionMaxBytes"
+            | "MaxRecords"
+            | "BatchSize"
+            | "ResponsePartitionLimit" => 100,
             "SessionTimeoutMs" | "RebalanceTimeoutMs" => 1,
             "TimeoutMs" | "timeoutMs" | "TransactionTimeoutMs" => 600_000,
-            "CurrentLeaderEpoch" | "GenerationIdOrMemberEpoch" | "LastFetchedEpoch" | "ReplicaId" => -1,
+            "CurrentLeaderEpoch"
+            | "GenerationIdOrMemberEpoch"
+            | "LastFetchedEpoch"
+            | "ReplicaId" => -1,
             "RetentionTimeMs" | "StateEpoch" | "Timestamp" => -1,
             _ => 0,
         }

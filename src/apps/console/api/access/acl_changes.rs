@@ -1,4 +1,5 @@
-//! Changes to ACLs. The previews run the authorizer on the ACLs before and after the change, to warn of side effects.
+//! Changes to ACLs. The previews run the authorizer on the ACLs before and after the change, to
+//! warn of side effects.
 
 use std::collections::BTreeSet;
 
@@ -8,8 +9,8 @@ use ottla_client::acls::{
 };
 use ottla_client::{count, join};
 use ottla_client_operations::access::acl_text::{
-    ANY_HOST, describe, label, parse_host, parse_operations, parse_resource, principal, resource_text,
-    user_name,
+    ANY_HOST, describe, label, parse_host, parse_operations, parse_resource, principal,
+    resource_text, user_name,
 };
 use ottla_client_operations::access::policy::{Decision, Policy, Question};
 use serde::Deserialize;
@@ -63,7 +64,11 @@ impl Create {
         }
         let host = parse_host(&self.host).map_err(invalid)?;
         let mut acls = Vec::new();
-        for Grant { resource, operations } in &self.grants {
+        for Grant {
+            resource,
+            operations,
+        } in &self.grants
+        {
             let operations = parse_operations(&operations.join(","), resource.resource_type);
             let rule = Rule {
                 principal: principal.clone(),
@@ -87,9 +92,13 @@ fn normalize(resource: &ResourcePattern) -> Result<ResourcePattern, Error> {
     let (name, pattern_type) = match resource.resource_type {
         ResourceType::Cluster => (CLUSTER.to_owned(), PatternType::Literal),
         kind if kind.operations().is_empty() || !is_concrete || resource.name.is_empty() => {
-            return Err(Error::invalid("A resource needs a type, and a name or a prefix."));
+            return Err(Error::invalid(
+                "A resource needs a type, and a name or a prefix.",
+            ));
         }
-        ResourceType::User if resource.name != "*" => (principal(&resource.name), resource.pattern_type),
+        ResourceType::User if resource.name != "*" => {
+            (principal(&resource.name), resource.pattern_type)
+        }
         _ => (resource.name.clone(), resource.pattern_type),
     };
     Ok(ResourcePattern {
@@ -123,12 +132,18 @@ impl Change for Create {
             };
             let effect = Effect::new(before, &created, &[]);
             let verb = format!("acl {}", label(entry.permission.name()));
-            let summary = format!("Create {} for {}", count(created.len(), "ACL"), entry.principal);
+            let summary = format!(
+                "Create {} for {}",
+                count(created.len(), "ACL"),
+                entry.principal
+            );
             let mut preview = effect.preview(call, summary, &rules, |rule| {
                 let host = (rule.host != ANY_HOST).then(|| format!("--host={}", rule.host));
                 acl_command(&verb, rule, host.as_slice())
             });
-            preview.consequences.extend(rules.iter().filter_map(wildcard));
+            preview
+                .consequences
+                .extend(rules.iter().filter_map(wildcard));
             preview.consequences.extend(effect.overruled(&created));
             Ok((preview, created))
         })
@@ -163,16 +178,22 @@ impl Change for Delete {
         call.blocking(move |call| {
             let before = policy(call)?;
             let deleted: Vec<Acl> = rule.acls().collect();
-            // This also rejects values such as `any`, with which the filter would delete other ACLs.
+            // This also rejects values such as `any`, with which the filter would delete other
+            // ACLs.
             if deleted.is_empty() || !deleted.iter().all(|acl| before.contains(acl)) {
                 return Err(Error::new(Code::NotFound, "No such ACL exists."));
             }
-            let summary = format!("Delete {} of {}", count(deleted.len(), "ACL"), rule.principal);
+            let summary = format!(
+                "Delete {} of {}",
+                count(deleted.len(), "ACL"),
+                rule.principal
+            );
             let confirm = Some(user_name(&rule.principal).to_owned());
-            let preview = Effect::new(before, &[], &deleted).preview(call, summary, &[rule], |rule| {
-                let only = format!("--only={}", label(rule.permission.name()));
-                acl_command("acl remove", rule, &[format!("--host={}", rule.host), only])
-            });
+            let preview =
+                Effect::new(before, &[], &deleted).preview(call, summary, &[rule], |rule| {
+                    let only = format!("--only={}", label(rule.permission.name()));
+                    acl_command("acl remove", rule, &[format!("--host={}", rule.host), only])
+                });
             Ok((Preview { confirm, ..preview }, deleted))
         })
         .await?
@@ -185,25 +206,34 @@ impl Change for Delete {
     }
 }
 
-/// Warns of a wildcard, and of a `*` that is none. The name may come from a denial, and a refused client can choose the name `*`.
+/// Warns of a wildcard, and of a `*` that is none. The name may come from a denial, and a refused
+/// client can choose the name `*`.
 fn wildcard(rule: &Rule) -> Option<String> {
     let kind = label(rule.resource.resource_type.name()).replace('-', " ");
     match (rule.resource.name.as_str(), rule.resource.pattern_type) {
-        ("*", PatternType::Literal) => Some(format!("The name * stands for every {kind}, including future ones.")),
+        ("*", PatternType::Literal) => Some(format!(
+            "The name * stands for every {kind}, including future ones."
+        )),
         (name, _) => name.contains('*').then(|| {
-            format!("The * in {name} is not a wildcard: it matches only the character *. Use a prefix without it, or the exact name *.")
+            format!(
+                "The * in {name} is not a wildcard: it matches only the character *. Use a prefix \
+                 without it, or the exact name *."
+            )
         }),
     }
 }
 
-/// Returns `None` if `ottla acl` cannot name the resource or the principal, such as a group whose id ends with `*`.
+/// Returns `None` if `ottla acl` cannot name the resource or the principal, such as a group whose
+/// id ends with `*`.
 fn acl_command(verb: &str, rule: &Rule, options: &[String]) -> Option<String> {
     let resource = resource_text(&rule.resource);
-    parse_resource(&resource)
-        .ok()
-        .filter(|parsed| *parsed == rule.resource && principal(&rule.principal) == rule.principal)?;
+    parse_resource(&resource).ok().filter(|parsed| {
+        *parsed == rule.resource && principal(&rule.principal) == rule.principal
+    })?;
     let operations = join(
-        rule.operations.iter().map(|operation| label(operation.name())),
+        rule.operations
+            .iter()
+            .map(|operation| label(operation.name())),
         ",",
     );
     let arguments = [&[operations, resource], options].concat();
@@ -234,13 +264,17 @@ impl Effect {
         if self.locks_out(call) {
             let own: &str = &call.ctx.connection.principal;
             consequences.push(format!(
-                "You ({own}) lose the permission Alter on the cluster, and cannot undo this change."
+                "You ({own}) lose the permission Alter on the cluster, and cannot undo this \
+                 change."
             ));
             confirm = Some(user_name(own).to_owned());
         }
-        if let Some(Rule { principal, .. }) = rules.iter().find(|rule| self.revokes_cluster_action(rule)) {
+        if let Some(Rule { principal, .. }) =
+            rules.iter().find(|rule| self.revokes_cluster_action(rule))
+        {
             consequences.push(format!(
-                "{principal} loses the permission ClusterAction. Brokers with this principal can no longer replicate or send heartbeats."
+                "{principal} loses the permission ClusterAction. Brokers with this principal can \
+                 no longer replicate or send heartbeats."
             ));
             confirm.get_or_insert_with(|| user_name(principal).to_owned());
         }
@@ -301,7 +335,8 @@ impl Effect {
         question.is_ok_and(|question| !self.after.decide(&question).is_allowed())
     }
 
-    /// Ignores a permission that only `allow.everyone.if.no.acl.found` grants, because that has a warning of its own.
+    /// Ignores a permission that only `allow.everyone.if.no.acl.found` grants, because that has a
+    /// warning of its own.
     fn revokes_cluster_action(&self, rule: &Rule) -> bool {
         let question = Question::new(
             rule.principal.clone(),
@@ -325,27 +360,33 @@ impl Effect {
         };
         match (self.before.is_open(resource), self.after.is_open(resource)) {
             (true, false) => Some(format!(
-                "This is the first ACL for {name}, so allow.everyone.if.no.acl.found stops applying to it. {others} lose \
-                 their access, unless they are in super.users."
+                "This is the first ACL for {name}, so allow.everyone.if.no.acl.found stops \
+                 applying to it. {others} lose their access, unless they are in super.users."
             )),
             (false, true) => Some(format!(
-                "This is the last ACL for {name}, so allow.everyone.if.no.acl.found opens it to all users."
+                "This is the last ACL for {name}, so allow.everyone.if.no.acl.found opens it to \
+                 all users."
             )),
             _ => None,
         }
     }
 
-    /// Warns of the first new ACL that has no effect: a denial overrules it, or it denies something to a super user.
+    /// Warns of the first new ACL that has no effect: a denial overrules it, or it denies something
+    /// to a super user.
     fn overruled(&self, created: &[Acl]) -> Option<String> {
         let questions = created.iter().filter_map(|Acl { resource, entry }| {
             let host = entry.host.parse().ok();
-            let question = Question::for_pattern(entry.principal.clone(), host, entry.operation, resource);
+            let question =
+                Question::for_pattern(entry.principal.clone(), host, entry.operation, resource);
             Some((entry, question.ok()?))
         });
         for (entry, question) in questions {
             match (entry.permission, self.after.decide(&question)) {
                 (Permission::Allow, Decision::DeniedByAcl) => {
-                    let denials = join(self.after.explain(&question).acls.iter().map(describe), "; ");
+                    let denials = join(
+                        self.after.explain(&question).acls.iter().map(describe),
+                        "; ",
+                    );
                     return Some(format!(
                         "A Deny ACL takes precedence until it is deleted: {denials}."
                     ));

@@ -4,8 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ottla_api::authorizer::Operation::Describe;
-use ottla_client::acls::{Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType};
-use ottla_client_operations::access::acl_text::{EVERYONE, label, principal, resource_text, user_name};
+use ottla_client::acls::{
+    Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType,
+};
+use ottla_client_operations::access::acl_text::{
+    EVERYONE, label, principal, resource_text, user_name,
+};
 use ottla_client_operations::access::policy::{Decision, Policy, Question};
 use ottla_config::AuthorizerSettings;
 use ottla_metadata::image;
@@ -28,10 +32,12 @@ pub fn routes() -> Vec<Route> {
     ]
 }
 
-/// Returns the current ACLs with the authorizer settings of this node. Must run in [`Call::blocking`].
+/// Returns the current ACLs with the authorizer settings of this node. Must run in
+/// [`Call::blocking`].
 pub(super) fn policy(call: &Call) -> Result<Policy, Error> {
     let settings = AuthorizerSettings::of(&call.ctx.node.config).ok_or_else(|| {
-        let why = "No authorizer is configured, so every client may do everything. Set authorizer.class.name to use ACLs.";
+        let why = "No authorizer is configured, so every client may do everything. Set \
+                   authorizer.class.name to use ACLs.";
         Error::new(Code::Disabled, why)
     })?;
     let image = call.ctx.image();
@@ -77,15 +83,15 @@ impl Rule {
             let key = (entry.principal, entry.permission, resource, entry.host);
             merged.entry(key).or_default().insert(entry.operation);
         }
-        let rules = merged
-            .into_iter()
-            .map(|((principal, permission, resource, host), operations)| Self {
+        let rules = merged.into_iter().map(
+            |((principal, permission, resource, host), operations)| Self {
                 principal,
                 permission,
                 resource,
                 host,
                 operations,
-            });
+            },
+        );
         rules.collect()
     }
 
@@ -141,7 +147,8 @@ async fn list(call: Call, query: ListQuery) -> Result<Page<Rule>, Error> {
         let selected = query.principal.as_deref().map(principal);
         let acls = image.acls.values().filter(|acl| {
             filter.matches(acl)
-                && (acl.principal == EVERYONE || selected.as_ref().is_none_or(|it| *it == acl.principal))
+                && (acl.principal == EVERYONE
+                    || selected.as_ref().is_none_or(|it| *it == acl.principal))
                 && (paging.matches(&acl.principal) || paging.matches(&acl.resource_name))
         });
         paging.page(Rule::merge(acls.map(|acl| convert(acl))), |rule| {
@@ -202,7 +209,8 @@ async fn check(call: Call, query: CheckQuery) -> Result<Checked, Error> {
     let mut arguments = vec![label(query.operation.name()), resource_text(&resource)];
     arguments.extend(host.map(|host| format!("--host={host}")));
     let command = command("acl check", user_argument(&principal), &arguments);
-    let question = Question::for_pattern(principal, host, query.operation, &resource).map_err(invalid)?;
+    let question =
+        Question::for_pattern(principal, host, query.operation, &resource).map_err(invalid)?;
     let explain = move |call: &Call| policy(call).map(|policy| policy.explain(&question));
     let answer = call.blocking(explain).await??;
     Ok(Checked {
@@ -214,7 +222,8 @@ async fn check(call: Call, query: CheckQuery) -> Result<Checked, Error> {
     })
 }
 
-/// Returns the first argument of an `ottla acl` command. It must not look like an option, or be the keyword `any`.
+/// Returns the first argument of an `ottla acl` command. It must not look like an option, or be the
+/// keyword `any`.
 pub(super) fn user_argument(principal: &str) -> &str {
     Some(user_name(principal))
         .filter(|name| !name.starts_with('-') && *name != "any")

@@ -1,7 +1,7 @@
 //! Users, ACLs, quotas and delegation tokens.
 //!
-//! Previews read users and ACLs from the metadata image, also for a user who may alter the cluster but not describe it. Such
-//! a user can grant any permission, so this reveals nothing.
+//! Previews read users and ACLs from the metadata image, also for a user who may alter the cluster
+//! but not describe it. Such a user can grant any permission, so this reveals nothing.
 
 mod acl_changes;
 mod acls;

@@ -29,7 +29,8 @@ enum Column {
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 struct ListQuery {
-    /// With one of these, the list has only the quota of exactly this entity. An empty name selects the default.
+    /// With one of these, the list has only the quota of exactly this entity. An empty name selects
+    /// the default.
     user: Option<String>,
     client_id: Option<String>,
     ip: Option<String>,
@@ -50,7 +51,8 @@ async fn list(call: Call, query: ListQuery) -> Result<Page<Quota>, Error> {
     let mut quotas = call.client().await?.quotas(&[]).await?;
     call.blocking(move |_| {
         quotas.retain(|quota| {
-            (entity.is_empty() || quota.entity == entity) && paging.matches(&describe(&quota.entity))
+            (entity.is_empty() || quota.entity == entity)
+                && paging.matches(&describe(&quota.entity))
         });
         paging.page(quotas, |quota| Some(SortKey::Text(describe(&quota.entity))))
     })

@@ -11,8 +11,16 @@ use crate::error::{Code, Error};
 use crate::router::{Access, Call, Change, Preview, Route, command};
 
 pub fn routes() -> Vec<Route> {
-    let list = Route::get("tokens", "List delegation tokens", Access::in_process(), list);
-    Route::change::<Expire>().into_iter().chain([list]).collect()
+    let list = Route::get(
+        "tokens",
+        "List delegation tokens",
+        Access::in_process(),
+        list,
+    );
+    Route::change::<Expire>()
+        .into_iter()
+        .chain([list])
+        .collect()
 }
 
 fn explain(error: ClientError) -> Error {
@@ -96,7 +104,9 @@ impl Change for Expire {
         let preview = Preview {
             summary: format!("Expire token {} of {}", token.id, token.owner),
             differences: Vec::new(),
-            consequences: vec!["Clients with this token fail at their next authentication.".to_owned()],
+            consequences: vec![
+                "Clients with this token fail at their next authentication.".to_owned(),
+            ],
             command: command("token expire", &token.id, &[]),
             confirm: Some(user_name(&token.owner).to_owned()),
         };

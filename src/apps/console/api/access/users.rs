@@ -95,7 +95,12 @@ impl Credentials {
         let iterations = MECHANISMS
             .into_iter()
             .filter_map(|mechanism| Some(stored(mechanism)?.iterations));
-        let missing = || Error::new(Code::NotFound, format!("User {name} has no SCRAM password."));
+        let missing = || {
+            Error::new(
+                Code::NotFound,
+                format!("User {name} has no SCRAM password."),
+            )
+        };
         Ok(Self {
             iterations: iterations.max().ok_or_else(missing)?.unsigned_abs(),
             mechanisms: MECHANISMS
@@ -106,7 +111,10 @@ impl Credentials {
     }
 
     fn names(&self) -> String {
-        join(self.mechanisms.iter().map(|mechanism| mechanism.name()), ", ")
+        join(
+            self.mechanisms.iter().map(|mechanism| mechanism.name()),
+            ", ",
+        )
     }
 }
 
@@ -122,7 +130,9 @@ struct Login {
 impl Login {
     fn check(&self) -> Result<(), Error> {
         if self.user.is_empty() || self.password.is_empty() {
-            return Err(Error::invalid("The name and the password must not be empty."));
+            return Err(Error::invalid(
+                "The name and the password must not be empty.",
+            ));
         }
         Ok(())
     }
@@ -133,7 +143,10 @@ impl Login {
             iterations,
         } = credentials;
         let client = call.client().await?;
-        Ok(users::set_password(&client, &self.user, &mechanisms, iterations, &self.password).await?)
+        Ok(
+            users::set_password(&client, &self.user, &mechanisms, iterations, &self.password)
+                .await?,
+        )
     }
 }
 
@@ -144,11 +157,11 @@ fn is_self(call: &Call, name: &str) -> bool {
 /// Warns if this node logs in to other brokers with the SCRAM password of this user.
 fn breaks_replication(call: &Call, name: &str) -> Option<String> {
     let login = call.ctx.node.config.broker_link().ok()?.login?;
-    let is_own =
-        matches!(&login.credentials, ottla_config::Credentials::Password { user, .. } if user == name);
+    let is_own = matches!(&login.credentials, ottla_config::Credentials::Password { user, .. } if user == name);
     (is_own && login.mechanism != SaslMechanism::Plain).then(|| {
         format!(
-            "The brokers log in to each other as {name}. Their new connections fail, which stops replication."
+            "The brokers log in to each other as {name}. Their new connections fail, which stops \
+             replication."
         )
     })
 }
@@ -190,15 +203,18 @@ impl Change for Create {
         self.0.check()?;
         let name = &self.0.user;
         if Credentials::of(call, name).is_ok() {
-            return Err(Error::new(Code::Conflict, format!("User {name} exists already.")));
+            return Err(Error::new(
+                Code::Conflict,
+                format!("User {name} exists already."),
+            ));
         }
         let credentials = Credentials {
             mechanisms: MECHANISMS.to_vec(),
             iterations: ITERATIONS_MIN,
         };
         let inherited = acls_of(call, name).await?;
-        let inherited =
-            inherited.map(|acls| format!("This name already has {acls}, which the new password can use."));
+        let inherited = inherited
+            .map(|acls| format!("This name already has {acls}, which the new password can use."));
         let preview = Preview {
             summary: format!("Create user {name}"),
             differences: vec![Difference {
@@ -243,12 +259,14 @@ impl Change for ChangePassword {
         let mut consequences =
             vec!["Clients with the old password fail at their next authentication.".to_owned()];
         if is_self(call, name) {
-            consequences.push("If you have logged in with this password, your session ends.".to_owned());
+            consequences
+                .push("If you have logged in with this password, your session ends.".to_owned());
         }
         let warning = breaks_replication(call, name);
         let confirm = warning.as_ref().map(|_| name.clone());
         consequences.extend(warning);
-        let iterations = Some(credentials.iterations).filter(|iterations| *iterations != ITERATIONS_MIN);
+        let iterations =
+            Some(credentials.iterations).filter(|iterations| *iterations != ITERATIONS_MIN);
         let option = iterations.map(|iterations| format!("--iterations={iterations}"));
         let preview = Preview {
             summary: format!("Change the password of user {name}"),
@@ -293,7 +311,8 @@ impl Change for Delete {
             breaks_replication(call, name),
             is_self(call, name).then(|| own.to_owned()),
             Some(
-                "Clients of this user fail at their next authentication. Open connections remain.".to_owned(),
+                "Clients of this user fail at their next authentication. Open connections remain."
+                    .to_owned(),
             ),
             acls_of(call, name)
                 .await?

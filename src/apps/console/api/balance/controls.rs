@@ -11,7 +11,9 @@ use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
 use super::status::observe;
-use super::{OBSERVE, may_control, may_observe, own_configs, require_driver, shortened, with_all_topics};
+use super::{
+    OBSERVE, may_control, may_observe, own_configs, require_driver, shortened, with_all_topics,
+};
 
 use crate::error::{Code, Error, sentence};
 use crate::router::{Access, Call, Change, Difference, Preview};
@@ -115,8 +117,9 @@ impl Change for Automate {
             let check = |client| async move { require_driver(&Observation::read(&client).await?) };
             with_all_topics(call, OBSERVE, check).await?;
         }
-        let state =
-            |kinds: &Self::Plan, kind| Some(if kinds.contains(kind) { "on" } else { "off" }.to_owned());
+        let state = |kinds: &Self::Plan, kind| {
+            Some(if kinds.contains(kind) { "on" } else { "off" }.to_owned())
+        };
         let differences = old.symmetric_difference(&new).map(|kind| Difference {
             name: kind.name().to_owned(),
             old: state(&old, kind),
@@ -170,7 +173,8 @@ pub struct Stop {}
 
 impl Change for Stop {
     const NAME: &'static str = "stop-balancer";
-    const SUMMARY: &'static str = "Cancel all requests and moves of the balancer, and disable its automation";
+    const SUMMARY: &'static str =
+        "Cancel all requests and moves of the balancer, and disable its automation";
     const FOLLOWS_TRAFFIC: bool = true;
     type Plan = ();
 
@@ -183,14 +187,15 @@ impl Change for Stop {
     }
 
     async fn preview(&self, call: &Call) -> Result<(Preview, ()), Error> {
-        let progress = with_all_topics(call, STOP, |client| async move { observe(&client).await }).await?;
+        let progress =
+            with_all_topics(call, STOP, |client| async move { observe(&client).await }).await?;
         let effects = progress.effects_of_stop();
         let mut consequences = shortened(
             effects.iter().map(|effect| sentence(effect)).collect(),
             EFFECTS_MAX,
         );
-        let remark = "Incomplete copies are deleted, and the throttles and cordons of the balancer are removed. Moves of other \
-                      tools continue.";
+        let remark = "Incomplete copies are deleted, and the throttles and cordons of the \
+                      balancer are removed. Moves of other tools continue.";
         consequences.push(remark.to_owned());
         let preview = Preview {
             summary: "Stop the balancer".to_owned(),
@@ -207,7 +212,8 @@ impl Change for Stop {
     }
 }
 
-/// Executes the rounds of a stop. Unlike all other work, it must not depend on the built-in driver, which may be failing.
+/// Executes the rounds of a stop. Unlike all other work, it must not depend on the built-in driver,
+/// which may be failing.
 async fn stop(client: Client) -> Result<(), Error> {
     let (mut driver, deadline) = (Driver::new(Role::Stop), Instant::now() + STOP_WAIT_MAX);
     loop {

@@ -23,7 +23,8 @@ pub struct Begin {
 
 impl Change for Begin {
     const NAME: &'static str = "begin-maintenance";
-    const SUMMARY: &'static str = "Begin or extend the maintenance of a node, if it can be stopped safely";
+    const SUMMARY: &'static str =
+        "Begin or extend the maintenance of a node, if it can be stopped safely";
     type Plan = Terms;
 
     fn access() -> Access<Self> {
@@ -50,10 +51,11 @@ impl Change for Begin {
             Ok(maintenance::is_enforced(&client).await?)
         });
         let effect = if is_enforced.await? {
-            "Its leaders move to other brokers, and it can then be stopped. The balancer does not replace its replicas meanwhile."
+            "Its leaders move to other brokers, and it can then be stopped. The balancer does not \
+             replace its replicas meanwhile."
         } else {
-            "The active controller is Apache Kafka, which does not enforce maintenance. Do not stop other nodes at the same time. \
-             Leaders move when the broker shuts down."
+            "The active controller is Apache Kafka, which does not enforce maintenance. Do not \
+             stop other nodes at the same time. Leaders move when the broker shuts down."
         };
         let (mut consequences, mut options) = (
             vec![effect.to_owned()],
@@ -61,8 +63,8 @@ impl Change for Begin {
         );
         if self.allows_unavailable {
             options.push("--allow-unavailable".to_owned());
-            let risk =
-                "While the node is stopped, partitions and a quorum with too few members are unavailable.";
+            let risk = "While the node is stopped, partitions and a quorum with too few members \
+                        are unavailable.";
             consequences.push(risk.to_owned());
         }
         let preview = Preview {
@@ -113,12 +115,13 @@ impl Change for End {
     }
 
     async fn preview(&self, call: &Call) -> Result<(Preview, i32), Error> {
-        let id =
-            i32::try_from(self.broker).map_err(|_| Error::invalid("The id of the broker is too large."))?;
+        let id = i32::try_from(self.broker)
+            .map_err(|_| Error::invalid("The id of the broker is too large."))?;
         let effect = if maintenance::is_enforced(&call.client().await?).await? {
             "Its leaders return gradually, as soon as it is in all its ISRs."
         } else {
-            "The active controller is Apache Kafka, so its leaders return with the next election of preferred leaders."
+            "The active controller is Apache Kafka, so its leaders return with the next election \
+             of preferred leaders."
         };
         let preview = Preview {
             summary: format!("End the maintenance of broker {id}"),

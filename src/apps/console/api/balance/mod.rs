@@ -1,7 +1,8 @@
 //! The balancer (decision 30) and the maintenance of brokers (decision 32).
 //!
-//! A plan for some of the topics would differ from the one that the driver executes, and any message of the balancer can name a
-//! topic. These routes therefore do not filter. Like the commands, they refuse users that may not describe all topics.
+//! A plan for some of the topics would differ from the one that the driver executes, and any
+//! message of the balancer can name a topic. These routes therefore do not filter. Like the
+//! commands, they refuse users that may not describe all topics.
 
 mod controls;
 mod maintenance;
@@ -54,7 +55,8 @@ fn may_control<I: 'static>() -> Access<I> {
     on_cluster(Alter).and(on_cluster(AlterConfigs))
 }
 
-/// Runs work that covers the whole cluster. Fails with [`Code::Forbidden`] unless the user has these permissions on all topics.
+/// Runs work that covers the whole cluster. Fails with [`Code::Forbidden`] unless the user has
+/// these permissions on all topics.
 ///
 /// The work keeps its permit if the browser disconnects, because the planner cannot be cancelled.
 async fn with_all_topics<T, F>(
@@ -87,8 +89,8 @@ fn require_all_topics(call: &Call, operations: &[Operation]) -> Result<(), Error
         if !topics.all(|topic| call.allows(*operation, Resource::Topic, &topic.name)) {
             let principal: &str = &call.ctx.connection.principal;
             let why = format!(
-                "{principal} lacks the permission {operation:?} on some topics. This operation covers the whole cluster, so it \
-                 needs the permission on all of them."
+                "{principal} lacks the permission {operation:?} on some topics. This operation \
+                 covers the whole cluster, so it needs the permission on all of them."
             );
             return Err(Error::new(Code::Forbidden, why));
         }
@@ -96,17 +98,20 @@ fn require_all_topics(call: &Call, operations: &[Operation]) -> Result<(), Error
     Ok(())
 }
 
-/// Fails with [`Code::Conflict`] if no broker would execute a request. The console does not execute moves itself.
+/// Fails with [`Code::Conflict`] if no broker would execute a request. The console does not execute
+/// moves itself.
 fn require_driver(observation: &Observation) -> Result<(), Error> {
     if observation.driver().is_some() {
         return Ok(());
     }
     let why = observation.why_no_driver();
-    let message = format!("No broker runs the balancer, because {why}. Only commands can execute moves.");
+    let message =
+        format!("No broker runs the balancer, because {why}. Only commands can execute moves.");
     Err(Error::new(Code::Conflict, message))
 }
 
-/// Returns the cluster-wide keys of the balancer with their values. Only users with DescribeConfigs on the cluster may see them.
+/// Returns the cluster-wide keys of the balancer with their values. Only users with DescribeConfigs
+/// on the cluster may see them.
 pub fn own_configs(call: &Call) -> Vec<(String, String)> {
     let image = call.ctx.image();
     let configs = image
@@ -132,7 +137,9 @@ pub fn broker_directives(call: &Call) -> BTreeMap<i32, BrokerDirectives> {
     for (name, value) in own_configs(call) {
         match Directive::parse(&name) {
             Some(Directive::Drain(id)) => all.entry(id).or_default().is_draining = true,
-            Some(Directive::DrainDir(id, path)) => all.entry(id).or_default().draining_dirs.push(path),
+            Some(Directive::DrainDir(id, path)) => {
+                all.entry(id).or_default().draining_dirs.push(path)
+            }
             Some(Directive::Maintenance(id)) => {
                 let expiry_ms = Maintenance::parse(&value).map(|maintenance| maintenance.expiry_ms);
                 all.entry(id).or_default().maintenance_until_ms =

@@ -1,4 +1,5 @@
-//! Requests that move replicas or leaders. The console stores them in the cluster, and the built-in driver executes them.
+//! Requests that move replicas or leaders. The console stores them in the cluster, and the built-in
+//! driver executes them.
 
 use std::sync::Arc;
 
@@ -34,14 +35,21 @@ impl Planned {
     /// Fails with the reasons if the request is impossible.
     async fn new(call: &Call, mut request: Request, rate: Option<Long>) -> Result<Self, Error> {
         request.rate_bytes_per_s = match rate {
-            Some(Long(..=0)) => return Err(Error::invalid("The rate must be at least 1 byte per second.")),
+            Some(Long(..=0)) => {
+                return Err(Error::invalid(
+                    "The rate must be at least 1 byte per second.",
+                ));
+            }
             rate => rate.map(|rate| rate.0.unsigned_abs()),
         };
         let planned = with_all_topics(call, OBSERVE, |client| async move {
             let observation = Observation::read(&client).await?;
             require_driver(&observation)?;
             let preview = request.preview(&observation.cluster).await?;
-            Ok(Self { preview, observation })
+            Ok(Self {
+                preview,
+                observation,
+            })
         });
         let planned = planned.await?;
         if planned.preview.refusals.is_empty() {
@@ -59,7 +67,10 @@ impl Planned {
 
     fn describe(&self, summary: String, command: String) -> Preview {
         let (plan, cluster) = (&self.preview.plan, &self.observation.cluster);
-        let changed = plan.brokers.iter().filter(|broker| broker.before != broker.after);
+        let changed = plan
+            .brokers
+            .iter()
+            .filter(|broker| broker.before != broker.after);
         let differences = changed.take(BROKERS_MAX).map(|broker| Difference {
             name: format!("broker {}", broker.broker),
             old: Some(load_text(&broker.before)),
@@ -79,7 +90,8 @@ impl Planned {
         }
         consequences.extend(plan.warnings.iter().cloned());
         if cluster.directives.contains(&Directive::Paused) {
-            consequences.push("The balancer is paused, so nothing moves until it is resumed.".to_owned());
+            consequences
+                .push("The balancer is paused, so nothing moves until it is resumed.".to_owned());
         }
         Preview {
             summary,
@@ -100,7 +112,10 @@ impl Planned {
 
 fn explain(blocked: &Blocked) -> String {
     // A preview is plain text.
-    let (message, examples) = (blocked.message.replace('`', ""), blocked.examples.join(", "));
+    let (message, examples) = (
+        blocked.message.replace('`', ""),
+        blocked.examples.join(", "),
+    );
     match blocked.partitions {
         0 => message,
         all if all == blocked.examples.len() => format!("{message} This concerns {examples}."),
@@ -184,7 +199,9 @@ impl Change for BalanceCluster {
                 )
             }
             Scope::Fill(ids) if ids.is_empty() || ids.len() > call.ctx.image().brokers.len() => {
-                return Err(Error::invalid("Name at least one broker, and each only once."));
+                return Err(Error::invalid(
+                    "Name at least one broker, and each only once.",
+                ));
             }
             Scope::Fill(ids) => {
                 let noun = if ids.len() == 1 { "broker" } else { "brokers" };
@@ -215,7 +232,8 @@ fn drain_command(drain: Drain<'_>, options: impl IntoIterator<Item = String>) ->
     command("broker decommission", &drain.broker.to_string(), &options)
 }
 
-/// The audit log does not contain the summary, so the first difference names the drained broker or directory.
+/// The audit log does not contain the summary, so the first difference names the drained broker or
+/// directory.
 fn drain_difference(drain: Drain<'_>, old: &str, new: &str) -> Difference {
     Difference {
         name: format!("state of {drain}"),
@@ -257,14 +275,21 @@ impl Change for Decommission {
         };
         let planned = Planned::new(call, request, self.rate_bytes_per_s).await?;
         let relax = self.relaxes_racks.then(|| "--relax-racks".to_owned());
-        let command = drain_command(drain, relax.into_iter().chain(rate_option(self.rate_bytes_per_s)));
+        let command = drain_command(
+            drain,
+            relax.into_iter().chain(rate_option(self.rate_bytes_per_s)),
+        );
         let mut preview = planned.describe(format!("Decommission {drain}"), command);
         preview
             .differences
             .insert(0, drain_difference(drain, "in use", "decommissioning"));
         preview.consequences.push(match drain.log_dir {
-            Some(_) => "The directory accepts no new replicas. When it is empty, the page Balance lists the remaining steps.".to_owned(),
-            None => "The broker accepts no new replicas. When it is empty and stopped, the cluster unregisters it.".to_owned(),
+            Some(_) => "The directory accepts no new replicas. When it is empty, the page Balance \
+                        lists the remaining steps."
+                .to_owned(),
+            None => "The broker accepts no new replicas. When it is empty and stopped, the \
+                     cluster unregisters it."
+                .to_owned(),
         });
         let quorum = call.client().await?.describe_quorum().await?;
         preview.consequences.extend(drain.warning(&quorum));
@@ -306,11 +331,11 @@ impl Change for CancelDecommission {
             let why = format!("There is no decommission of {drain}.");
             return Err(Error::new(Code::NotFound, why));
         }
-        let consequence = "It accepts new replicas again. Replicas that have moved do not return until the brokers are balanced.";
-        let moves = drain
-            .log_dir
-            .is_none()
-            .then_some("The balancer's moves off the broker are cancelled, and their copies deleted.");
+        let consequence = "It accepts new replicas again. Replicas that have moved do not return \
+                           until the brokers are balanced.";
+        let moves = drain.log_dir.is_none().then_some(
+            "The balancer's moves off the broker are cancelled, and their copies deleted.",
+        );
         let preview = Preview {
             summary: format!("Cancel the decommission of {drain}"),
             differences: vec![drain_difference(drain, "decommissioning", "in use")],
@@ -327,7 +352,8 @@ impl Change for CancelDecommission {
 
     async fn apply(&self, call: &Call, cluster: Self::Plan) -> Result<(), Error> {
         let goals = [Drain::new(self.broker, self.log_dir.as_deref()).goal()];
-        let cancel = |client| async move { Ok(balancer::cancel_drain(&client, &cluster, &goals).await?) };
+        let cancel =
+            |client| async move { Ok(balancer::cancel_drain(&client, &cluster, &goals).await?) };
         with_all_topics(call, OBSERVE, cancel).await
     }
 }
@@ -360,7 +386,10 @@ impl Change for SetReplicationFactor {
         let (topic, factor) = (self.topic.clone(), usize::from(self.replication_factor));
         let (mut old, mut removed) = (None, 0);
         for partition in find(&call.ctx.image(), &topic)?.partitions.values() {
-            let replicas = partition.replicas.len().saturating_sub(partition.removing.len());
+            let replicas = partition
+                .replicas
+                .len()
+                .saturating_sub(partition.removing.len());
             old = old.max(Some(replicas));
             removed += replicas.saturating_sub(factor);
         }
@@ -386,7 +415,8 @@ impl Change for SetReplicationFactor {
             preview.consequences.push(match factor {
                 1 => format!("Deletes {replicas}. If a disk then fails, its records are lost."),
                 _ => format!(
-                    "Deletes {replicas}. The topic then survives fewer failures of brokers and disks."
+                    "Deletes {replicas}. The topic then survives fewer failures of brokers and \
+                     disks."
                 ),
             });
         }

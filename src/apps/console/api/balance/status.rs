@@ -116,7 +116,10 @@ pub(super) async fn observe(client: &Client) -> Result<Progress, Error> {
 }
 
 async fn drained(client: &Client, progress: &Progress) -> Result<Vec<Drained>, Error> {
-    let (brokers, dirs) = (&progress.status.drained_brokers, &progress.status.drained_dirs);
+    let (brokers, dirs) = (
+        &progress.status.drained_brokers,
+        &progress.status.drained_dirs,
+    );
     if brokers.is_empty() && dirs.is_empty() {
         return Ok(Vec::new());
     }

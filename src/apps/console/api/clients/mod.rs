@@ -1,4 +1,5 @@
-//! The applications that use the cluster, and the requests that it refuses. The brokers count both (decision 23).
+//! The applications that use the cluster, and the requests that it refuses. The brokers count both
+//! (decision 23).
 
 mod producers;
 mod refusals;
@@ -21,7 +22,8 @@ use super::paging::{Page, Paging, SortKey};
 use crate::error::{Code, Error};
 use crate::router::{Access, Call, Omission, Route};
 
-/// Maximum number of topics that a row of the list names, and of refusals beside an application or a topic.
+/// Maximum number of topics that a row of the list names, and of refusals beside an application or
+/// a topic.
 const NAMED_TOPICS_MAX: usize = 3;
 const REFUSALS_MAX: usize = 20;
 /// An error or a refusal is a problem for this long.
@@ -51,7 +53,8 @@ fn access<I: 'static>() -> Access<I> {
 /// Returns whether `id` is the client id of the application or of one of its instances.
 fn has_client_id(application: &Application, id: &str) -> bool {
     let mut instances = application.instances.iter();
-    application.client_id.as_deref() == Some(id) || instances.any(|instance| instance.client_id == id)
+    application.client_id.as_deref() == Some(id)
+        || instances.any(|instance| instance.client_id == id)
 }
 
 /// The fields that identify an application in a table.
@@ -83,7 +86,11 @@ impl Identity {
 }
 
 #[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ApplicationRow"))]
+#[cfg_attr(
+    test,
+    derive(schemars::JsonSchema),
+    schemars(rename = "ApplicationRow")
+)]
 struct Row {
     #[serde(flatten)]
     identity: Identity,
@@ -117,7 +124,10 @@ impl Traffic {
         rows: impl Iterator<Item = (&'a Option<String>, f64)> + Clone,
         paging: &Paging<Column>,
     ) -> Self {
-        let mut topics: Vec<&String> = rows.clone().filter_map(|(topic, _)| topic.as_ref()).collect();
+        let mut topics: Vec<&String> = rows
+            .clone()
+            .filter_map(|(topic, _)| topic.as_ref())
+            .collect();
         topics.sort_by_cached_key(|topic| !paging.matches(topic));
         Self {
             bytes_per_second: rows.fold(0.0, |sum, (_, rate)| sum + rate),
@@ -222,7 +232,11 @@ async fn list(call: Call, query: ListQuery) -> Result<Page<Row>, Error> {
     let (activity, omissions) = call.activity(&call.client().await?, &wanted).await?;
     call.blocking(move |call| {
         let since_ms = call.ctx.now_ms() - RECENT_MS;
-        let denied = BTreeSet::from_iter(refusals::denied_applications(call, activity.refusals, since_ms));
+        let denied = BTreeSet::from_iter(refusals::denied_applications(
+            call,
+            activity.refusals,
+            since_ms,
+        ));
         let (applications, paging) = (activity.applications.into_iter(), &query.paging);
         let selected = applications.filter(|ApplicationWithHints { application, .. }| {
             (query.principal.is_none() || application.principal == query.principal)
@@ -256,7 +270,11 @@ struct Named {
 }
 
 #[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ApplicationDetails"))]
+#[cfg_attr(
+    test,
+    derive(schemars::JsonSchema),
+    schemars(rename = "ApplicationDetails")
+)]
 struct Details {
     application: ApplicationWithHints,
     produce_latency_ms: Option<f64>,
@@ -283,7 +301,8 @@ async fn get(call: Call, named: Named) -> Result<Details, Error> {
         } else {
             "broker with client data"
         };
-        let why = format!("No {scope} has seen this client since its start or during the last 24 hours.");
+        let why =
+            format!("No {scope} has seen this client since its start or during the last 24 hours.");
         return Err(Error::new(Code::NotFound, why));
     };
     let application = &found.application;
@@ -297,14 +316,17 @@ async fn get(call: Call, named: Named) -> Result<Details, Error> {
             .take(REFUSALS_MAX)
             .map(|one| RefusalRow::new(&call, one))
             .collect(),
-        collection: telemetry::Collection::of(&call, application.client_id.as_deref().unwrap_or_default()),
+        collection: telemetry::Collection::of(
+            &call,
+            application.client_id.as_deref().unwrap_or_default(),
+        ),
         application: found,
         omissions,
     })
 }
 
-/// Returns the principal and the client id of each application, for the quick search. It is empty without Describe on the
-/// cluster.
+/// Returns the principal and the client id of each application, for the quick search. It is empty
+/// without Describe on the cluster.
 pub async fn client_names(call: &Call, client: &Client) -> (Vec<(String, String)>, Vec<Omission>) {
     let wanted = Query {
         applications: true,
@@ -328,7 +350,10 @@ pub async fn client_names(call: &Call, client: &Client) -> (Vec<(String, String)
                 Code::Unavailable,
                 "Clients are missing, because a broker does not respond.",
             );
-            (Vec::new(), vec![call.omission("client data", None, None, error)])
+            (
+                Vec::new(),
+                vec![call.omission("client data", None, None, error)],
+            )
         }
     }
 }

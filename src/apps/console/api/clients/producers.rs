@@ -1,4 +1,5 @@
-//! The producers of a topic. For a leader without client data, only the ids of idempotent producers are known.
+//! The producers of a topic. For a leader without client data, only the ids of idempotent producers
+//! are known.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,12 @@ pub(super) fn route() -> Route {
     let access = Access::<Named>::requires(Describe, Resource::Topic, |named| &named.topic)
         .and(Access::filtered_by(Describe, Resource::Cluster))
         .and(Access::filtered_by(Read, Resource::Topic));
-    Route::get("topic/producers", "List the producers of a topic", access, list)
+    Route::get(
+        "topic/producers",
+        "List the producers of a topic",
+        access,
+        list,
+    )
 }
 
 #[derive(Deserialize)]
@@ -93,7 +99,9 @@ async fn list(call: Call, named: Named) -> Result<Producers, Error> {
         topic: Some(named.topic),
         ..Query::default()
     };
-    let (activity, mut omissions) = call.activity_or_omission(&client, &wanted, "client data").await;
+    let (activity, mut omissions) = call
+        .activity_or_omission(&client, &wanted, "client data")
+        .await;
     let has_data = |id: i32| activity.brokers.iter().any(|broker| broker.broker == id);
     // A second request to a broker that has failed would only delay the page.
     let has_failed = |id: i32| {
@@ -109,7 +117,9 @@ async fn list(call: Call, named: Named) -> Result<Producers, Error> {
     let reachable = unobserved
         .clone()
         .filter(|(_, state)| state.has_leader() && !has_failed(state.leader));
-    let leaders: Vec<(i32, i32)> = reachable.map(|(index, state)| (*index, state.leader)).collect();
+    let leaders: Vec<(i32, i32)> = reachable
+        .map(|(index, state)| (*index, state.leader))
+        .collect();
     let unobserved_partitions = unobserved.count();
     let (producer_ids, failure) = producer_ids(&call, &client, &topic.name, &leaders).await;
     omissions.extend(failure.map(|error| call.omission("producer ids", None, None, error)));
@@ -137,7 +147,8 @@ async fn list(call: Call, named: Named) -> Result<Producers, Error> {
     })
 }
 
-/// Sends DescribeProducers for each pair of partition and leader. The error is a reason why the result is incomplete.
+/// Sends DescribeProducers for each pair of partition and leader. The error is a reason why the
+/// result is incomplete.
 async fn producer_ids(
     call: &Call,
     client: &Client,
@@ -172,7 +183,8 @@ async fn producer_ids(
     }
     if leaders.len() > PARTITIONS_MAX || by_id.len() > ROWS_MAX {
         let why = format!(
-            "Only the latest {ROWS_MAX} producer ids of the first {PARTITIONS_MAX} partitions are listed."
+            "Only the latest {ROWS_MAX} producer ids of the first {PARTITIONS_MAX} partitions are \
+             listed."
         );
         failure.get_or_insert(Error::new(Code::Unavailable, why));
     }

@@ -51,7 +51,8 @@ impl RefusalRow {
     }
 }
 
-/// Returns the principal and the client id of the applications that an ACL has refused since `since_ms`, and still would.
+/// Returns the principal and the client id of the applications that an ACL has refused since
+/// `since_ms`, and still would.
 pub(super) fn denied_applications(
     call: &Call,
     refusals: Vec<BrokerRefusal>,
@@ -137,18 +138,25 @@ async fn list(call: Call, query: ListQuery) -> Result<Page<RefusalRow>, Error> {
         activity.refusals.retain(|one| {
             let Refusal { client, cause, .. } = &one.refusal;
             let mut names = client.principal.iter().chain(&client.client_id);
-            names.any(|name| paging.matches(name)) || paging.matches(&format!("{} {cause}", client.host))
+            names.any(|name| paging.matches(name))
+                || paging.matches(&format!("{} {cause}", client.host))
         });
-        // Refusals of the same age in minutes keep their order, so that repeated ones do not swap places with each reload.
-        activity.refusals.sort_by_key(|one| Reverse(one.refusal.first_ms));
+        // Refusals of the same age in minutes keep their order, so that repeated ones do not swap
+        // places with each reload.
+        activity
+            .refusals
+            .sort_by_key(|one| Reverse(one.refusal.first_ms));
         let now_ms = call.ctx.now_ms();
-        let page = paging.page(activity.refusals, |BrokerRefusal { refusal, .. }| {
-            match paging.column() {
-                Column::Last => Some(SortKey::Long(refusal.last_ms.saturating_sub(now_ms) / 60_000)),
+        let page = paging.page(
+            activity.refusals,
+            |BrokerRefusal { refusal, .. }| match paging.column() {
+                Column::Last => Some(SortKey::Long(
+                    refusal.last_ms.saturating_sub(now_ms) / 60_000,
+                )),
                 Column::Count => Some(SortKey::Count(refusal.count as usize)),
                 Column::Client => refusal.client.client_id.clone().map(SortKey::Text),
-            }
-        });
+            },
+        );
         Page {
             items: page
                 .items

@@ -1,7 +1,8 @@
 //! Temporary subscriptions to the metrics of a client (KIP-714).
 //!
-//! The name of a subscription holds its end, and the address and the principal of the user that has created it. Any console of
-//! the cluster can therefore remove it with that user's permission, also after a restart.
+//! The name of a subscription holds its end, and the address and the principal of the user that has
+//! created it. Any console of the cluster can therefore remove it with that user's permission, also
+//! after a restart.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -75,12 +76,14 @@ impl Subscription {
 
     async fn remove(&self, client: &Client) -> Result<(), ClientError> {
         let changes = KEYS.map(|key| (key.to_owned(), None));
-        client.alter_configs(&self.resource(), &changes, false).await
+        client
+            .alter_configs(&self.resource(), &changes, false)
+            .await
     }
 }
 
-/// Returns the value of `match` for the instances of an application. A character with a meaning in the setting or in a regular
-/// expression becomes a wildcard.
+/// Returns the value of `match` for the instances of an application. A character with a meaning in
+/// the setting or in a regular expression becomes a wildcard.
 fn pattern(client_id: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
     let literal: String = client_id
@@ -103,7 +106,8 @@ pub(super) struct Collection {
 impl Collection {
     pub fn of(call: &Call, client_id: &str) -> Self {
         let is_visible = call.allows_on_cluster(Operation::DescribeConfigs);
-        let subscription = Subscription::of_client(&call.ctx.image(), client_id).filter(|_| is_visible);
+        let subscription =
+            Subscription::of_client(&call.ctx.image(), client_id).filter(|_| is_visible);
         let denied = if call.allows_on_cluster(Operation::AlterConfigs) {
             check_enabled(call)
                 .err()
@@ -118,7 +122,12 @@ impl Collection {
 }
 
 fn check_enabled(call: &Call) -> Result<(), Error> {
-    if call.ctx.node.config.get(keys::OTTLA_CLIENT_TELEMETRY_ENABLE) {
+    if call
+        .ctx
+        .node
+        .config
+        .get(keys::OTTLA_CLIENT_TELEMETRY_ENABLE)
+    {
         return Ok(());
     }
     let why = "Telemetry is switched off. Set ottla.client.telemetry.enable=true on each broker.";
@@ -189,7 +198,10 @@ impl Change for Collect {
             });
         }
         let preview = Preview {
-            summary: format!("Collect the metrics of client {} for 15 minutes", self.client_id),
+            summary: format!(
+                "Collect the metrics of client {} for 15 minutes",
+                self.client_id
+            ),
             differences,
             consequences: vec![
                 "A running client can take 5 minutes to notice the subscription.".to_owned(),
@@ -235,8 +247,14 @@ impl Change for Stop {
     }
 
     async fn preview(&self, call: &Call) -> Result<(Preview, Subscription), Error> {
-        let missing = || Error::new(Code::NotFound, "The console has no subscription for this client.");
-        let subscription = Subscription::of_client(&call.ctx.image(), &self.client_id).ok_or_else(missing)?;
+        let missing = || {
+            Error::new(
+                Code::NotFound,
+                "The console has no subscription for this client.",
+            )
+        };
+        let subscription =
+            Subscription::of_client(&call.ctx.image(), &self.client_id).ok_or_else(missing)?;
         let resource = format!("client-metrics/{}", subscription.name());
         let preview = Preview {
             summary: format!("Stop collecting the metrics of client {}", self.client_id),
@@ -289,7 +307,9 @@ pub async fn remove_expired_subscriptions(node: Arc<Node>, service: Arc<dyn Serv
             let name = subscription.name();
             match remove_as_creator(&node, service.clone(), &subscription).await {
                 Ok(()) => info!(?name, "removed expired client metrics subscription"),
-                Err(error) => warn!(?name, %error, "failed to remove expired client metrics subscription"),
+                Err(error) => {
+                    warn!(?name, %error, "failed to remove expired client metrics subscription")
+                }
             }
         }
         sleep(CHECK_INTERVAL).await;
@@ -301,7 +321,11 @@ async fn remove_as_creator(
     service: Arc<dyn Service>,
     subscription: &Subscription,
 ) -> Result<(), ClientError> {
-    let ctx = Ctx::inside(node, &subscription.principal, (subscription.address, 0).into());
+    let ctx = Ctx::inside(
+        node,
+        &subscription.principal,
+        (subscription.address, 0).into(),
+    );
     let transport = Arc::new(ThisNode(InProcess::new(service, ctx.connection, CLIENT_ID)));
     let address = Address {
         host: "localhost".to_owned(),
@@ -309,8 +333,13 @@ async fn remove_as_creator(
     };
     let node_id = node.config.node_id;
     let connector = Connector::Transport(transport);
-    let settings =
-        ClientSettings::inside_broker(node_id, address, connector, REMOVAL_WAIT_MAX, REMOVAL_WAIT_MAX);
+    let settings = ClientSettings::inside_broker(
+        node_id,
+        address,
+        connector,
+        REMOVAL_WAIT_MAX,
+        REMOVAL_WAIT_MAX,
+    );
     subscription.remove(&Client::connect(settings).await?).await
 }
 
@@ -325,7 +354,10 @@ mod tests {
             address: "::1".parse().unwrap(),
             principal: "User:CN=a-by-b-from-c".to_owned(),
         };
-        assert_eq!(Subscription::parse(&subscription.name()), Some(subscription));
+        assert_eq!(
+            Subscription::parse(&subscription.name()),
+            Some(subscription)
+        );
         assert_eq!(Subscription::parse("console-until-17"), None);
     }
 

@@ -72,7 +72,11 @@ struct Broker {
 }
 
 #[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "RegistrationState"))]
+#[cfg_attr(
+    test,
+    derive(schemars::JsonSchema),
+    schemars(rename = "RegistrationState")
+)]
 #[serde(rename_all = "snake_case")]
 enum BrokerState {
     Active,
@@ -98,7 +102,11 @@ async fn list(call: Call, _: NoInput) -> Result<Brokers, Error> {
 fn brokers(call: &Call) -> Brokers {
     let image = call.ctx.image();
     let (mut loads, mut partitions, mut moving) = (BTreeMap::<i32, Load>::new(), 0, 0);
-    for partition in image.topics.iter().flat_map(|topic| topic.partitions.values()) {
+    for partition in image
+        .topics
+        .iter()
+        .flat_map(|topic| topic.partitions.values())
+    {
         partitions += 1;
         moving += usize::from(!partition.adding.is_empty() || !partition.removing.is_empty());
         for (rank, id) in partition.replicas.iter().enumerate() {
@@ -107,7 +115,8 @@ fn brokers(call: &Call) -> Brokers {
             load.replicas += 1;
             load.leaders += usize::from(is_leader);
             load.out_of_sync += usize::from(!is_in_sync && !partition.adding.contains(id));
-            load.electable += usize::from(rank == 0 && is_in_sync && !is_leader && partition.has_leader());
+            load.electable +=
+                usize::from(rank == 0 && is_in_sync && !is_leader && partition.has_leader());
         }
     }
     let mut directives = call
@@ -178,7 +187,8 @@ struct FeatureRow {
 async fn features(call: Call, _: NoInput) -> Result<Features, Error> {
     let features = cluster::features(&call.client().await?).await?;
     let rows = features.into_iter().map(|feature| FeatureRow {
-        level_name: (feature.name == METADATA_VERSION).then(|| MetadataVersion(feature.level).to_string()),
+        level_name: (feature.name == METADATA_VERSION)
+            .then(|| MetadataVersion(feature.level).to_string()),
         feature,
     });
     Ok(Features {
@@ -214,7 +224,8 @@ impl Change for Unregister {
             .blocking(move |call| has_replicas(&call.ctx.image(), id))
             .await?
         {
-            let why = format!("Broker {id} still has replicas of topics that you may not describe.");
+            let why =
+                format!("Broker {id} still has replicas of topics that you may not describe.");
             return Err(Error::new(Code::InvalidRequest, why));
         }
         let preview = Preview {
@@ -237,6 +248,9 @@ impl Change for Unregister {
 }
 
 fn has_replicas(image: &Image, broker: i32) -> bool {
-    let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
+    let mut partitions = image
+        .topics
+        .iter()
+        .flat_map(|topic| topic.partitions.values());
     partitions.any(|partition| partition.replicas.contains(&broker))
 }

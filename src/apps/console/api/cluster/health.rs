@@ -59,13 +59,17 @@ struct ProblemRow {
 async fn check(call: Call, _: NoInput) -> Result<Checked, Error> {
     // A maintenance can end while the nodes are checked.
     let directives = visible_directives(&call);
-    // Without the permission, each request would be logged as a denial, and would appear as a refused client.
+    // Without the permission, each request would be logged as a denial, and would appear as a
+    // refused client.
     let state = if call.allows_on_cluster(Describe) {
         State::read_nodes(&call.client().await?).await?
     } else {
         let image = call.ctx.image();
         let with_state = |is_fenced: bool| -> Vec<i32> {
-            let brokers = image.brokers.values().filter(|broker| broker.fenced == is_fenced);
+            let brokers = image
+                .brokers
+                .values()
+                .filter(|broker| broker.fenced == is_fenced);
             brokers.map(|broker| broker.id).collect()
         };
         State {
@@ -75,8 +79,16 @@ async fn check(call: Call, _: NoInput) -> Result<Checked, Error> {
             ..State::default()
         }
     };
-    call.blocking(move |call| evaluate(call, State { directives, ..state }))
-        .await
+    call.blocking(move |call| {
+        evaluate(
+            call,
+            State {
+                directives,
+                ..state
+            },
+        )
+    })
+    .await
 }
 
 fn visible_directives(call: &Call) -> BTreeSet<Directive> {
@@ -112,7 +124,11 @@ fn evaluate(call: &Call, mut state: State) -> Checked {
     // The reassignments must be of the same time as the ISRs.
     state.reassignments.clear();
     for topic in image.topics.iter() {
-        for (index, partition) in topic.partitions.iter().filter(|(_, one)| !one.adding.is_empty()) {
+        for (index, partition) in topic
+            .partitions
+            .iter()
+            .filter(|(_, one)| !one.adding.is_empty())
+        {
             let change = Reassignment {
                 replicas: partition.replicas.clone(),
                 adding: partition.adding.clone(),
@@ -127,7 +143,11 @@ fn evaluate(call: &Call, mut state: State) -> Checked {
     Checked {
         brokers: health.brokers,
         fenced_brokers: state.fenced.len(),
-        topics: state.topics.iter().filter(|topic| !topic.is_internal).count(),
+        topics: state
+            .topics
+            .iter()
+            .filter(|topic| !topic.is_internal)
+            .count(),
         partitions: health.partitions,
         problems: health
             .problems
@@ -148,7 +168,11 @@ impl From<Problem> for ProblemRow {
             kind: problem.kind,
             partitions: problem.partitions.len(),
             more_topics: topics.len().saturating_sub(TOPICS_MAX),
-            topics: topics.into_iter().take(TOPICS_MAX).map(str::to_owned).collect(),
+            topics: topics
+                .into_iter()
+                .take(TOPICS_MAX)
+                .map(str::to_owned)
+                .collect(),
             message: problem.message,
             nodes: problem.nodes,
             effects: problem.effects.into_iter().map(Self::from).collect(),

@@ -1,4 +1,5 @@
-//! Brokers, controllers, reassignments and transactions. Each route has one source, so that a slow one delays no other.
+//! Brokers, controllers, reassignments and transactions. Each route has one source, so that a slow
+//! one delays no other.
 
 mod brokers;
 mod health;
@@ -38,23 +39,27 @@ fn is_fenced(image: &Image, id: i32) -> Result<bool, Error> {
     broker.ok_or_else(|| Error::new(Code::NotFound, format!("There is no broker {id}.")))
 }
 
-/// Returns the topics on which the user has a permission, ordered by name, in the types of the client.
+/// Returns the topics on which the user has a permission, ordered by name, in the types of the
+/// client.
 fn topics_with(call: &Call, image: &Image, operation: Operation) -> Vec<Topic> {
     let allowed = image.topics.iter().filter(|topic| {
         let allows = |operation| call.allows(operation, Resource::Topic, &topic.name);
         allows(Operation::Describe) && allows(operation)
     });
     let converted = allowed.map(|topic| {
-        let partitions = topic.partitions.iter().map(|(&index, partition)| Partition {
-            index,
-            leader: partition.has_leader().then_some(partition.leader),
-            leader_epoch: partition.leader_epoch,
-            replicas: partition.replicas.clone(),
-            isr: partition.isr.clone(),
-            offline: Vec::new(),
-            elr: None,
-            last_known_elr: None,
-        });
+        let partitions = topic
+            .partitions
+            .iter()
+            .map(|(&index, partition)| Partition {
+                index,
+                leader: partition.has_leader().then_some(partition.leader),
+                leader_epoch: partition.leader_epoch,
+                replicas: partition.replicas.clone(),
+                isr: partition.isr.clone(),
+                offline: Vec::new(),
+                elr: None,
+                last_known_elr: None,
+            });
         Topic {
             name: topic.name.to_string(),
             id: topic.id,

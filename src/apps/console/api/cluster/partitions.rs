@@ -1,4 +1,5 @@
-//! Elections of leaders, and reassignments. They concern only the topics that the user may describe.
+//! Elections of leaders, and reassignments. They concern only the topics that the user may
+//! describe.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +41,8 @@ fn may_change<I: 'static>() -> Access<I> {
 struct Scope(Option<String>);
 
 impl Scope {
-    /// Returns the topic as a list, which is empty for all topics. Fails if the user may not describe it.
+    /// Returns the topic as a list, which is empty for all topics. Fails if the user may not
+    /// describe it.
     fn check(&self, call: &Call) -> Result<&[String], Error> {
         if let Some(topic) = &self.0 {
             call.require(Describe, Resource::Topic, topic)?;
@@ -62,7 +64,11 @@ impl Scope {
     }
 }
 
-async fn visible_moves(call: &Call, client: &Client, topics: &[String]) -> Result<Vec<Moving>, Error> {
+async fn visible_moves(
+    call: &Call,
+    client: &Client,
+    topics: &[String],
+) -> Result<Vec<Moving>, Error> {
     let mut moves = reassignment::in_progress(client, topics).await?;
     moves.retain(|moving| call.allows(Describe, Resource::Topic, &moving.topic));
     Ok(moves)
@@ -150,17 +156,21 @@ impl Change for ElectLeaders {
 
     async fn preview(&self, call: &Call) -> Result<(Preview, Self::Plan), Error> {
         let names = self.topic.check(call)?;
-        let all = |call: &Call| elections::candidates(&topics_with(call, &call.ctx.image(), Describe));
+        let all =
+            |call: &Call| elections::candidates(&topics_with(call, &call.ctx.image(), Describe));
         let mut found = call.blocking(all).await?;
         found.retain(|one| names.iter().all(|name| **name == *one.partition.topic));
         let (electable, behind): (Vec<_>, Vec<_>) = found
             .into_iter()
             .partition(|one| one.is_in_sync && one.leader.is_some());
-        let differences = electable.iter().take(DIFFERENCES_MAX).map(|one| Difference {
-            name: format!("leader of {}", one.partition),
-            old: one.leader.map(|id| id.to_string()),
-            new: Some(one.preferred.to_string()),
-        });
+        let differences = electable
+            .iter()
+            .take(DIFFERENCES_MAX)
+            .map(|one| Difference {
+                name: format!("leader of {}", one.partition),
+                old: one.leader.map(|id| id.to_string()),
+                new: Some(one.preferred.to_string()),
+            });
         let mut consequences = vec![match electable.len() {
             0 => "No partition gets another leader.".to_owned(),
             _ => "Clients of these partitions retry their requests on the new leaders.".to_owned(),
@@ -181,7 +191,10 @@ impl Change for ElectLeaders {
             command: self.topic.command("topic elect-leaders"),
             confirm: None,
         };
-        Ok((preview, electable.into_iter().map(|one| one.partition).collect()))
+        Ok((
+            preview,
+            electable.into_iter().map(|one| one.partition).collect(),
+        ))
     }
 
     async fn apply(&self, call: &Call, partitions: Self::Plan) -> Result<(), Error> {
@@ -224,19 +237,24 @@ impl Change for Cancel {
             name: format!("replicas of {}-{}", moving.topic, moving.partition),
             old: Some(join(&moving.replicas, ", ")),
             new: Some(join(
-                moving.replicas.iter().filter(|id| !moving.adding.contains(id)),
+                moving
+                    .replicas
+                    .iter()
+                    .filter(|id| !moving.adding.contains(id)),
                 ", ",
             )),
         });
         let consequences = vec![match moves.len() {
             0 => "No partition is being moved.".to_owned(),
-            _ => {
-                "The partitions stay on their previous brokers. The incomplete copies are deleted. The balancer \
-                 starts its own moves again, unless you stop it.".to_owned()
-            }
+            _ => "The partitions stay on their previous brokers. The incomplete copies are \
+                  deleted. The balancer starts its own moves again, unless you stop it."
+                .to_owned(),
         }];
         let preview = Preview {
-            summary: format!("Cancel the reassignment of {}", count(moves.len(), "partition")),
+            summary: format!(
+                "Cancel the reassignment of {}",
+                count(moves.len(), "partition")
+            ),
             differences: differences.collect(),
             consequences,
             command: self.topic.command("reassign cancel"),

@@ -130,7 +130,8 @@ async fn report(call: &Call, client: &Client, broker: i32) -> (Report, Option<Om
                 .for_each(|directory| directory.forecast(&history));
             report.disks = Some(directories);
             let topics = log_dirs::by_topic(&replicas).into_iter();
-            let visible = topics.filter(|usage| call.allows(Describe, Resource::Topic, &usage.topic));
+            let visible =
+                topics.filter(|usage| call.allows(Describe, Resource::Topic, &usage.topic));
             report.largest_topics = Some(visible.take(LARGEST_TOPICS_MAX).collect());
         }
         Err(error) => omission = Some(call.omission("disks", Some(broker), None, error.into())),
@@ -138,7 +139,8 @@ async fn report(call: &Call, client: &Client, broker: i32) -> (Report, Option<Om
     (report, omission)
 }
 
-/// Returns a release such as `4.3`. Apache Kafka reports no version, but registers its highest `metadata.version`.
+/// Returns a release such as `4.3`. Apache Kafka reports no version, but registers its highest
+/// `metadata.version`.
 fn kafka_release(call: &Call, broker: i32) -> Option<String> {
     let image = call.ctx.image();
     let mut features = image.brokers.get(&broker)?.features.iter();

@@ -42,7 +42,8 @@ struct OfBroker {
     broker: i32,
 }
 
-/// Returns the settings or loggers of a broker as a resource. Fails if the broker cannot serve requests.
+/// Returns the settings or loggers of a broker as a resource. Fails if the broker cannot serve
+/// requests.
 fn resource_of(call: &Call, kind: ResourceKind, id: i32) -> Result<ConfigResource, Error> {
     if is_fenced(&call.ctx.image(), id)? {
         let why = format!("Broker {id} is fenced, and only a running broker knows its settings.");
@@ -73,7 +74,8 @@ struct Setting {
     default: Option<String>,
     source: &'static str,
     is_sensitive: bool,
-    /// The widest scope in which the setting can be changed without a restart: `cluster`, `broker` or `none`.
+    /// The widest scope in which the setting can be changed without a restart: `cluster`, `broker`
+    /// or `none`.
     scope: &'static str,
     r#type: Option<String>,
     doc: Option<&'static str>,
@@ -182,14 +184,14 @@ fn is_secret(key: &str) -> bool {
 }
 
 impl EditSettings {
-    /// Replaces the message of an error if it may quote a secret. A parser can quote any part of its input.
+    /// Replaces the message of an error if it may quote a secret. A parser can quote any part of
+    /// its input.
     fn without_secrets(&self, mut error: Error) -> Error {
         let mut set = self.settings.iter().filter(|(_, value)| value.is_some());
         if error.code == Code::InvalidRequest && set.any(|(key, _)| is_secret(key)) {
-            error.message =
-                "The broker has rejected the change. The reason is not shown here, because it may contain \
-                             a secret; ottla config set shows it."
-                    .to_owned();
+            error.message = "The broker has rejected the change. The reason is not shown here, \
+                             because it may contain a secret; ottla config set shows it."
+                .to_owned();
         }
         error
     }
@@ -304,7 +306,8 @@ impl Change for SetLogLevel {
         }];
         let mut consequences = vec!["The level applies until the broker restarts.".to_owned()];
         if matches!(self.level.as_deref(), Some("DEBUG" | "TRACE")) {
-            consequences.push("This level can write many lines and slow the broker down.".to_owned());
+            consequences
+                .push("This level can write many lines and slow the broker down.".to_owned());
         }
         let preview = Preview {
             summary: format!("Change a log level of broker {}", self.broker),

@@ -48,9 +48,14 @@ struct List<T> {
     omissions: Vec<Omission>,
 }
 
-fn omissions(call: &Call, subject: &'static str, failures: Vec<(i32, OperationError)>) -> Vec<Omission> {
-    let omission =
-        |(broker, error): (i32, OperationError)| call.omission(subject, Some(broker), None, error.into());
+fn omissions(
+    call: &Call,
+    subject: &'static str,
+    failures: Vec<(i32, OperationError)>,
+) -> Vec<Omission> {
+    let omission = |(broker, error): (i32, OperationError)| {
+        call.omission(subject, Some(broker), None, error.into())
+    };
     failures
         .into_iter()
         .map(omission)
@@ -60,12 +65,17 @@ fn omissions(call: &Call, subject: &'static str, failures: Vec<(i32, OperationEr
 
 /// ListTransactions reports no error for the transactions of an offline coordinator.
 fn coordinator_omission(call: &Call) -> Option<Omission> {
-    let message = "A transaction coordinator is offline. Its transactions can seem to hang, but it may still commit them.";
+    let message = "A transaction coordinator is offline. Its transactions can seem to hang, but \
+                   it may still commit them.";
     offline_coordinators(call, TRANSACTION_STATE_TOPIC, "transactions", message)
 }
 
 #[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "TransactionRow"))]
+#[cfg_attr(
+    test,
+    derive(schemars::JsonSchema),
+    schemars(rename = "TransactionRow")
+)]
 struct Open {
     transactional_id: String,
     state: String,
@@ -126,7 +136,11 @@ struct HangingQuery {
 }
 
 #[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "HangingTransaction"))]
+#[cfg_attr(
+    test,
+    derive(schemars::JsonSchema),
+    schemars(rename = "HangingTransaction")
+)]
 struct Hanging {
     #[serde(flatten)]
     partition: Partition,
@@ -152,7 +166,9 @@ async fn hanging(call: Call, query: HangingQuery) -> Result<List<Hanging>, Error
     let transactions = rows.collect();
     let mut omissions = omissions(&call, "hanging transactions", found.failures);
     let partitions = topics.iter().flat_map(|topic| &topic.partitions);
-    let offline = partitions.filter(|partition| partition.leader.is_none()).count();
+    let offline = partitions
+        .filter(|partition| partition.leader.is_none())
+        .count();
     if offline > 0 {
         let error = Error::new(
             Code::Unavailable,
@@ -242,8 +258,9 @@ impl Change for AbortHanging {
     type Plan = AbortTarget;
 
     fn access() -> Access<Self> {
-        let requires =
-            |operation| Access::<Self>::requires(operation, Resource::Topic, |change| &change.topic);
+        let requires = |operation| {
+            Access::<Self>::requires(operation, Resource::Topic, |change| &change.topic)
+        };
         on_cluster(Alter)
             .and(requires(Read))
             .and(requires(Describe))
@@ -265,9 +282,11 @@ impl Change for AbortHanging {
         let client = call.client().await?;
         let open = transactions::starting_at(&client, partition, offset).await?;
         let target = AbortTarget::from(&open);
-        // The coordinator could commit the transaction, and the records in this partition would be lost.
+        // The coordinator could commit the transaction, and the records in this partition would be
+        // lost.
         if client.retain_hanging(vec![open]).await?.is_empty() {
-            let why = "This transaction does not hang. Its coordinator will end it, or you can abort it by its transactional id.";
+            let why = "This transaction does not hang. Its coordinator will end it, or you can \
+                       abort it by its transactional id.";
             return Err(Error::new(Code::Conflict, why));
         }
         let (partition, producer) = (&target.partition, target.producer_id);

@@ -1,4 +1,5 @@
-//! Changes to connectors that leave their settings alone: pause, resume, stop, restart, offsets and deletion.
+//! Changes to connectors that leave their settings alone: pause, resume, stop, restart, offsets and
+//! deletion.
 
 use axum::http::Method;
 use ottla_api::authorizer::{Operation, Resource};
@@ -43,7 +44,10 @@ impl Operate {
             vec![state_difference("state".to_owned(), old, new)]
         };
         let restart = |is_selected: &dyn Fn(Option<u32>, State) -> bool, missing: String| {
-            let instances = connector.status.iter().flat_map(|status| status.instances());
+            let instances = connector
+                .status
+                .iter()
+                .flat_map(|status| status.instances());
             let differences: Vec<Difference> = instances
                 .filter(|(task, instance)| is_selected(*task, instance.state))
                 .map(|(task, instance)| {
@@ -63,7 +67,9 @@ impl Operate {
             Action::Stop => Ok(own_state(Some(State::Stopped))),
             Action::Delete => Ok(own_state(None)),
             Action::Restart => restart(&|_, _| true, "worker yet".to_owned()),
-            Action::RestartFailed => restart(&|_, state| state == State::Failed, "failed task".to_owned()),
+            Action::RestartFailed => {
+                restart(&|_, state| state == State::Failed, "failed task".to_owned())
+            }
             Action::RestartTask(id) => restart(&|task, _| task == Some(id), format!("task {id}")),
             Action::ResetOffsets => check_stopped(connector).map(|()| {
                 vec![Difference {
@@ -76,26 +82,33 @@ impl Operate {
     }
 
     fn consequence(&self, connector: &Connector) -> Option<String> {
-        let tasks = connector.status.as_ref().map_or(0, |status| status.tasks.len());
+        let tasks = connector
+            .status
+            .as_ref()
+            .map_or(0, |status| status.tasks.len());
         let is_sink = connector.kind == ConnectorType::Sink;
         let text = match self.action {
             Action::Resume => return None,
             Action::Pause => "The tasks copy no records until the connector is resumed.",
             Action::Stop => {
                 let tasks = count(tasks, "task");
-                return Some(format!("Shuts down {tasks}. The settings and offsets are kept."));
+                return Some(format!(
+                    "Shuts down {tasks}. The settings and offsets are kept."
+                ));
             }
             Action::Restart | Action::RestartFailed | Action::RestartTask(_) => {
                 "A restarted task continues at its committed offsets, so it can copy records twice."
             }
             Action::ResetOffsets if is_sink => {
-                "Deletes the consumer group. By default, the resumed connector reads its topics from the start."
+                "Deletes the consumer group. By default, the resumed connector reads its topics \
+                 from the start."
             }
             Action::ResetOffsets => {
                 "The resumed connector starts like a new one, and can write all records again."
             }
             Action::Delete => {
-                "Deletes the settings, including passwords. The offsets are kept, and apply to a new connector with this name."
+                "Deletes the settings, including passwords. The offsets are kept, and apply to a \
+                 new connector with this name."
             }
         };
         Some(text.to_owned())
@@ -112,11 +125,17 @@ fn state_difference(name: String, old: Option<State>, new: Option<State>) -> Dif
 }
 
 fn check_stopped(connector: &Connector) -> Result<(), Error> {
-    let state = connector.status.as_ref().map(|status| status.connector.state);
+    let state = connector
+        .status
+        .as_ref()
+        .map(|status| status.connector.state);
     if state == Some(State::Stopped) {
         return Ok(());
     }
-    let why = format!("Stop connector {} before you change its offsets.", connector.name);
+    let why = format!(
+        "Stop connector {} before you change its offsets.",
+        connector.name
+    );
     Err(Error::new(Code::Conflict, why))
 }
 
@@ -177,10 +196,13 @@ impl SetOffset {
     fn parse(&self) -> Result<Offset, Error> {
         let object = |what: &str, text: &str| {
             if text.contains(MASK) {
-                return Err(Error::invalid(format!("The {what} contains a masked value.")));
+                return Err(Error::invalid(format!(
+                    "The {what} contains a masked value."
+                )));
             }
-            serde_json::from_str::<Option<Map<String, Value>>>(text)
-                .map_err(|error| Error::invalid(format!("The {what} is not a JSON object: {error}.")))
+            serde_json::from_str::<Option<Map<String, Value>>>(text).map_err(|error| {
+                Error::invalid(format!("The {what} is not a JSON object: {error}."))
+            })
         };
         Ok(Offset {
             partition: object("partition", &self.partition)?,
@@ -210,7 +232,9 @@ impl Change for SetOffset {
         check_stopped(&find_connector(call, cluster, &self.connector).await?)?;
         let offsets = cluster.client()?.offsets(&self.connector).await;
         let offsets = offsets.map_err(|error| failure(call, cluster, error))?;
-        let old = offsets.into_iter().find(|old| old.partition == new.partition);
+        let old = offsets
+            .into_iter()
+            .find(|old| old.partition == new.partition);
         let text = |fields: Map<String, Value>| Value::from(fields).to_string();
         let old = old.and_then(|old| old.offset).map(text);
         let path = offsets_path(&self.connector).map_err(|error| cluster.error(error))?;
@@ -222,8 +246,15 @@ impl Change for SetOffset {
                 old: old.map(|old| HiddenTopics::of(call).mask(&old)),
                 new: new.offset.clone().map(text),
             }],
-            consequences: vec!["The resumed connector skips records, or copies them again.".to_owned()],
-            command: curl(&cluster.settings.service, &Method::PATCH, &path, Some(&body)),
+            consequences: vec![
+                "The resumed connector skips records, or copies them again.".to_owned(),
+            ],
+            command: curl(
+                &cluster.settings.service,
+                &Method::PATCH,
+                &path,
+                Some(&body),
+            ),
             confirm: Some(self.connector.clone()),
         };
         Ok((preview, new))
@@ -231,7 +262,10 @@ impl Change for SetOffset {
 
     async fn apply(&self, call: &Call, offset: Offset) -> Result<(), Error> {
         let (cluster, offsets) = (find_cluster(call, &self.cluster)?, [offset]);
-        let altered = cluster.client()?.alter_offsets(&self.connector, &offsets).await;
+        let altered = cluster
+            .client()?
+            .alter_offsets(&self.connector, &offsets)
+            .await;
         altered.map_err(|error| failure(call, cluster, error))
     }
 }

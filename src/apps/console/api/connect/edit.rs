@@ -1,4 +1,5 @@
-//! Creates connectors and edits their settings. The preview is a validation by the worker, which already runs the plugin.
+//! Creates connectors and edits their settings. The preview is a validation by the worker, which
+//! already runs the plugin.
 
 use axum::http::Method;
 use ottla_client_connect::{ConnectError, MASK, Patch, Settings, Validation, config_path};
@@ -50,7 +51,10 @@ impl Change for Create {
             Err(ConnectError::Refused { status: 404, .. }) => {}
             Err(error) => return Err(failure(call, cluster, error)),
         }
-        let validation = cluster.client()?.validate_create(name, &self.settings).await;
+        let validation = cluster
+            .client()?
+            .validate_create(name, &self.settings)
+            .await;
         let differences = differences(call, cluster, validation)?;
         let body = json!({ "name": name, "config": new_values(&differences) });
         let preview = Preview {
@@ -65,8 +69,13 @@ impl Change for Create {
 
     async fn apply(&self, call: &Call, _plan: ()) -> Result<(), Error> {
         let cluster = find_cluster(call, &self.cluster)?;
-        let created = cluster.client()?.create(&self.connector, &self.settings).await;
-        created.map(drop).map_err(|error| failure(call, cluster, error))
+        let created = cluster
+            .client()?
+            .create(&self.connector, &self.settings)
+            .await;
+        created
+            .map(drop)
+            .map_err(|error| failure(call, cluster, error))
     }
 }
 
@@ -95,7 +104,10 @@ impl Change for Edit {
     async fn preview(&self, call: &Call) -> Result<(Preview, ()), Error> {
         let (cluster, name) = (find_cluster(call, &self.cluster)?, &self.connector);
         cluster.check_editing()?;
-        let validation = cluster.client()?.validate_update(name, &self.settings).await;
+        let validation = cluster
+            .client()?
+            .validate_update(name, &self.settings)
+            .await;
         let differences = differences(call, cluster, validation)?;
         if differences.is_empty() {
             return Err(Error::invalid("The connector already has these settings."));
@@ -105,7 +117,10 @@ impl Change for Edit {
         let preview = Preview {
             summary: format!("Edit connector {name}"),
             differences,
-            consequences: consequences("A running connector restarts with the new settings.", &body),
+            consequences: consequences(
+                "A running connector restarts with the new settings.",
+                &body,
+            ),
             command: command(cluster, &Method::PATCH, &path, &body),
             confirm: None,
         };
@@ -114,8 +129,13 @@ impl Change for Edit {
 
     async fn apply(&self, call: &Call, _plan: ()) -> Result<(), Error> {
         let cluster = find_cluster(call, &self.cluster)?;
-        let updated = cluster.client()?.update(&self.connector, &self.settings).await;
-        updated.map(drop).map_err(|error| failure(call, cluster, error))
+        let updated = cluster
+            .client()?
+            .update(&self.connector, &self.settings)
+            .await;
+        updated
+            .map(drop)
+            .map_err(|error| failure(call, cluster, error))
     }
 }
 
@@ -125,11 +145,18 @@ fn differences(
     cluster: &Cluster,
     validation: Result<Validation, ConnectError>,
 ) -> Result<Vec<Difference>, Error> {
-    let Validation { changes, fields } = validation.map_err(|error| failure(call, cluster, error))?;
+    let Validation { changes, fields } =
+        validation.map_err(|error| failure(call, cluster, error))?;
     let hidden = HiddenTopics::of(call);
     let problems: Vec<String> = fields
         .iter()
-        .filter_map(|field| Some(format!("{}: {}", field.name, sentence(field.errors.first()?))))
+        .filter_map(|field| {
+            Some(format!(
+                "{}: {}",
+                field.name,
+                sentence(field.errors.first()?)
+            ))
+        })
         .collect();
     if !problems.is_empty() {
         return Err(Error::invalid(hidden.mask(&problems.join("\n"))));
@@ -153,7 +180,8 @@ fn has_secret(body: &Value) -> bool {
     body.to_string().contains(MASK)
 }
 
-/// A command with a masked secret would save the mask, so it reads the settings from a file instead.
+/// A command with a masked secret would save the mask, so it reads the settings from a file
+/// instead.
 fn command(cluster: &Cluster, method: &Method, path: &str, body: &Value) -> String {
     let data = if has_secret(body) {
         "@connector.json".to_owned()
@@ -166,9 +194,10 @@ fn command(cluster: &Cluster, method: &Method, path: &str, body: &Value) -> Stri
 fn consequences(effect: &str, body: &Value) -> Vec<String> {
     let mut consequences = vec![effect.to_owned()];
     if has_secret(body) {
-        let storage =
-            "Connect stores secrets as plain text. A reference such as ${file:PATH:KEY} avoids this.";
-        let file = "The command reads the settings from connector.json, a file that you must write.";
+        let storage = "Connect stores secrets as plain text. A reference such as ${file:PATH:KEY} \
+                       avoids this.";
+        let file =
+            "The command reads the settings from connector.json, a file that you must write.";
         consequences.extend([storage.to_owned(), file.to_owned()]);
     }
     consequences

@@ -1,4 +1,5 @@
-//! Masks the texts of a connector: names of topics that the user may not describe, and records that the user may not read.
+//! Masks the texts of a connector: names of topics that the user may not describe, and records that
+//! the user may not read.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +19,8 @@ pub struct HiddenTopics<'a> {
     image: Arc<Image>,
     /// The topics of the connector, including deleted ones.
     pub of_connector: BTreeSet<&'a str>,
-    /// Whether an exception can quote a record of any topic, because the connector's topics are unknown.
+    /// Whether an exception can quote a record of any topic, because the connector's topics are
+    /// unknown.
     may_use_any: bool,
 }
 
@@ -32,24 +34,29 @@ impl<'a> HiddenTopics<'a> {
         }
     }
 
-    /// Adds the topics in the settings of a connector, and `used_topics`, which Connect has tracked.
+    /// Adds the topics in the settings of a connector, and `used_topics`, which Connect has
+    /// tracked.
     pub fn with(mut self, connector: &'a Connector, used_topics: &'a [String]) -> Self {
         self.of_connector.extend(connector.configured_topics());
         // A sink with `topics.regex` can fail at a record before Connect tracks its topic.
         let has_pattern = self.of_connector.is_empty() && connector.kind != ConnectorType::Source;
-        self.of_connector.extend(used_topics.iter().map(String::as_str));
+        self.of_connector
+            .extend(used_topics.iter().map(String::as_str));
         self.may_use_any = has_pattern || self.of_connector.is_empty();
         self
     }
 
     pub fn is_visible(&self, topic: &str) -> bool {
-        self.call.allows(Operation::Describe, Resource::Topic, topic)
+        self.call
+            .allows(Operation::Describe, Resource::Topic, topic)
     }
 
-    /// Masks each word that is the name of a hidden topic. Saving a value with the mask is refused, as for a secret.
+    /// Masks each word that is the name of a hidden topic. Saving a value with the mask is refused,
+    /// as for a secret.
     pub fn mask(&self, text: &str) -> String {
         mask_names(text, MASK, |name| {
-            let is_topic = self.of_connector.contains(name) || self.image.topics.by_name(name).is_some();
+            let is_topic =
+                self.of_connector.contains(name) || self.image.topics.by_name(name).is_some();
             is_topic && !self.is_visible(name)
         })
     }

@@ -22,7 +22,11 @@ const FAILURE_CHARS_MAX: usize = 300;
 
 /// A connector, with only those topics and groups that the user may describe.
 #[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ConnectorSummary"))]
+#[cfg_attr(
+    test,
+    derive(schemars::JsonSchema),
+    schemars(rename = "ConnectorSummary")
+)]
 pub struct Summary {
     /// Name of the Connect cluster.
     pub cluster: String,
@@ -47,7 +51,12 @@ pub struct Summary {
 
 impl Summary {
     /// `used_topics` are the topics that Connect has tracked.
-    pub(super) fn of(call: &Call, cluster: &str, connector: &Connector, used_topics: &[String]) -> Self {
+    pub(super) fn of(
+        call: &Call,
+        cluster: &str,
+        connector: &Connector,
+        used_topics: &[String],
+    ) -> Self {
         let hidden = HiddenTopics::of(call).with(connector, used_topics);
         let all = &hidden.of_connector;
         let visible = all.iter().filter(|topic| hidden.is_visible(topic));
@@ -74,13 +83,16 @@ impl Summary {
             consumer_group: group
                 .clone()
                 .filter(|id| call.allows(Operation::Describe, Resource::Group, id)),
-            dead_letter_topic: dead_letter_topic.clone().filter(|topic| hidden.is_visible(topic)),
+            dead_letter_topic: dead_letter_topic
+                .clone()
+                .filter(|topic| hidden.is_visible(topic)),
         }
     }
 }
 
-/// Returns the connectors of all clusters, for pages that are not about Connect. It is empty without DescribeConfigs on the
-/// cluster. A Connect cluster that does not respond becomes an omission after at most half a second.
+/// Returns the connectors of all clusters, for pages that are not about Connect. It is empty
+/// without DescribeConfigs on the cluster. A Connect cluster that does not respond becomes an
+/// omission after at most half a second.
 pub async fn visible_connectors(call: &Call) -> Result<(Vec<Summary>, Vec<Omission>), Error> {
     if call.state.connect.is_empty() || !call.allows_on_cluster(Operation::DescribeConfigs) {
         return Ok((Vec::new(), Vec::new()));
@@ -89,7 +101,13 @@ pub async fn visible_connectors(call: &Call) -> Result<(Vec<Summary>, Vec<Omissi
 }
 
 async fn summaries(call: &Call, wait: Duration) -> Result<(Vec<Summary>, Vec<Omission>), Error> {
-    let listings = join_all(call.state.connect.values().map(|cluster| cluster.listing(wait))).await;
+    let listings = join_all(
+        call.state
+            .connect
+            .values()
+            .map(|cluster| cluster.listing(wait)),
+    )
+    .await;
     call.blocking(move |call| {
         let (mut summaries, mut omissions) = (Vec::new(), Vec::new());
         for (cluster, listing) in call.state.connect.keys().zip(listings) {
@@ -174,7 +192,9 @@ pub(super) async fn list(call: Call, paging: Paging<Column>) -> Result<List, Err
     summaries.retain(|summary| {
         paging.matches(&summary.name) || summary.topics.iter().any(|topic| paging.matches(topic))
     });
-    let rows = summaries.into_iter().map(|summary| Row { summary, lag: None });
+    let rows = summaries
+        .into_iter()
+        .map(|summary| Row { summary, lag: None });
     let mut page = paging.page(rows.collect(), |Row { summary, .. }: &Row| {
         Some(match paging.column() {
             Column::Name => SortKey::Text(summary.name.clone()),
@@ -184,8 +204,15 @@ pub(super) async fn list(call: Call, paging: Paging<Column>) -> Result<List, Err
         })
     });
     page.omissions = omissions;
-    let lookups: Vec<_> = page.items.iter_mut().map(|row| add_lag(&call, row)).collect();
-    let results: Vec<_> = stream::iter(lookups).buffered(GROUP_REQUESTS_MAX).collect().await;
+    let lookups: Vec<_> = page
+        .items
+        .iter_mut()
+        .map(|row| add_lag(&call, row))
+        .collect();
+    let results: Vec<_> = stream::iter(lookups)
+        .buffered(GROUP_REQUESTS_MAX)
+        .collect()
+        .await;
     let failure = results.into_iter().find_map(Result::err);
     page.omissions
         .extend(failure.map(|error| call.omission("lag", None, None, error)));

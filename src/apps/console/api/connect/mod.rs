@@ -1,6 +1,8 @@
-//! Kafka Connect: connectors with their tasks, topics, lag and offsets, and the plugins of the workers.
+//! Kafka Connect: connectors with their tasks, topics, lag and offsets, and the plugins of the
+//! workers.
 //!
-//! Connect has no ACLs. Viewing needs DescribeConfigs on the cluster, and a change also needs Alter.
+//! Connect has no ACLs. Viewing needs DescribeConfigs on the cluster, and a change also needs
+//! Alter.
 
 mod changes;
 mod edit;
@@ -11,7 +13,9 @@ mod status_topic;
 use std::collections::BTreeMap;
 
 use ottla_api::authorizer::{Operation, Resource};
-use ottla_client_connect::{Cause, ConnectError, Connector, Definition, Offset, Plugin, State, Status};
+use ottla_client_connect::{
+    Cause, ConnectError, Connector, Definition, Offset, Plugin, State, Status,
+};
 use ottla_client_operations::OperationError;
 use ottla_client_operations::groups::{self, GroupView};
 use ottla_security::acls::CLUSTER;
@@ -36,7 +40,12 @@ pub fn routes() -> Vec<Route> {
             offsets,
         ),
         Route::get("connect/plugins", "List connector plugins", view(), plugins),
-        Route::get("connect/plugin", "List the settings of a plugin", view(), plugin),
+        Route::get(
+            "connect/plugin",
+            "List the settings of a plugin",
+            view(),
+            plugin,
+        ),
         status_topic::route(),
     ];
     let changes = [
@@ -45,7 +54,10 @@ pub fn routes() -> Vec<Route> {
         Route::change::<edit::Create>(),
         Route::change::<edit::Edit>(),
     ];
-    reads.into_iter().chain(changes.into_iter().flatten()).collect()
+    reads
+        .into_iter()
+        .chain(changes.into_iter().flatten())
+        .collect()
 }
 
 fn view<I: 'static>() -> Access<I> {
@@ -64,15 +76,19 @@ fn operate<I: 'static>() -> Access<I> {
 
 fn find_cluster<'a>(call: &'a Call, name: &str) -> Result<&'a Cluster, Error> {
     let missing = || {
-        let why = format!("Connect cluster {name} is not configured. Set ottla.console.connect.{name}.url.");
+        let why = format!(
+            "Connect cluster {name} is not configured. Set ottla.console.connect.{name}.url."
+        );
         Error::new(Code::NotFound, why)
     };
     Ok(call.state.connect.get(name).ok_or_else(missing)?)
 }
 
-/// Converts the error of a call that concerns one connector. Its message can quote the connector's topics.
+/// Converts the error of a call that concerns one connector. Its message can quote the connector's
+/// topics.
 fn failure(call: &Call, cluster: &Cluster, error: ConnectError) -> Error {
-    // These messages only quote the request. Masking them would reveal whether a topic with that name exists.
+    // These messages only quote the request. Masking them would reveal whether a topic with that
+    // name exists.
     let quotes_request = matches!(
         error,
         ConnectError::InvalidName(_) | ConnectError::Refused { status: 404, .. }
@@ -97,7 +113,11 @@ async fn find_connector(call: &Call, cluster: &Cluster, name: &str) -> Result<Co
 }
 
 #[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ConnectorDetails"))]
+#[cfg_attr(
+    test,
+    derive(schemars::JsonSchema),
+    schemars(rename = "ConnectorDetails")
+)]
 struct Description {
     connector: Summary,
     /// The connector instance, followed by the tasks.
@@ -129,7 +149,8 @@ struct Denials {
 impl Denials {
     fn of(call: &Call, cluster: &Cluster) -> Self {
         let lacks_alter = !call.allows_on_cluster(Operation::Alter);
-        let operate_denied = lacks_alter.then(|| "You lack the permission Alter on the cluster.".to_owned());
+        let operate_denied =
+            lacks_alter.then(|| "You lack the permission Alter on the cluster.".to_owned());
         let switched_off = cluster.check_editing().err().map(|error| error.message);
         Self {
             edit_denied: operate_denied.clone().or(switched_off),
@@ -178,7 +199,11 @@ async fn describe(call: Call, query: ConnectorQuery) -> Result<Description, Erro
 }
 
 #[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ConnectorOffsets"))]
+#[cfg_attr(
+    test,
+    derive(schemars::JsonSchema),
+    schemars(rename = "ConnectorOffsets")
+)]
 struct Offsets {
     items: Vec<OffsetView>,
     lag: Option<i64>,
@@ -240,13 +265,18 @@ fn offset_views(call: &Call, offsets: &[Offset], group: Option<&GroupView>) -> V
         .collect();
     let mut views = Vec::new();
     for offset in offsets {
-        let sink = offset.sink_partition().map(|(topic, partition)| SinkPosition {
-            topic: topic.to_owned(),
-            partition,
-            offset: offset.sink_offset(),
-            lag: lags.get(&(topic, partition)).copied().flatten(),
-        });
-        if sink.as_ref().is_none_or(|sink| hidden.is_visible(&sink.topic)) {
+        let sink = offset
+            .sink_partition()
+            .map(|(topic, partition)| SinkPosition {
+                topic: topic.to_owned(),
+                partition,
+                offset: offset.sink_offset(),
+                lag: lags.get(&(topic, partition)).copied().flatten(),
+            });
+        if sink
+            .as_ref()
+            .is_none_or(|sink| hidden.is_visible(&sink.topic))
+        {
             let text = |fields: Value| hidden.mask(&fields.to_string());
             views.push(OffsetView {
                 partition: text(json!(offset.partition)),
@@ -263,17 +293,20 @@ fn offset_views(call: &Call, offsets: &[Offset], group: Option<&GroupView>) -> V
     views
 }
 
-/// Describes the consumer group of a sink, with the topics that the user may describe. Returns `None` for a source, and for a
-/// sink that has never joined its group.
+/// Describes the consumer group of a sink, with the topics that the user may describe. Returns
+/// `None` for a source, and for a sink that has never joined its group.
 async fn sink_group(call: &Call, id: Option<&str>) -> Result<Option<GroupView>, Error> {
     let Some(id) = id else { return Ok(None) };
     if !call.allows(Operation::Describe, Resource::Group, id) {
-        let why = "The offsets and the lag of a sink need the permission Describe on its consumer group.";
+        let why =
+            "The offsets and the lag of a sink need the permission Describe on its consumer group.";
         return Err(Error::new(Code::Forbidden, why));
     }
     match groups::describe(&call.client().await?, id).await {
         Ok(mut group) => {
-            group.retain_partitions(|found| call.allows(Operation::Describe, Resource::Topic, &found.topic));
+            group.retain_partitions(|found| {
+                call.allows(Operation::Describe, Resource::Topic, &found.topic)
+            });
             Ok(Some(group))
         }
         Err(OperationError::UnknownGroup(_)) => Ok(None),
@@ -281,9 +314,13 @@ async fn sink_group(call: &Call, id: Option<&str>) -> Result<Option<GroupView>, 
     }
 }
 
-/// Ignores partitions without a committed offset, because a sink commits none for an empty partition.
+/// Ignores partitions without a committed offset, because a sink commits none for an empty
+/// partition.
 fn total_lag(group: &GroupView) -> Option<i64> {
-    let mut committed = group.partitions.iter().filter(|found| found.offset.is_some());
+    let mut committed = group
+        .partitions
+        .iter()
+        .filter(|found| found.offset.is_some());
     group
         .known_lag()
         .filter(|_| committed.all(|found| found.lag.is_some()))

@@ -24,8 +24,10 @@ const READ_TIME_MAX: Duration = Duration::from_secs(5);
 const INVALID_RECORDS_MAX: usize = 100;
 
 pub fn route() -> Route {
-    let read = Access::<TopicQuery>::requires(Operation::Read, Resource::Topic, |query| &query.topic);
-    let describe = Access::<TopicQuery>::requires(Operation::Describe, Resource::Topic, |query| &query.topic);
+    let read =
+        Access::<TopicQuery>::requires(Operation::Read, Resource::Topic, |query| &query.topic);
+    let describe =
+        Access::<TopicQuery>::requires(Operation::Describe, Resource::Topic, |query| &query.topic);
     Route::get(
         "connect/status-topic",
         "List the connectors in a status topic",
@@ -86,7 +88,10 @@ async fn read(call: Call, name: String) -> Result<(StatusTopic, Reservation), Er
     let mut reservation = call.account.reserve(0)?;
     let apply = |found: FoundRecord| {
         let record = found.consumed.record;
-        match states.apply(record.key.as_deref().unwrap_or_default(), record.value.as_deref()) {
+        match states.apply(
+            record.key.as_deref().unwrap_or_default(),
+            record.value.as_deref(),
+        ) {
             Ok(()) => valid += 1,
             Err(error @ StatusRecordError::TooLarge) => {
                 return Err(Error::invalid(sentence(&error.to_string())));

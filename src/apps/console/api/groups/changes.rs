@@ -89,8 +89,12 @@ impl To {
     /// Returns the position, and its value for the option `--to`.
     fn position(self) -> Result<(GroupPosition, String), Error> {
         Ok(match self {
-            Self::TimeMs(Long(..0)) => return Err(Error::invalid("The time must not be before 1970.")),
-            Self::Offset(Long(..0)) => return Err(Error::invalid("The offset must not be negative.")),
+            Self::TimeMs(Long(..0)) => {
+                return Err(Error::invalid("The time must not be before 1970."));
+            }
+            Self::Offset(Long(..0)) => {
+                return Err(Error::invalid("The offset must not be negative."));
+            }
             Self::Start => (GroupPosition::Earliest, "start".to_owned()),
             Self::End => (GroupPosition::Latest, "end".to_owned()),
             Self::TimeMs(Long(time_ms)) => (GroupPosition::Time(time_ms), format!("@{time_ms}")),
@@ -101,8 +105,9 @@ impl To {
 }
 
 impl ResetOffsets {
-    /// Checks the permissions on the topics, and returns them as `TOPIC[:PARTITION,...]`. The list is never empty, because an
-    /// empty one would also select the topics that are hidden from the user.
+    /// Checks the permissions on the topics, and returns them as `TOPIC[:PARTITION,...]`. The list
+    /// is never empty, because an empty one would also select the topics that are hidden from the
+    /// user.
     fn selection(&self, call: &Call, view: &GroupView) -> Result<Vec<String>, Error> {
         let topics = match (&self.topic, self.partition) {
             (Some(topic), _) => vec![topic.as_str()],
@@ -157,7 +162,8 @@ impl Change for ResetOffsets {
         let topics = self.selection(call, &describe_empty(call, &client, &self.group).await?)?;
         let mut options = vec![format!("--to={to}")];
         options.extend(topics.iter().map(|topic| format!("--topic={topic}")));
-        let plan = SeekPlan::new(&client, &self.group, &Target::Position { position, topics }).await?;
+        let plan =
+            SeekPlan::new(&client, &self.group, &Target::Position { position, topics }).await?;
         let preview = Preview {
             summary: format!("Reset the offsets of group {}", self.group),
             differences: differences(&plan),
@@ -178,14 +184,19 @@ fn consequences(moves: &[Move]) -> Vec<String> {
         return vec!["The group is already at this position.".to_owned()];
     }
     let sum = |records: fn(&Move) -> Option<i64>| {
-        let sum = moves.iter().filter_map(records).fold(0, i64::saturating_add);
+        let sum = moves
+            .iter()
+            .filter_map(records)
+            .fold(0, i64::saturating_add);
         (sum > 0).then(|| count(sum as usize, "record"))
     };
     let read_again =
         sum(|one| one.read_again).map(|records| format!("The group reads up to {records} again."));
     let skipped = sum(|one| one.skipped)
         .map(|records| format!("The group skips up to {records} that it has not read."));
-    let mut adjusted = moves.iter().filter_map(|one| Some((one, one.note.as_ref()?)));
+    let mut adjusted = moves
+        .iter()
+        .filter_map(|one| Some((one, one.note.as_ref()?)));
     let adjustment = adjusted.next().map(|(first, note)| {
         let others = match adjusted.count() {
             0 => String::new(),
@@ -196,15 +207,19 @@ fn consequences(moves: &[Move]) -> Vec<String> {
             "the group moves to the nearest offset in {topic}-{partition}{others}: {note}"
         ))
     });
-    [read_again, skipped, adjustment].into_iter().flatten().collect()
+    [read_again, skipped, adjustment]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 async fn commit(call: &Call, plan: &SeekPlan) -> Result<(), Error> {
     let committed = plan.apply(&call.client().await?).await;
     committed.map_err(|error| match error.code() {
-        Some(ErrorCode::UnknownMemberId) => {
-            Error::new(Code::Conflict, "A consumer has joined the group. Stop it first.")
-        }
+        Some(ErrorCode::UnknownMemberId) => Error::new(
+            Code::Conflict,
+            "A consumer has joined the group. Stop it first.",
+        ),
         _ => error.into(),
     })
 }
@@ -226,8 +241,9 @@ impl Change for SkipRecord {
     type Plan = SeekPlan;
 
     fn access() -> Access<Self> {
-        let on_topic =
-            |operation| Access::<Self>::requires(operation, Resource::Topic, |change| &change.topic);
+        let on_topic = |operation| {
+            Access::<Self>::requires(operation, Resource::Topic, |change| &change.topic)
+        };
         on_group::<Self>(Read, |change| &change.group)
             .and(on_topic(Read))
             .and(on_topic(Describe))
@@ -241,13 +257,15 @@ impl Change for SkipRecord {
         let (client, Long(offset)) = (call.client().await?, self.offset);
         describe_empty(call, &client, &self.group).await?;
         let partition = TopicPartition::new(self.topic.as_str(), self.partition);
-        let plan = SeekPlan::new(&client, &self.group, &Target::SkipRecord(partition.clone())).await?;
+        let plan =
+            SeekPlan::new(&client, &self.group, &Target::SkipRecord(partition.clone())).await?;
         let Some(next) = offset
             .checked_add(1)
             .filter(|next| plan.largest_offset == Some(*next))
         else {
-            let message =
-                format!("Offset {offset} is not the first unread record of the group in {partition}.");
+            let message = format!(
+                "Offset {offset} is not the first unread record of the group in {partition}."
+            );
             return Err(Error::new(Code::Conflict, message));
         };
         let options = [
@@ -288,8 +306,9 @@ impl Change for DeleteOffsets {
     type Plan = Option<Vec<TopicPartition>>;
 
     fn access() -> Access<Self> {
-        let on_topic =
-            |operation| Access::<Self>::requires(operation, Resource::Topic, |change| &change.topic);
+        let on_topic = |operation| {
+            Access::<Self>::requires(operation, Resource::Topic, |change| &change.topic)
+        };
         on_group::<Self>(Delete, |change| &change.group)
             .and(on_topic(Read))
             .and(on_topic(Describe))
@@ -304,7 +323,8 @@ impl Change for DeleteOffsets {
         let mut view = describe(call, &call.client().await?, group).await?;
         view.partitions.retain(|one| one.topic == *topic);
         if view.partitions.iter().any(|one| one.member.is_some()) {
-            let message = format!("Group {group} is reading topic {topic}. Stop its consumers first.");
+            let message =
+                format!("Group {group} is reading topic {topic}. Stop its consumers first.");
             return Err(Error::new(Code::Conflict, message));
         }
         let differences = deleted_offsets(&view);
@@ -326,7 +346,10 @@ impl Change for DeleteOffsets {
             .partitions
             .iter()
             .map(|one| TopicPartition::new(topic.as_str(), one.partition));
-        Ok((preview, (view.r#type != "share").then(|| partitions.collect())))
+        Ok((
+            preview,
+            (view.r#type != "share").then(|| partitions.collect()),
+        ))
     }
 
     async fn apply(&self, call: &Call, partitions: Self::Plan) -> Result<(), Error> {
@@ -373,7 +396,8 @@ impl Change for DeleteGroup {
     type Plan = ();
 
     fn access() -> Access<Self> {
-        on_group::<Self>(Delete, |change| &change.group).and(Access::filtered_by(Describe, Resource::Topic))
+        on_group::<Self>(Delete, |change| &change.group)
+            .and(Access::filtered_by(Describe, Resource::Topic))
     }
 
     fn resource(&self) -> String {

@@ -94,7 +94,8 @@ async fn get(call: Call, query: GroupQuery) -> Result<Details, Error> {
     let observations = Observations::from(activity);
     let diagnosis = observations.diagnose(&mut view, &[]);
     let operations = [(Read, "read"), (Delete, "delete")].into_iter();
-    let operations = operations.filter(|(operation, _)| call.allows(*operation, Resource::Group, id));
+    let operations =
+        operations.filter(|(operation, _)| call.allows(*operation, Resource::Group, id));
     Ok(Details {
         group: Summary::new(&view, diagnosis, &observations),
         coordinator: view.coordinator_id,
@@ -114,7 +115,9 @@ pub(super) async fn describe(call: &Call, client: &Client, id: &str) -> Result<G
     let may_describe = |topic: &str| call.allows(Describe, Resource::Topic, topic);
     let described = groups::describe_visible(client, id, &may_describe).await;
     described.map_err(|error| match error {
-        OperationError::Client(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
+        OperationError::Client(error)
+            if error.code() == Some(ErrorCode::TopicAuthorizationFailed) =>
+        {
             Error::new(Code::Forbidden, HIDDEN_TOPIC)
         }
         error => error.into(),
@@ -124,7 +127,10 @@ pub(super) async fn describe(call: &Call, client: &Client, id: &str) -> Result<G
 /// Returns an omission for each reason why end offsets are unknown.
 fn offset_omissions(call: &Call, view: &GroupView) -> Vec<Omission> {
     let mut counts: BTreeMap<&String, usize> = BTreeMap::new();
-    let unknown = view.partitions.iter().filter(|partition| partition.end.is_none());
+    let unknown = view
+        .partitions
+        .iter()
+        .filter(|partition| partition.end.is_none());
     for reason in unknown.filter_map(|partition| partition.lag_error.as_ref()) {
         *counts.entry(reason).or_default() += 1;
     }

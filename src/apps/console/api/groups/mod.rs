@@ -1,7 +1,7 @@
 //! Groups of all types: the list, one group, and changes of offsets.
 //!
-//! Coordinators on other brokers respond to the principal of this node, so these routes filter groups, topics and transactional
-//! ids themselves.
+//! Coordinators on other brokers respond to the principal of this node, so these routes filter
+//! groups, topics and transactional ids themselves.
 
 mod changes;
 mod details;
@@ -58,7 +58,10 @@ struct Summary {
 
 impl Summary {
     fn new(view: &GroupView, diagnosis: Diagnosis, observations: &Observations) -> Self {
-        let deleted = view.partitions.iter().filter_map(|partition| partition.deleted);
+        let deleted = view
+            .partitions
+            .iter()
+            .filter_map(|partition| partition.deleted);
         Self {
             name: view.group.clone(),
             r#type: view.r#type.clone(),
@@ -78,7 +81,13 @@ impl Summary {
         }
     }
 
-    fn failed(FailedGroup { listed, code, reason }: FailedGroup) -> Self {
+    fn failed(
+        FailedGroup {
+            listed,
+            code,
+            reason,
+        }: FailedGroup,
+    ) -> Self {
         Self {
             name: listed.group,
             r#type: listed.r#type,
@@ -164,7 +173,9 @@ async fn list(call: Call, query: ListQuery) -> Result<Page<Summary>, Error> {
         .groups
         .into_iter()
         .filter(|group| query.has_type(&group.view.r#type));
-    let mut rows: Vec<Row> = groups.map(|group| Row::Diagnosed(Box::new(group))).collect();
+    let mut rows: Vec<Row> = groups
+        .map(|group| Row::Diagnosed(Box::new(group)))
+        .collect();
     // The topics of a failed group are unknown.
     let failed = survey
         .failed

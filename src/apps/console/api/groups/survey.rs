@@ -1,7 +1,7 @@
 //! The groups that the user may describe, with their lag and their verdicts.
 //!
-//! Offsets and the brokers' observations take a fixed number of requests. The lag in time takes a Fetch request for each
-//! partition with lag, so it is read only for the groups that need it.
+//! Offsets and the brokers' observations take a fixed number of requests. The lag in time takes a
+//! Fetch request for each partition with lag, so it is read only for the groups that need it.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -12,8 +12,8 @@ use ottla_base::ErrorCode;
 use ottla_base::ids::CONSUMER_OFFSETS_TOPIC;
 use ottla_client::{ApiError, Client};
 use ottla_client_operations::groups::{
-    self, Diagnosis, FailedBroker, FailedGroup, Filter, GroupView, Observations, Overview, RESPONSE_TIMEOUT,
-    Scope, Verdict,
+    self, Diagnosis, FailedBroker, FailedGroup, Filter, GroupView, Observations, Overview,
+    RESPONSE_TIMEOUT, Scope, Verdict,
 };
 
 use crate::api::partition_figures::offline_coordinators;
@@ -46,7 +46,8 @@ impl Survey {
         Access::filtered_by(Describe, Resource::Group).and(figures_access())
     }
 
-    /// Diagnoses the groups whose id `is_wanted`. `reads` restricts them to the groups of some topics.
+    /// Diagnoses the groups whose id `is_wanted`. `reads` restricts them to the groups of some
+    /// topics.
     pub async fn read(
         call: &Call,
         client: &Client,
@@ -66,9 +67,13 @@ impl Survey {
             view,
         });
         let mut groups: Vec<Diagnosed> = diagnosed.collect();
-        // A lag can consist of transaction markers or an open transaction. Detecting this requires reading the records.
+        // A lag can consist of transaction markers or an open transaction. Detecting this requires
+        // reading the records.
         let is_doubtful = |group: &&mut Diagnosed| {
-            !matches!(group.diagnosis.verdict, Verdict::Current | Verdict::NoMembers)
+            !matches!(
+                group.diagnosis.verdict,
+                Verdict::Current | Verdict::NoMembers
+            )
         };
         let mut doubtful: Vec<&mut Diagnosed> = groups.iter_mut().filter(is_doubtful).collect();
         doubtful.sort_by_key(|group| {
@@ -103,16 +108,22 @@ pub(super) fn severity(verdict: &Verdict) -> usize {
         Verdict::FallingBehind
         | Verdict::NotCommitting { .. }
         | Verdict::Throttled { .. }
-        | Verdict::Rebalancing { rebalances: Some(_) }
+        | Verdict::Rebalancing {
+            rebalances: Some(_),
+        }
         | Verdict::Skewed { .. } => 1,
-        Verdict::Behind | Verdict::CatchingUp | Verdict::Waiting { .. } | Verdict::Rebalancing { .. } => 2,
+        Verdict::Behind
+        | Verdict::CatchingUp
+        | Verdict::Waiting { .. }
+        | Verdict::Rebalancing { .. } => 2,
         Verdict::Current | Verdict::Reading { .. } => 3,
         Verdict::Unknown => 4,
         Verdict::NoMembers => 5,
     }
 }
 
-/// Returns the groups with their offsets but without verdicts. The route must declare Describe on groups and on topics.
+/// Returns the groups with their offsets but without verdicts. The route must declare Describe on
+/// groups and on topics.
 pub async fn visible_groups(
     call: &Call,
     client: &Client,
@@ -156,7 +167,8 @@ pub fn listing_omissions(call: &Call, failed_brokers: &[FailedBroker]) -> Vec<Om
     omissions
 }
 
-/// Adds the lag in time and repeats the diagnosis, for the first groups that still lack it. The first one may have any size.
+/// Adds the lag in time and repeats the diagnosis, for the first groups that still lack it. The
+/// first one may have any size.
 pub(super) async fn examine(
     call: &Call,
     client: &Client,
@@ -166,8 +178,9 @@ pub(super) async fn examine(
     let mut reads = 0;
     groups.retain(|group| {
         let partitions = group.view.partitions.iter();
-        let unread = partitions
-            .filter(|one| one.has_lag() && one.time_lag_ms.is_none() && one.time_lag_error.is_none());
+        let unread = partitions.filter(|one| {
+            one.has_lag() && one.time_lag_ms.is_none() && one.time_lag_error.is_none()
+        });
         let (has_capacity, count) = (reads < READS_MAX, unread.count());
         reads += count;
         has_capacity && count > 0
@@ -186,7 +199,14 @@ pub(super) async fn examine(
 /// Adds the lag in time, as far as the user's permissions allow.
 pub(super) async fn add_time_lag(call: &Call, client: &Client, views: &mut [GroupView]) {
     let may = |operation| move |topic: &str| call.allows(operation, Resource::Topic, topic);
-    groups::add_time_lag(client, views, READ_WAIT_MAX, may(Read), may(DescribeConfigs)).await;
+    groups::add_time_lag(
+        client,
+        views,
+        READ_WAIT_MAX,
+        may(Read),
+        may(DescribeConfigs),
+    )
+    .await;
     let partitions = views.iter_mut().flat_map(|view| &mut view.partitions);
     for transaction in partitions.filter_map(|partition| partition.open_transaction.as_mut()) {
         let is_hidden = |id: &mut String| !call.allows(Describe, Resource::TransactionalId, id);

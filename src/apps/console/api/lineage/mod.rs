@@ -1,4 +1,5 @@
-//! Lineage: the graph around a topic, unused topics and ACLs, and the users of a topic that is to be deleted.
+//! Lineage: the graph around a topic, unused topics and ACLs, and the users of a topic that is to
+//! be deleted.
 
 mod sources;
 mod unused;
@@ -95,10 +96,18 @@ async fn graph(call: Call, query: GraphQuery) -> Result<TopicGraph, Error> {
 pub async fn consequences_of_deletion(call: &Call, topic: &str) -> Vec<String> {
     let sources = match Sources::read(call).await {
         Ok(sources) => sources,
-        Err(error) => return vec![format!("Its writers and readers are unknown. {}", error.message)],
+        Err(error) => {
+            return vec![format!(
+                "Its writers and readers are unknown. {}",
+                error.message
+            )];
+        }
     };
     let mut sentences = Vec::new();
-    for (direction, role) in [(Direction::Writes, "writers"), (Direction::Reads, "readers")] {
+    for (direction, role) in [
+        (Direction::Writes, "writers"),
+        (Direction::Reads, "readers"),
+    ] {
         let users: Vec<&Node> = sources
             .lineage
             .users(topic, direction)
@@ -130,7 +139,8 @@ pub async fn consequences_of_deletion(call: &Call, topic: &str) -> Vec<String> {
         )),
         None if sentences.is_empty() => {
             sentences.push(
-                "The brokers have seen no writer or reader since their start or during the last 24 hours."
+                "The brokers have seen no writer or reader since their start or during the last \
+                 24 hours."
                     .to_owned(),
             );
         }

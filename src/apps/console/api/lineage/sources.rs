@@ -46,7 +46,8 @@ impl Sources {
             groups(call, &client),
             connectors(call)
         );
-        let ((groups, topologies, group_omissions), (connectors, connect_omissions)) = (groups?, connectors?);
+        let ((groups, topologies, group_omissions), (connectors, connect_omissions)) =
+            (groups?, connectors?);
         omissions.extend(group_omissions.into_iter().chain(connect_omissions));
         call.blocking(move |call| {
             let mut applications: Vec<Application> = activity
@@ -56,7 +57,8 @@ impl Sources {
                 .collect();
             // A search in the console does not make the console a reader of the topic.
             let is_console = |id: &str| id.split(" (").next() == Some(CLIENT_ID);
-            applications.retain(|application| !application.client_id.as_deref().is_some_and(is_console));
+            applications
+                .retain(|application| !application.client_id.as_deref().is_some_and(is_console));
             let mut lineage = Lineage::new(&applications, &connectors);
             for topology in &topologies {
                 add_topology(&mut lineage, topology);
@@ -68,7 +70,8 @@ impl Sources {
             }
             let image = call.ctx.image();
             lineage.retain_topics(|topic| {
-                image.topics.by_name(topic).is_some() && call.allows(Describe, Resource::Topic, topic)
+                image.topics.by_name(topic).is_some()
+                    && call.allows(Describe, Resource::Topic, topic)
             });
             let complete = activity
                 .brokers
@@ -86,7 +89,8 @@ impl Sources {
         .await
     }
 
-    /// Returns whether all requests for a topic are known, so that a missing flow means that there is none.
+    /// Returns whether all requests for a topic are known, so that a missing flow means that there
+    /// is none.
     pub fn observes(&self, call: &Call, topic: &Topic) -> bool {
         let mut partitions = topic.partitions.values();
         partitions.all(|partition| self.brokers.contains(&partition.leader))
@@ -114,7 +118,10 @@ async fn groups(
     }
     if is_incomplete {
         // The error of the coordinator could name a hidden topic.
-        let error = Error::new(Code::Unavailable, "The topology of a streams group is unknown.");
+        let error = Error::new(
+            Code::Unavailable,
+            "The topology of a streams group is unknown.",
+        );
         omissions.push(call.omission("topologies", None, None, error));
     }
     Ok((overview.groups, topologies, omissions))
@@ -142,7 +149,9 @@ async fn connectors(call: &Call) -> Result<(Vec<Connector>, Vec<Omission>), Erro
             .topics
             .into_iter()
             .filter_map(|topic| Some((direction?, topic)));
-        let dead_letters = summary.dead_letter_topic.map(|topic| (Direction::Writes, topic));
+        let dead_letters = summary
+            .dead_letter_topic
+            .map(|topic| (Direction::Writes, topic));
         Connector {
             cluster: summary.cluster,
             name: summary.name,

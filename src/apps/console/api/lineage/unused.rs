@@ -1,6 +1,7 @@
 //! Topics without readers or writers, and ACLs for reading or writing that no client uses.
 //!
-//! A topic with a leader that has no client data may be in use. It is not listed, and neither are the ACLs that apply to it.
+//! A topic with a leader that has no client data may be in use. It is not listed, and neither are
+//! the ACLs that apply to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -80,7 +81,10 @@ pub async fn topics(call: Call, query: TopicsQuery) -> Result<Unused<TopicRow>, 
         let mut rows = Vec::new();
         for topic in call.ctx.image().topics.iter() {
             let users = |direction| sources.lineage.users(&topic.name, direction);
-            let (writers, readers) = (users(Direction::Writes).count(), users(Direction::Reads).count());
+            let (writers, readers) = (
+                users(Direction::Writes).count(),
+                users(Direction::Reads).count(),
+            );
             let count = if query.without == Role::Readers {
                 readers
             } else {
@@ -120,7 +124,10 @@ pub async fn acls(call: Call, paging: Paging<Column>) -> Result<Unused<AclRow>, 
     let sources = Sources::read(&call).await?;
     call.blocking(move |call| {
         let (image, used) = (call.ctx.image(), used_topics(&sources));
-        let unobserved = image.topics.iter().filter(|topic| !sources.observes(call, topic));
+        let unobserved = image
+            .topics
+            .iter()
+            .filter(|topic| !sources.observes(call, topic));
         let unobserved: BTreeSet<&str> = unobserved.map(|topic| &*topic.name).collect();
         let mut rows = Vec::new();
         for acl in image.acls.values() {
@@ -189,11 +196,14 @@ pub fn add_permissions(call: &Call, sources: &mut Sources, topic: &str) {
         }
     }
     for (principal, direction) in unused {
-        sources.lineage.add_unused_permission(principal, direction, topic);
+        sources
+            .lineage
+            .add_unused_permission(principal, direction, topic);
     }
 }
 
-/// Returns `None` for other ACLs, including those for all operations, which an administrator may need without reading.
+/// Returns `None` for other ACLs, including those for all operations, which an administrator may
+/// need without reading.
 fn permitted_direction(acl: &Acl) -> Option<Direction> {
     if acl.resource_type != Resource::Topic as i8 || acl.permission_type != ALLOW {
         return None;
@@ -207,7 +217,8 @@ fn permitted_direction(acl: &Acl) -> Option<Direction> {
         .find_map(|(operation, direction)| (acl.operation == operation as i8).then_some(direction))
 }
 
-/// Returns the topics that each principal writes and reads. The wildcard principal has those of all principals.
+/// Returns the topics that each principal writes and reads. The wildcard principal has those of all
+/// principals.
 fn used_topics(sources: &Sources) -> BTreeMap<(&str, Direction), BTreeSet<&str>> {
     let mut used: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for application in &sources.applications {
@@ -218,7 +229,9 @@ fn used_topics(sources: &Sources) -> BTreeMap<(&str, Direction), BTreeSet<&str>>
                 .into_iter()
                 .chain([ALL_PRINCIPALS])
             {
-                used.entry((principal, direction)).or_default().insert(topic);
+                used.entry((principal, direction))
+                    .or_default()
+                    .insert(topic);
             }
         }
     }
@@ -229,7 +242,9 @@ fn covers_any(acl: &Acl, topics: &BTreeSet<&str>) -> bool {
     let name = acl.resource_name.as_str();
     if acl.pattern_type == PREFIXED {
         let mut following = topics.range::<str, _>((Bound::Included(name), Bound::Unbounded));
-        return following.next().is_some_and(|topic| topic.starts_with(name));
+        return following
+            .next()
+            .is_some_and(|topic| topic.starts_with(name));
     }
     topics.contains(name) || (name == "*" && !topics.is_empty())
 }

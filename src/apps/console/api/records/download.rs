@@ -44,7 +44,8 @@ pub async fn download(call: Call, download: Download) -> Result<Items<String>, E
     let (found, is_key) = (found?, download.is_key);
     Ok(Items::new(|encode| {
         // The closure owns the whole record, and thereby its reservation.
-        let chunks = (0..).map_while(move |index| Some(encode(&call, &chunk(&found, is_key, index)?)));
+        let chunks =
+            (0..).map_while(move |index| Some(encode(&call, &chunk(&found, is_key, index)?)));
         stream::iter(chunks).boxed()
     }))
 }
@@ -74,7 +75,11 @@ async fn read(call: &Call, download: &Download) -> Result<FoundRecord, Error> {
         options: scan_options(call, true),
         ..SearchRequest::new(vec![partition.clone()], 1)
     };
-    let mut all = Matcher::new(call, "", Encodings::new(&call.state, &download.topic, None, None))?;
+    let mut all = Matcher::new(
+        call,
+        "",
+        Encodings::new(&call.state, &download.topic, None, None),
+    )?;
     let client = Arc::new(call.client().await?);
     let mut found = call
         .scan(async move { read_page(client, request, &mut all).await })

@@ -50,9 +50,11 @@ pub async fn export(call: Call, export: Export) -> Result<Items<Chunk<String>>, 
     let attempt = |outcome| attempt(&call, outcome);
     let (query, page) = (&export.search, start(&call, &export).await);
     match &page {
-        Ok(page) => {
-            attempt(Outcome::Succeeded).log_export(&query.topic, &query.filter, &page.describe_range())
-        }
+        Ok(page) => attempt(Outcome::Succeeded).log_export(
+            &query.topic,
+            &query.filter,
+            &page.describe_range(),
+        ),
         Err(error) if error.is_denial() => log_failure(&attempt(Outcome::Refused(error)), &export),
         Err(error) => log_failure(&attempt(Outcome::Failed(error)), &export),
     }
@@ -91,7 +93,8 @@ pub async fn start_exporting(call: &Call) -> Result<(), Error> {
     Ok(())
 }
 
-/// Estimates the size of data in a line. A control character in a text becomes an escape sequence of six bytes.
+/// Estimates the size of data in a line. A control character in a text becomes an escape sequence
+/// of six bytes.
 fn escaped_bytes(data: &[u8]) -> usize {
     let is_control = |byte: &u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
     let controls = str::from_utf8(data).map_or(0, |text| text.bytes().filter(is_control).count());
@@ -123,12 +126,14 @@ impl Format for FileFormat {
                 return Ok(bytes);
             }
             Err(Error::invalid(format!(
-                "The record at offset {offset} of {partition} is too large for an export. Download its value, or use ottla consume."
+                "The record at offset {offset} of {partition} is too large for an export. \
+                 Download its value, or use ottla consume."
             )))
         };
         let headers = record.headers.slices();
-        let headers =
-            headers.map(|(name, value)| HEADER_BYTES + escaped_bytes(name) + value.map_or(0, escaped_bytes));
+        let headers = headers.map(|(name, value)| {
+            HEADER_BYTES + escaped_bytes(name) + value.map_or(0, escaped_bytes)
+        });
         let parts = record
             .key
             .iter()
@@ -184,7 +189,11 @@ fn decoded_json_line(
     decoded.to_json()
 }
 
-fn csv_line(consumed: &ConsumedRecord, key: Option<Decoded<'_>>, value: Option<Decoded<'_>>) -> String {
+fn csv_line(
+    consumed: &ConsumedRecord,
+    key: Option<Decoded<'_>>,
+    value: Option<Decoded<'_>>,
+) -> String {
     let record = &consumed.record;
     let time = Timestamp::from_millisecond(record.timestamp)
         .ok()
@@ -212,7 +221,8 @@ fn text(decoded: Option<Decoded<'_>>) -> Cow<'_, str> {
     }
 }
 
-/// Quotes a cell, escapes control characters, and puts an apostrophe in front of anything that could start a formula.
+/// Quotes a cell, escapes control characters, and puts an apostrophe in front of anything that
+/// could start a formula.
 fn csv_cell(text: &str) -> String {
     let mut cell = String::from('"');
     let mut is_start = true;
@@ -226,7 +236,8 @@ fn csv_cell(text: &str) -> String {
             _ => cell.push(character),
         }
         // In many locales, spreadsheets split lines at semicolons and ignore the quotes.
-        is_start = character == ';' || (is_start && (character == '"' || character.is_whitespace()));
+        is_start =
+            character == ';' || (is_start && (character == '"' || character.is_whitespace()));
     }
     cell + "\""
 }

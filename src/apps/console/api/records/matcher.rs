@@ -27,7 +27,8 @@ pub struct Encodings {
 }
 
 impl Encodings {
-    /// Without a choice, the configured Protobuf type of the topic applies, and otherwise detection.
+    /// Without a choice, the configured Protobuf type of the topic applies, and otherwise
+    /// detection.
     pub fn new(state: &State, topic: &str, key: Option<Encoding>, value: Option<Encoding>) -> Self {
         let [key, value] = [(true, key), (false, value)].map(|(is_key, encoding)| {
             let configured = state.protobuf_types.find(topic, is_key).ok().flatten();
@@ -50,7 +51,8 @@ pub struct Matcher {
 
 impl Matcher {
     pub fn new(call: &Call, filter: &str, encodings: Encodings) -> Result<Self, Error> {
-        let filter = Filter::parse(filter).map_err(|error| Error::invalid(sentence(&error.to_string())))?;
+        let filter =
+            Filter::parse(filter).map_err(|error| Error::invalid(sentence(&error.to_string())))?;
         Ok(Self {
             call: call.clone(),
             _of_filter: call.account.reserve(filter.memory_bytes())?,
@@ -61,8 +63,8 @@ impl Matcher {
     }
 }
 
-/// Decodes a key or value. Fails if the schema registry is unavailable, because a search would otherwise miss all records that
-/// have a schema.
+/// Decodes a key or value. Fails if the schema registry is unavailable, because a search would
+/// otherwise miss all records that have a schema.
 pub async fn decode<'a>(
     decoder: &Decoder,
     payload: Option<Payload<'a>>,
@@ -120,7 +122,8 @@ impl RecordMatcher for Matcher {
             if decoded.problem.is_some() {
                 // The filter gets the original bytes.
                 is_undecodable = true;
-            } else if let Content::Json(Cow::Owned(text)) | Content::Text(Cow::Owned(text)) = decoded.content
+            } else if let Content::Json(Cow::Owned(text)) | Content::Text(Cow::Owned(text)) =
+                decoded.content
             {
                 self.turn_bytes += text.len();
                 let record = record.to_mut();
@@ -135,9 +138,11 @@ impl RecordMatcher for Matcher {
             }
         }
         Ok(Verdict {
-            is_match: self
-                .filter
-                .matches_decoded(consumed.partition.partition, &record, header_text),
+            is_match: self.filter.matches_decoded(
+                consumed.partition.partition,
+                &record,
+                header_text,
+            ),
             is_undecodable,
         })
     }

@@ -73,10 +73,14 @@ pub fn routes() -> Vec<Route> {
         Route::change::<send_again::SendAgain>(),
         Route::change::<send_again::ReturnDeadLetters>(),
     ];
-    reads.into_iter().chain(changes.into_iter().flatten()).collect()
+    reads
+        .into_iter()
+        .chain(changes.into_iter().flatten())
+        .collect()
 }
 
-/// Requires an operation on a topic, and Describe, which a Kafka client needs to find leaders and offsets.
+/// Requires an operation on a topic, and Describe, which a Kafka client needs to find leaders and
+/// offsets.
 fn access<I: 'static>(operation: Operation, topic: fn(&I) -> &str) -> Access<I> {
     let requires = |operation| Access::requires(operation, Resource::Topic, topic);
     requires(operation).and(requires(Operation::Describe))
@@ -122,6 +126,8 @@ fn omissions<'a>(call: &Call, missing: impl Iterator<Item = &'a Missing>) -> Vec
     }
     let omissions = by_leader.into_values();
     omissions
-        .map(|(count, first)| call.omission("records", first.leader, Some(count), unavailable(first)))
+        .map(|(count, first)| {
+            call.omission("records", first.leader, Some(count), unavailable(first))
+        })
         .collect()
 }

@@ -87,7 +87,9 @@ pub async fn write(call: &Call, topic: &str, records: &[NewRecord]) -> Result<()
     let writer = producer.topic(topic).await?;
     for record in records {
         let headers = record.headers.iter();
-        let headers: Vec<_> = headers.map(|(key, value)| (&**key, value.as_deref())).collect();
+        let headers: Vec<_> = headers
+            .map(|(key, value)| (&**key, value.as_deref()))
+            .collect();
         let record = Record {
             partition: Some(record.partition),
             timestamp: None,
@@ -152,7 +154,8 @@ struct Input {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 enum InputEncoding {
-    /// `Schema` if the input names a schema or a message, or if the registry has the topic's subject. Otherwise `Text`.
+    /// `Schema` if the input names a schema or a message, or if the registry has the topic's
+    /// subject. Otherwise `Text`.
     #[default]
     Auto,
     Text,
@@ -238,7 +241,11 @@ impl Input {
             InputEncoding::Int64 => BinaryForm::Int64,
             InputEncoding::Uuid => BinaryForm::Uuid,
             InputEncoding::Base64 => {
-                return Ok(Encoded::binary(name, from_base64(&self.text, name)?, "binary"));
+                return Ok(Encoded::binary(
+                    name,
+                    from_base64(&self.text, name)?,
+                    "binary",
+                ));
             }
             _ => {
                 return Ok(Encoded {
@@ -250,7 +257,9 @@ impl Input {
             }
         };
         let invalid = || Error::invalid(format!("The {name} cannot be written as a {form}."));
-        let bytes = form.encode(self.text.trim().as_bytes()).ok_or_else(invalid)?;
+        let bytes = form
+            .encode(self.text.trim().as_bytes())
+            .ok_or_else(invalid)?;
         Ok(Encoded::binary(name, bytes, form))
     }
 
@@ -271,8 +280,9 @@ impl Input {
     }
 
     async fn encoder(&self, call: &Call, subject: String) -> Result<Option<Encoder>, Error> {
-        let may_be_text =
-            self.encoding == InputEncoding::Auto && self.schema_id.is_none() && self.message.is_none();
+        let may_be_text = self.encoding == InputEncoding::Auto
+            && self.schema_id.is_none()
+            && self.message.is_none();
         let registry = match self.encoding {
             _ if may_be_text && call.state.settings.schema_registry.is_none() => return Ok(None),
             InputEncoding::Auto | InputEncoding::Schema => call.state.registry.clone()?,
@@ -310,27 +320,47 @@ impl Produce {
         }
     }
 
-    async fn encode(&self, call: &Call, input: Option<&Input>, name: &str) -> Result<Option<Encoded>, Error> {
+    async fn encode(
+        &self,
+        call: &Call,
+        input: Option<&Input>,
+        name: &str,
+    ) -> Result<Option<Encoded>, Error> {
         match input {
             Some(input) => input.encode(call, &self.topic, name).await.map(Some),
             None => Ok(None),
         }
     }
 
-    fn consequences(&self, topic: &Topic, key: Option<&Encoded>, is_compacted: bool) -> Vec<String> {
+    fn consequences(
+        &self,
+        topic: &Topic,
+        key: Option<&Encoded>,
+        is_compacted: bool,
+    ) -> Vec<String> {
         let effect = match (is_compacted, &self.value) {
-            (true, Some(_)) => Some("The record replaces the value that its key has in this partition."),
+            (true, Some(_)) => {
+                Some("The record replaces the value that its key has in this partition.")
+            }
             (true, None) => Some(
-                "Compaction will delete the earlier records with this key in this partition. Until then, they remain readable.",
+                "Compaction will delete the earlier records with this key in this partition. \
+                 Until then, they remain readable.",
             ),
             (false, Some(_)) => None,
-            (false, None) => Some("The topic is not compacted, so the tombstone deletes no records."),
+            (false, None) => {
+                Some("The topic is not compacted, so the tombstone deletes no records.")
+            }
         };
 
         let is_default = is_compacted && self.partition.is_none() && self.partitioner.is_none();
         let key = key.filter(|_| is_default);
-        let warning = key.and_then(|key| Partitioner::disagreement(&key.bytes, topic.partitions.len()));
-        effect.map(str::to_owned).into_iter().chain(warning).collect()
+        let warning =
+            key.and_then(|key| Partitioner::disagreement(&key.bytes, topic.partitions.len()));
+        effect
+            .map(str::to_owned)
+            .into_iter()
+            .chain(warning)
+            .collect()
     }
 
     fn command(&self, key: Option<&Encoded>, value: Option<&Encoded>, partition: i32) -> String {
@@ -344,7 +374,11 @@ impl Produce {
         }
         if !self.headers.is_empty() {
             let headers = self.headers.iter().map(|header| {
-                let field = if header.is_base64 { "value_base64" } else { "value" };
+                let field = if header.is_base64 {
+                    "value_base64"
+                } else {
+                    "value"
+                };
                 json!({"key": header.name, (field): header.value})
             });
             fields.push(format!("\"headers\":{}", headers.collect::<Value>()));
@@ -391,7 +425,8 @@ impl Change for Produce {
             return Err(Error::invalid("A record of a compacted topic needs a key."));
         }
 
-        // Without a key, the value is hashed instead of a random choice, so that the change has the partition of its preview.
+        // Without a key, the value is hashed instead of a random choice, so that the change has the
+        // partition of its preview.
         let hashed = key
             .as_ref()
             .or(value.as_ref())
@@ -407,9 +442,16 @@ impl Change for Produce {
             ("value", Encoded::describe(value.as_ref())),
             ("partition", partition.to_string()),
         ];
-        let kind = if value.is_some() { "record" } else { "tombstone" };
+        let kind = if value.is_some() {
+            "record"
+        } else {
+            "tombstone"
+        };
         let preview = Preview {
-            summary: format!("Write a {kind} to partition {partition} of topic {}", self.topic),
+            summary: format!(
+                "Write a {kind} to partition {partition} of topic {}",
+                self.topic
+            ),
             differences: differences.map(|(name, new)| added(name, new)).into(),
             consequences: self.consequences(&topic, key.as_ref(), is_compacted),
             command: self.command(key.as_ref(), value.as_ref(), partition),

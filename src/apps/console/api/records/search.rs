@@ -1,7 +1,7 @@
 //! One page of a search, as a stream of chunks.
 //!
-//! Each chunk has matches together with the cursor that follows them. A browser that cancels the stream and continues with the
-//! cursor of its last chunk therefore gets each record exactly once.
+//! Each chunk has matches together with the cursor that follows them. A browser that cancels the
+//! stream and continues with the cursor of its last chunk therefore gets each record exactly once.
 
 use std::mem::take;
 use std::slice;
@@ -42,7 +42,8 @@ pub struct Query {
     /// Empty for all.
     #[serde(default)]
     partitions: Vec<i32>,
-    /// Selects the partitions to which the default partitioners write this key, instead of `partitions`.
+    /// Selects the partitions to which the default partitioners write this key, instead of
+    /// `partitions`.
     partitions_of_key: Option<String>,
     from: Option<Point>,
     until: Option<Point>,
@@ -72,14 +73,21 @@ fn bound(point: Option<Point>, default: Position) -> Bound {
         None => default,
         Some(Point::Offset(Long(offset))) => Position::Offset(offset),
         Some(Point::TimeMs(Long(time_ms))) => Position::Time(time_ms.max(0)),
-        Some(Point::AgeMs(Long(age_ms))) => Position::Age(age_ms.clamp(0, ottla_client::time::now_ms())),
+        Some(Point::AgeMs(Long(age_ms))) => {
+            Position::Age(age_ms.clamp(0, ottla_client::time::now_ms()))
+        }
     })
 }
 
 impl Query {
     pub async fn matcher(&self, call: &Call) -> Result<Matcher, Error> {
         let (of_matcher, filter) = (call.clone(), self.filter.clone());
-        let encodings = Encodings::new(&call.state, &self.topic, self.key_encoding, self.value_encoding);
+        let encodings = Encodings::new(
+            &call.state,
+            &self.topic,
+            self.key_encoding,
+            self.value_encoding,
+        );
         // Compiling regular expressions can take milliseconds.
         call.scan(async move { Matcher::new(&of_matcher, &filter, encodings) })
             .await
@@ -94,16 +102,21 @@ impl Query {
         if let Some(key) = &self.partitions_of_key {
             return Ok(partitions_of_key(&topic, key.as_bytes()));
         }
-        Ok(select_partitions(slice::from_ref(&topic), &self.partitions)?)
+        Ok(select_partitions(
+            slice::from_ref(&topic),
+            &self.partitions,
+        )?)
     }
 
-    /// Fails if the topic was deleted and created again, because the offsets then belong to other records.
+    /// Fails if the topic was deleted and created again, because the offsets then belong to other
+    /// records.
     fn cursor(&self, topic_id: Uuid) -> Result<Option<Cursor>, Error> {
         let Some(text) = &self.cursor else {
             return Ok(None);
         };
         let Some(cursor) = text.strip_prefix(&format!("{topic_id}.")) else {
-            let why = "The cursor belongs to another topic, or to a deleted one with this name. Start the search again.";
+            let why = "The cursor belongs to another topic, or to a deleted one with this name. \
+                       Start the search again.";
             return Err(Error::invalid(why));
         };
         Ok(Some(cursor.parse()?))
@@ -113,7 +126,9 @@ impl Query {
     pub async fn start(&self, call: &Call, limit_max: usize) -> Result<Page, Error> {
         let limit = self.limit.unwrap_or(LIMIT_DEFAULT);
         if limit > limit_max {
-            return Err(Error::invalid(format!("The limit can be at most {limit_max}.")));
+            return Err(Error::invalid(format!(
+                "The limit can be at most {limit_max}."
+            )));
         }
         let matcher = self.matcher(call).await?;
         let client = Arc::new(call.client().await?);
@@ -147,7 +162,8 @@ pub struct Page {
 }
 
 impl Page {
-    /// Describes the offsets that the search can read, as in `last 50 matches in [0:10..20, 3:0..7]`. Omits empty partitions.
+    /// Describes the offsets that the search can read, as in
+    /// `last 50 matches in [0:10..20, 3:0..7]`. Omits empty partitions.
     pub fn describe_range(&self) -> String {
         let partitions = self.search.coverage().partitions.into_iter();
         let ranges = partitions.filter_map(|partition| {
@@ -174,7 +190,12 @@ impl Page {
         Items::new(|encode| self.chunks(call, format, encode))
     }
 
-    fn chunks<F: Format>(self, call: Call, format: F, encode: Encode<Chunk<F::Record>>) -> ItemStream {
+    fn chunks<F: Format>(
+        self,
+        call: Call,
+        format: F,
+        encode: Encode<Chunk<F::Record>>,
+    ) -> ItemStream {
         let (mut search, mut matcher, topic_id) = (self.search, self.matcher, self.topic_id);
         let (threads, owner) = (call.state.scans.clone(), call.account.owner().clone());
         threads.stream(owner, 1, |sender| async move {
@@ -182,7 +203,8 @@ impl Page {
             loop {
                 let (coverage, is_last) = match search.next(&mut matcher).await? {
                     SearchEvent::Match(found) => {
-                        let (record, size_bytes) = format.convert(&call, found, &matcher.encodings).await?;
+                        let (record, size_bytes) =
+                            format.convert(&call, found, &matcher.encodings).await?;
                         records.push(record);
                         bytes += size_bytes;
                         if bytes < CHUNK_BYTES {
@@ -248,7 +270,11 @@ pub struct Chunk<R> {
 }
 
 #[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SearchProgress"))]
+#[cfg_attr(
+    test,
+    derive(schemars::JsonSchema),
+    schemars(rename = "SearchProgress")
+)]
 struct Progress {
     is_complete: bool,
     fraction: f64,

@@ -1,6 +1,7 @@
 //! Changes that write copies of existing records, with the same bytes in key, value and headers.
 //!
-//! The page names each record by partition and offset, so the change cannot include records that arrive after its preview.
+//! The page names each record by partition and offset, so the change cannot include records that
+//! arrive after its preview.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -84,7 +85,10 @@ fn copy_bytes(consumed: &ConsumedRecord) -> usize {
 }
 
 /// Returns the records at sorted offsets. Fails if one does not exist.
-async fn read_offsets(call: Call, runs: Vec<(TopicPartition, Vec<i64>)>) -> Result<Vec<FoundRecord>, Error> {
+async fn read_offsets(
+    call: Call,
+    runs: Vec<(TopicPartition, Vec<i64>)>,
+) -> Result<Vec<FoundRecord>, Error> {
     let client = Arc::new(call.client().await?);
     let mut matcher = AtOffsets {
         offsets: Vec::new(),
@@ -110,7 +114,8 @@ async fn read_offsets(call: Call, runs: Vec<(TopicPartition, Vec<i64>)>) -> Resu
             .iter()
             .find(|offset| found_offsets.next() != Some(**offset))
         {
-            let why = format!("{partition} has no record at offset {offset}. It may have been deleted.");
+            let why =
+                format!("{partition} has no record at offset {offset}. It may have been deleted.");
             return Err(Error::new(Code::NotFound, why));
         }
         records.extend(found);
@@ -129,7 +134,9 @@ impl Selection {
     async fn read(&self, call: &Call) -> Result<Vec<FoundRecord>, Error> {
         start_reading(call).await?;
         if !(1..=RECORDS_MAX).contains(&self.records.len()) {
-            return Err(Error::invalid(format!("Select 1 to {RECORDS_MAX} records.")));
+            return Err(Error::invalid(format!(
+                "Select 1 to {RECORDS_MAX} records."
+            )));
         }
         let sorted: BTreeSet<_> = self
             .records
@@ -176,7 +183,10 @@ impl Selection {
             self.to, self.topic
         )];
         let number = |is_counted: fn(&FoundRecord) -> bool| {
-            records.iter().filter(|(_, found)| is_counted(found)).count()
+            records
+                .iter()
+                .filter(|(_, found)| is_counted(found))
+                .count()
         };
         if let uncommitted @ 1.. = number(is_uncommitted) {
             let records = count(uncommitted, "record");
@@ -192,10 +202,17 @@ impl Selection {
         }
         let confirm = is_compacted(call, &self.to).then(|| self.to.clone());
         consequences.extend(confirm.iter().map(|topic| {
-            format!("Topic {topic} is compacted. Each copy replaces the current value of its key, even a newer one.")
+            format!(
+                "Topic {topic} is compacted. Each copy replaces the current value of its key, \
+                 even a newer one."
+            )
         }));
         if confirm.is_some() && uses_default {
-            consequences.push("The copies follow the partitioner of the Java client, so they can miss the keys of librdkafka.".to_owned());
+            consequences.push(
+                "The copies follow the partitioner of the Java client, so they can miss the keys \
+                 of librdkafka."
+                    .to_owned(),
+            );
         }
         let preview = Preview {
             summary,
@@ -247,14 +264,20 @@ impl Selection {
             options.push(format!("--partition={target}"));
             let produce = command("produce", &self.to, &options);
             for records in records.chunks(LISTED_OFFSETS_MAX) {
-                lines.push(format!("{} | {produce}", self.consume_command(source, records)));
+                lines.push(format!(
+                    "{} | {produce}",
+                    self.consume_command(source, records)
+                ));
             }
         }
         lines.join("\n")
     }
 
     fn consume_command(&self, partition: i32, records: &[&FoundRecord]) -> String {
-        let offsets: Vec<i64> = records.iter().map(|found| found.consumed.record.offset).collect();
+        let offsets: Vec<i64> = records
+            .iter()
+            .map(|found| found.consumed.record.offset)
+            .collect();
         let (first, end) = (offsets[0], offsets[offsets.len() - 1] + 1);
         let mut options = vec![
             format!("--partition={partition}"),
@@ -269,7 +292,10 @@ impl Selection {
             ]);
         }
         if records.iter().any(|found| is_uncommitted(found)) {
-            options.extend(["-X".to_owned(), "isolation.level=read_uncommitted".to_owned()]);
+            options.extend([
+                "-X".to_owned(),
+                "isolation.level=read_uncommitted".to_owned(),
+            ]);
         }
         command("consume", &self.topic, &options)
     }
@@ -298,8 +324,14 @@ impl Change for SendAgain {
         find_target(call, to)?;
         let records = self.0.read(call).await?;
         let summary = format!("Send {} to topic {to}", count(records.len(), "record"));
-        // Within a topic, a copy stays in its partition, because the producer may have had another partitioner.
-        let route = |found: FoundRecord| ((topic == to).then_some(found.consumed.partition.partition), found);
+        // Within a topic, a copy stays in its partition, because the producer may have had another
+        // partitioner.
+        let route = |found: FoundRecord| {
+            (
+                (topic == to).then_some(found.consumed.partition.partition),
+                found,
+            )
+        };
         self.0
             .plan(call, summary, records.into_iter().map(route).collect())
     }
@@ -344,7 +376,8 @@ impl Change for ReturnDeadLetters {
                 None => return refuse(&format!("is not a dead letter of topic {to}")),
                 Some(origin) if origin.lacks_value => {
                     return refuse(
-                        "has no copy of the value. Open the original record, and use \"Send again\" there",
+                        "has no copy of the value. Open the original record, and use \"Send \
+                         again\" there",
                     );
                 }
                 Some(origin) => origin,
@@ -356,7 +389,10 @@ impl Change for ReturnDeadLetters {
                 found,
             ));
         }
-        let summary = format!("Return {} to topic {to}", count(records.len(), "dead letter"));
+        let summary = format!(
+            "Return {} to topic {to}",
+            count(records.len(), "dead letter")
+        );
         self.0.plan(call, summary, records)
     }
 

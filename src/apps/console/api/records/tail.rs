@@ -11,7 +11,8 @@ use super::{omissions, scan_options, start_reading};
 use crate::error::Error;
 use crate::router::{Call, Items, Omission};
 
-/// The records of one second. With fewer, a tail that waits for its turn behind searches would fall behind.
+/// The records of one second. With fewer, a tail that waits for its turn behind searches would fall
+/// behind.
 const QUEUED_ITEMS_MAX: usize = 100;
 
 #[derive(Serialize)]
@@ -63,11 +64,17 @@ pub async fn tail(call: Call, query: Query) -> Result<Items<Event>, Error> {
             loop {
                 let item = match tail.next(&mut matcher).await? {
                     TailEvent::Match(found) => {
-                        let row =
-                            RecordView::new(&call.state.decoder, &found, &matcher.encodings, Extent::Row);
+                        let row = RecordView::new(
+                            &call.state.decoder,
+                            &found,
+                            &matcher.encodings,
+                            Extent::Row,
+                        );
                         encode(&call, &Event::Record(Box::new(row.await)))?
                     }
-                    TailEvent::Status(status) => encode(&call, &Event::Status(Status::new(&call, &status)))?,
+                    TailEvent::Status(status) => {
+                        encode(&call, &Event::Status(Status::new(&call, &status)))?
+                    }
                 };
                 if sender.send(item).await.is_err() {
                     return Ok(());

@@ -7,8 +7,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use ottla_base::TopicPartition;
 use ottla_client::{ConsumedRecord, Position};
-use ottla_client_operations::records::{BatchSummary, Bound, FoundRecord, Order, Origin, SearchRequest};
-use ottla_client_serdes::{Content, DecodeOptions, Decoded, Decoder, Encoding, Payload, UsedSchema};
+use ottla_client_operations::records::{
+    BatchSummary, Bound, FoundRecord, Order, Origin, SearchRequest,
+};
+use ottla_client_serdes::{
+    Content, DecodeOptions, Decoded, Decoder, Encoding, Payload, UsedSchema,
+};
 use ottla_peers::Reservation;
 use serde::{Deserialize, Serialize};
 
@@ -110,7 +114,8 @@ impl Part {
             schema: decoded.schema,
             alternative: decoded.alternative,
             problem: decoded.problem.as_deref().map(sentence),
-            base64: (extent == Extent::Detail && data.len() <= bytes_max).then(|| BASE64.encode(data)),
+            base64: (extent == Extent::Detail && data.len() <= bytes_max)
+                .then(|| BASE64.encode(data)),
         }
     }
 
@@ -141,7 +146,9 @@ fn header_payload(data: &[u8]) -> Payload<'_> {
 
 /// Returns the text that the page shows for a binary header value.
 pub fn header_text(data: &[u8]) -> Option<String> {
-    if data.len() > SEARCHED_HEADER_BYTES_MAX || header_payload(data).is_verbatim(&DecodeOptions::default()) {
+    if data.len() > SEARCHED_HEADER_BYTES_MAX
+        || header_payload(data).is_verbatim(&DecodeOptions::default())
+    {
         return None;
     }
     match decode_header(data)?.content {
@@ -150,9 +157,11 @@ pub fn header_text(data: &[u8]) -> Option<String> {
     }
 }
 
-/// Decodes the value of a header. Headers have no schemas, so data that resembles a schema id is not a problem.
+/// Decodes the value of a header. Headers have no schemas, so data that resembles a schema id is
+/// not a problem.
 pub fn decode_header(data: &[u8]) -> Option<Decoded<'_>> {
-    let decoded = Decoder::default().decode_cached(&header_payload(data), &DecodeOptions::default())?;
+    let decoded =
+        Decoder::default().decode_cached(&header_payload(data), &DecodeOptions::default())?;
     Some(Decoded {
         alternative: None,
         problem: None,
@@ -168,7 +177,8 @@ fn headers(consumed: &ConsumedRecord, extent: Extent) -> Vec<Header> {
         }
         bytes += name.len() + value.map_or(0, <[u8]>::len);
         headers.push(Header {
-            name: String::from_utf8_lossy(name.get(..HEADER_NAME_BYTES_MAX).unwrap_or(name)).into_owned(),
+            name: String::from_utf8_lossy(name.get(..HEADER_NAME_BYTES_MAX).unwrap_or(name))
+                .into_owned(),
             value: value.and_then(|data| Some(Part::new(data, decode_header(data)?, extent))),
         });
     }
@@ -176,7 +186,12 @@ fn headers(consumed: &ConsumedRecord, extent: Extent) -> Vec<Header> {
 }
 
 impl RecordView {
-    pub async fn new(decoder: &Decoder, found: &FoundRecord, encodings: &Encodings, extent: Extent) -> Self {
+    pub async fn new(
+        decoder: &Decoder,
+        found: &FoundRecord,
+        encodings: &Encodings,
+        extent: Extent,
+    ) -> Self {
         let consumed = &found.consumed;
         Self {
             partition: consumed.partition.partition,
@@ -222,8 +237,8 @@ pub struct Address {
     value_encoding: Option<Encoding>,
 }
 
-/// Returns the first record from the offset on, because a committed offset can point to a transaction marker or to a deleted
-/// record.
+/// Returns the first record from the offset on, because a committed offset can point to a
+/// transaction marker or to a deleted record.
 pub async fn get(call: Call, address: Address) -> Result<Detail, Error> {
     start_reading(&call).await?;
     let (partition, Long(offset)) = (
@@ -249,7 +264,13 @@ pub async fn get(call: Call, address: Address) -> Result<Detail, Error> {
             let why = format!("{partition} has no record at or after offset {offset}.");
             return Err(Error::new(Code::NotFound, why));
         };
-        let record = RecordView::new(&of_scan.state.decoder, &found, &all.encodings, Extent::Detail).await;
+        let record = RecordView::new(
+            &of_scan.state.decoder,
+            &found,
+            &all.encodings,
+            Extent::Detail,
+        )
+        .await;
         drop(found);
         Ok(Detail {
             _reservation: of_scan.account.reserve(record.memory_bytes())?,

@@ -33,7 +33,14 @@ fn alter<I: 'static>() -> Access<I> {
 
 fn command(call: &Call, change: &SubjectChange) -> String {
     let service = call.state.settings.schema_registry.as_ref();
-    let command = service.map(|service| curl(service, &change.method, &change.path, change.json.as_deref()));
+    let command = service.map(|service| {
+        curl(
+            service,
+            &change.method,
+            &change.path,
+            change.json.as_deref(),
+        )
+    });
     command.unwrap_or_default()
 }
 
@@ -99,18 +106,24 @@ impl Change for Register {
                 );
                 return Err(Error::invalid(why));
             }
-            summary = format!("Add a version to {subject}. It passes the compatibility check ({level}).");
+            summary =
+                format!("Add a version to {subject}. It passes the compatibility check ({level}).");
         }
-        let outline =
-            |schema: &StoredSchema| format!("{}, {}", schema.kind, count(schema.text.len(), "byte"));
+        let outline = |schema: &StoredSchema| {
+            format!("{}, {}", schema.kind, count(schema.text.len(), "byte"))
+        };
         let preview = Preview {
             summary,
             differences: vec![Difference {
                 name: "latest schema".to_owned(),
-                old: latest.map(|latest| format!("{} (version {})", outline(&latest.schema), latest.version)),
+                old: latest.map(|latest| {
+                    format!("{} (version {})", outline(&latest.schema), latest.version)
+                }),
                 new: Some(outline(&schema)),
             }],
-            consequences: vec!["Producers with use.latest.version=true start to use this schema.".to_owned()],
+            consequences: vec![
+                "Producers with use.latest.version=true start to use this schema.".to_owned(),
+            ],
             command: command(call, &change),
             confirm: None,
         };
@@ -175,8 +188,9 @@ impl Change for Delete {
             }],
             consequences: vec![
                 format!("{producers} that use a deleted version fail, or register it again."),
-                "Confluent Schema Registry keeps the schemas by id. Apicurio Registry can remove them, and existing \
-                 records can then no longer be decoded.".to_owned(),
+                "Confluent Schema Registry keeps the schemas by id. Apicurio Registry can remove \
+                 them, and existing records can then no longer be decoded."
+                    .to_owned(),
             ],
             command: command(call, &change),
             confirm: Some(self.subject.clone()),
@@ -201,7 +215,8 @@ pub struct SetCompatibility {
 
 impl Change for SetCompatibility {
     const NAME: &'static str = "set-schema-compatibility";
-    const SUMMARY: &'static str = "Set the compatibility level of a subject, or the default of the registry";
+    const SUMMARY: &'static str =
+        "Set the compatibility level of a subject, or the default of the registry";
     type Plan = SubjectChange;
 
     fn access() -> Access<Self> {
@@ -239,7 +254,8 @@ impl Change for SetCompatibility {
             )
         };
         let change = SubjectChange::set_compatibility(subject, level)?;
-        let scope = "The level applies to all subjects that have none of their own, including those that you may not see.";
+        let scope = "The level applies to all subjects that have none of their own, including \
+                     those that you may not see.";
         let unchecked = "The registry then accepts schemas that existing consumers cannot read.";
         let consequences = [
             subject.is_none().then_some(scope),
@@ -252,7 +268,11 @@ impl Change for SetCompatibility {
                 old,
                 new: self.level.clone(),
             }],
-            consequences: consequences.into_iter().flatten().map(str::to_owned).collect(),
+            consequences: consequences
+                .into_iter()
+                .flatten()
+                .map(str::to_owned)
+                .collect(),
             command: command(call, &change),
             confirm: None,
         };

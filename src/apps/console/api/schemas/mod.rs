@@ -1,7 +1,8 @@
 //! Subjects of the schema registry, with their versions.
 //!
-//! A registry has no ACLs. Viewing a subject needs DescribeConfigs on the cluster, or Read or Write on the topic after which the
-//! subject is named. The subjects of a topic that the user may not describe are hidden.
+//! A registry has no ACLs. Viewing a subject needs DescribeConfigs on the cluster, or Read or Write
+//! on the topic after which the subject is named. The subjects of a topic that the user may not
+//! describe are hidden.
 
 mod changes;
 
@@ -15,8 +16,9 @@ use crate::error::{Code, Error};
 use crate::router::{Access, Call, Route};
 
 const REQUESTS_MAX: usize = 8;
-const WRONG_URL: &str = "There is no list of subjects at ottla.console.schema.registry.url. The URL must be that of Confluent's API; \
-                         for Apicurio, it ends with /apis/ccompat/v7 or /apis/ccompat/v6.";
+const WRONG_URL: &str = "There is no list of subjects at ottla.console.schema.registry.url. The \
+                         URL must be that of Confluent's API; for Apicurio, it ends with \
+                         /apis/ccompat/v7 or /apis/ccompat/v6.";
 
 pub fn routes() -> Vec<Route> {
     let reads = [
@@ -33,7 +35,10 @@ pub fn routes() -> Vec<Route> {
         Route::change::<changes::Delete>(),
         Route::change::<changes::SetCompatibility>(),
     ];
-    reads.into_iter().chain(changes.into_iter().flatten()).collect()
+    reads
+        .into_iter()
+        .chain(changes.into_iter().flatten())
+        .collect()
 }
 
 fn view<I: 'static>() -> Access<I> {
@@ -41,11 +46,13 @@ fn view<I: 'static>() -> Access<I> {
         .and(Access::filtered_by(Operation::Describe, Resource::Topic))
 }
 
-/// Returns the topic after which a subject is named. `TOPIC-key` and `TOPIC-value` count even if the topic does not exist;
-/// `TOPIC-RECORD` and `TOPIC` only if it does.
+/// Returns the topic after which a subject is named. `TOPIC-key` and `TOPIC-value` count even if
+/// the topic does not exist; `TOPIC-RECORD` and `TOPIC` only if it does.
 fn topic_of<'a>(call: &Call, subject: &'a str) -> Option<&'a str> {
     // The name can start with a context, as in `:.staging:orders-value`.
-    let qualified = subject.strip_prefix(":.").and_then(|rest| rest.split_once(':'));
+    let qualified = subject
+        .strip_prefix(":.")
+        .and_then(|rest| rest.split_once(':'));
     let name = qualified.map_or(subject, |(_, name)| name);
     match name.rsplit_once('-') {
         Some((topic, "key" | "value")) => Some(topic),
@@ -61,14 +68,17 @@ fn is_visible(call: &Call, subject: &str) -> bool {
     let sees_all = call.allows_on_cluster(Operation::DescribeConfigs);
     topic_of(call, subject).map_or(sees_all, |topic| {
         let allows = |operation| call.allows(operation, Resource::Topic, topic);
-        allows(Operation::Describe) && (sees_all || allows(Operation::Read) || allows(Operation::Write))
+        allows(Operation::Describe)
+            && (sees_all || allows(Operation::Read) || allows(Operation::Write))
     })
 }
 
-/// The error is the same for a hidden and a missing subject, so that it does not reveal whether a topic exists.
+/// The error is the same for a hidden and a missing subject, so that it does not reveal whether a
+/// topic exists.
 fn not_found(subject: &str) -> Error {
     let why = format!(
-        "Subject {subject} does not exist, or you may not see it. That needs Read or Write on its topic, or DescribeConfigs on the cluster and Describe on its topic."
+        "Subject {subject} does not exist, or you may not see it. That needs Read or Write on its \
+         topic, or DescribeConfigs on the cluster and Describe on its topic."
     );
     Error::new(Code::NotFound, why)
 }
@@ -80,9 +90,14 @@ fn check_visible(call: &Call, subject: &str) -> Result<(), Error> {
 }
 
 /// Returns the version numbers of a subject that exists and that the user may see.
-async fn visible_versions(call: &Call, registry: &Registry, subject: &str) -> Result<Vec<i32>, Error> {
+async fn visible_versions(
+    call: &Call,
+    registry: &Registry,
+    subject: &str,
+) -> Result<Vec<i32>, Error> {
     check_visible(call, subject)?;
-    // A registry can resolve the name to another subject, through an alias or a wildcard as in `:*:orders-value`.
+    // A registry can resolve the name to another subject, through an alias or a wildcard as in
+    // `:*:orders-value`.
     match registry.version(subject, None).await {
         Ok(latest) if is_visible(call, &latest.subject) => Ok(registry.versions(subject).await?),
         Ok(_) | Err(RegistryError::NotFound(_)) => Err(not_found(subject)),
@@ -92,7 +107,8 @@ async fn visible_versions(call: &Call, registry: &Registry, subject: &str) -> Re
 
 /// Returns the topic of a visible subject, if the topic exists.
 fn existing_topic(call: &Call, subject: &str) -> Option<String> {
-    let topic = topic_of(call, subject).filter(|topic| call.ctx.image().topics.by_name(topic).is_some());
+    let topic =
+        topic_of(call, subject).filter(|topic| call.ctx.image().topics.by_name(topic).is_some());
     topic.map(str::to_owned)
 }
 
@@ -100,7 +116,9 @@ fn existing_topic(call: &Call, subject: &str) -> Option<String> {
 fn change_denied(call: &Call) -> Option<String> {
     let mut needed = [Operation::Alter, Operation::DescribeConfigs].into_iter();
     let lacking = needed.find(|operation| !call.allows_on_cluster(*operation))?;
-    Some(format!("You lack the permission {lacking:?} on the cluster."))
+    Some(format!(
+        "You lack the permission {lacking:?} on the cluster."
+    ))
 }
 
 #[derive(Clone, Copy, Default, Deserialize)]
@@ -159,9 +177,9 @@ async fn list(call: Call, query: ListQuery) -> Result<List, Error> {
             name,
             ..Row::default()
         });
-        query
-            .paging
-            .page(rows.collect(), |row: &Row| Some(SortKey::Text(row.name.clone())))
+        query.paging.page(rows.collect(), |row: &Row| {
+            Some(SortKey::Text(row.name.clone()))
+        })
     });
     let mut page = page.await?;
     let lookups: Vec<_> = page
@@ -177,10 +195,12 @@ async fn list(call: Call, query: ListQuery) -> Result<List, Error> {
     if call.allows_on_cluster(Operation::DescribeConfigs) {
         match registry.default_compatibility().await {
             Ok(level) => default_compatibility = level,
-            Err(error) => {
-                page.omissions
-                    .push(call.omission("default compatibility", None, None, error.into()))
-            }
+            Err(error) => page.omissions.push(call.omission(
+                "default compatibility",
+                None,
+                None,
+                error.into(),
+            )),
         }
     }
     Ok(List {
@@ -192,7 +212,11 @@ async fn list(call: Call, query: ListQuery) -> Result<List, Error> {
 
 async fn add_latest(registry: &Registry, row: &mut Row) -> Result<(), RegistryError> {
     let latest = registry.version(&row.name, None).await?;
-    (row.kind, row.version, row.id) = (Some(latest.schema.kind), Some(latest.version), Some(latest.id));
+    (row.kind, row.version, row.id) = (
+        Some(latest.schema.kind),
+        Some(latest.version),
+        Some(latest.id),
+    );
     Ok(())
 }
 
@@ -205,7 +229,11 @@ struct SubjectQuery {
 }
 
 #[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SubjectDetails"))]
+#[cfg_attr(
+    test,
+    derive(schemars::JsonSchema),
+    schemars(rename = "SubjectDetails")
+)]
 struct Description {
     #[serde(flatten)]
     selected: Version,

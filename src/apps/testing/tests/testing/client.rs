@@ -67,13 +67,17 @@ impl Client {
         let mut frame = vec![0; u32::from_be_bytes(size) as usize];
         self.0.read_exact(&mut frame).unwrap();
         let mut frame = Bytes::from(frame);
-        assert_eq!(ResponseHeader::read(Q::KEY, version, &mut frame).unwrap(), 7);
+        assert_eq!(
+            ResponseHeader::read(Q::KEY, version, &mut frame).unwrap(),
+            7
+        );
         Some(read_response::<Q>(version, frame).unwrap())
     }
 
     pub fn call<Q: PeerRequest>(&mut self, version: i16, request: &Q) -> Q::Response {
         self.send(version, request);
-        self.receive::<Q>(version).expect("the connection stays open")
+        self.receive::<Q>(version)
+            .expect("the connection stays open")
     }
 
     pub fn has_response(&self) -> bool {
@@ -83,10 +87,14 @@ impl Client {
         peeked.is_ok()
     }
 
-    /// Creates [`TOPIC`] with one partition and the default replication factor, and returns its leader.
+    /// Creates [`TOPIC`] with one partition and the default replication factor, and returns its
+    /// leader.
     pub fn create_topic(&mut self) -> i32 {
-        let topic = CreatableTopic::default().with_name(TOPIC).with_num_partitions(1);
-        let request = CreateTopicsRequest::default().with_topics(vec![topic.with_replication_factor(-1)]);
+        let topic = CreatableTopic::default()
+            .with_name(TOPIC)
+            .with_num_partitions(1);
+        let request =
+            CreateTopicsRequest::default().with_topics(vec![topic.with_replication_factor(-1)]);
         assert_eq!(self.call(7, &request).topics[0].error_code, 0);
         until("the topic has a leader", || self.leader().is_some());
         self.leader().unwrap()
@@ -181,7 +189,10 @@ pub fn fetch_request() -> FetchRequest {
 pub fn until(condition: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + WAIT_MAX;
     while !holds() {
-        assert!(Instant::now() < deadline, "timed out waiting until {condition}");
+        assert!(
+            Instant::now() < deadline,
+            "timed out waiting until {condition}"
+        );
         std::thread::sleep(Duration::from_millis(5));
     }
 }

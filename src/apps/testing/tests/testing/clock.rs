@@ -5,8 +5,9 @@ use std::time::Duration;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::{
-    AddPartitionsToTxnRequest, DescribeTransactionsRequest, GroupId, HeartbeatRequest, InitProducerIdRequest,
-    InitProducerIdResponse, JoinGroupRequest, JoinGroupResponse, SyncGroupRequest, TransactionalId,
+    AddPartitionsToTxnRequest, DescribeTransactionsRequest, GroupId, HeartbeatRequest,
+    InitProducerIdRequest, InitProducerIdResponse, JoinGroupRequest, JoinGroupResponse,
+    SyncGroupRequest, TransactionalId,
 };
 use ottla_testing::{Broker, Cluster, ErrorCode};
 
@@ -25,7 +26,10 @@ fn retention_deletes_records_and_the_cluster_stays_intact() {
     cluster.advance_clock(6 * DAY).unwrap();
     assert_eq!(client.values(), ["a"]);
     cluster.advance_clock(2 * DAY).unwrap();
-    assert_eq!(client.fetch().error_code, ErrorCode::OffsetOutOfRange.code());
+    assert_eq!(
+        client.fetch().error_code,
+        ErrorCode::OffsetOutOfRange.code()
+    );
     assert_eq!(client.produce("b"), 0);
     let partition = client.metadata().topics[0].partitions[0].clone();
     assert_eq!((partition.leader_epoch, partition.isr_nodes.len()), (0, 3));

@@ -1,4 +1,5 @@
-//! The HTTP control endpoint. The example projects in `packaging/test-brokers` use its commands with real clients.
+//! The HTTP control endpoint. The example projects in `packaging/test-brokers` use its commands
+//! with real clients.
 
 use std::sync::Arc;
 
@@ -37,7 +38,8 @@ impl Endpoint {
     }
 
     async fn post(&self, body: &str) -> String {
-        self.send(&format!("POST {} HTTP/1.1", self.path), body).await
+        self.send(&format!("POST {} HTTP/1.1", self.path), body)
+            .await
     }
 }
 
@@ -55,10 +57,18 @@ async fn web_pages_cannot_send_commands() {
         ("POST / HTTP/1.1".to_owned(), 404),
     ] {
         let response = endpoint.send(&head, command).await;
-        assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{response}");
+        assert!(
+            response.starts_with(&format!("HTTP/1.1 {status}")),
+            "{response}"
+        );
     }
     assert_eq!(endpoint.cluster.pending_faults(), 0);
-    assert!(endpoint.post(command).await.ends_with("{\"pending_faults\":1}\n"));
+    assert!(
+        endpoint
+            .post(command)
+            .await
+            .ends_with("{\"pending_faults\":1}\n")
+    );
     let cleared = endpoint.post(r#"{"command": "clear_faults"}"#).await;
     assert!(cleared.ends_with("{\"pending_faults\":0}\n"));
 }
@@ -70,8 +80,14 @@ async fn invalid_commands_are_explained() {
     for (body, expected) in [
         ("kill".to_owned(), "failed to parse the command"),
         (" ".repeat(5000), "length limit exceeded"),
-        (r#"{"command": "stop"}"#.to_owned(), "unknown variant `stop`"),
-        (r#"{"command": "kill"}"#.to_owned(), "missing field `broker`"),
+        (
+            r#"{"command": "stop"}"#.to_owned(),
+            "unknown variant `stop`",
+        ),
+        (
+            r#"{"command": "kill"}"#.to_owned(),
+            "missing field `broker`",
+        ),
         (
             r#"{"command": "kill", "broker": 4}"#.to_owned(),
             "there is no broker 4",

@@ -24,7 +24,8 @@ fn broker_with_topic() -> (Broker, Client) {
     (broker, client)
 }
 
-/// Checks for every version that the first response has the injected error, and the second does not.
+/// Checks for every version that the first response has the injected error, and the second does
+/// not.
 fn check_error<Q: PeerRequest>(
     broker: &Broker,
     request: impl Fn(i16) -> Q,
@@ -74,7 +75,9 @@ fn errors_are_returned_once_in_every_version() {
         _ => FindCoordinatorRequest::default().with_key("group".into()),
     };
     check_error(&broker, find, |r| {
-        r.coordinators.first().map_or(r.error_code, |one| one.error_code)
+        r.coordinators
+            .first()
+            .map_or(r.error_code, |one| one.error_code)
     });
     check_error(&broker, |_| JoinGroupRequest::default(), |r| r.error_code);
     check_error(&broker, |_| SyncGroupRequest::default(), |r| r.error_code);
@@ -84,7 +87,11 @@ fn errors_are_returned_once_in_every_version() {
         |_| ConsumerGroupHeartbeatRequest::default(),
         |r| r.error_code,
     );
-    check_error(&broker, |_| InitProducerIdRequest::default(), |r| r.error_code);
+    check_error(
+        &broker,
+        |_| InitProducerIdRequest::default(),
+        |r| r.error_code,
+    );
     check_error(&broker, |_| EndTxnRequest::default(), |r| r.error_code);
 }
 
@@ -92,8 +99,12 @@ fn errors_are_returned_once_in_every_version() {
 fn faults_apply_in_order_and_failed_requests_are_not_executed() {
     let (broker, mut client) = broker_with_topic();
     let (first, second) = (ErrorCode::NotEnoughReplicas, ErrorCode::RequestTimedOut);
-    broker.inject(Fault::error("Produce", first).times(2)).unwrap();
-    broker.inject(Fault::error("Produce", second).always()).unwrap();
+    broker
+        .inject(Fault::error("Produce", first).times(2))
+        .unwrap();
+    broker
+        .inject(Fault::error("Produce", second).always())
+        .unwrap();
     assert_eq!(broker.pending_faults(), 2);
     let codes = ["a", "b", "c", "d"].map(|value| client.produce(value));
     assert_eq!(codes, [first, first, second, second].map(ErrorCode::code));
@@ -106,11 +117,18 @@ fn faults_apply_in_order_and_failed_requests_are_not_executed() {
 #[test]
 fn a_fetch_session_ends_before_its_partitions_get_the_error() {
     let (broker, mut client) = broker_with_topic();
-    let session_id = client.call(12, &fetch_request().with_session_epoch(0)).session_id;
+    let session_id = client
+        .call(12, &fetch_request().with_session_epoch(0))
+        .session_id;
     broker.inject(Fault::error("Fetch", INJECTED)).unwrap();
-    let incremental = fetch_request().with_session_id(session_id).with_session_epoch(1);
+    let incremental = fetch_request()
+        .with_session_id(session_id)
+        .with_session_epoch(1);
     let response = client.call(12, &incremental.with_topics(Vec::new()));
-    assert_eq!(response.error_code, ErrorCode::FetchSessionIdNotFound.code());
+    assert_eq!(
+        response.error_code,
+        ErrorCode::FetchSessionIdNotFound.code()
+    );
     assert_eq!(client.fetch().error_code, INJECTED.code());
 }
 
@@ -169,15 +187,27 @@ fn faults_affect_neither_replication_nor_other_brokers() {
 fn invalid_faults_are_rejected() {
     let broker = Broker::start().unwrap();
     for (fault, expected) in [
-        (Fault::error("Metadata", INJECTED), "only into Produce, Fetch"),
-        (Fault::error("Produce", ErrorCode::None), "NONE is not an error"),
+        (
+            Fault::error("Metadata", INJECTED),
+            "only into Produce, Fetch",
+        ),
+        (
+            Fault::error("Produce", ErrorCode::None),
+            "NONE is not an error",
+        ),
         (Fault::drop_request("produce"), "\"produce\" is not an API"),
         (
             Fault::drop_request("BrokerHeartbeat"),
             "is not an API for clients",
         ),
-        (Fault::drop_request("Fetch").times(0), "at least one request"),
-        (Fault::drop_request("Fetch").on_broker(2), "there is no broker 2"),
+        (
+            Fault::drop_request("Fetch").times(0),
+            "at least one request",
+        ),
+        (
+            Fault::drop_request("Fetch").on_broker(2),
+            "there is no broker 2",
+        ),
     ] {
         let error = broker.inject(fault).unwrap_err();
         assert!(error.to_string().contains(expected), "{error}");

@@ -86,7 +86,8 @@ fn a_paused_broker_handles_requests_only_after_it_is_resumed() {
     client.create_topic();
     broker.pause().unwrap();
     client.send(12, &produce_request("resumed"));
-    // Use the startup of another broker as a delay, during which the first broker would respond if the pause had no effect.
+    // Use the startup of another broker as a delay, during which the first broker would respond if
+    // the pause had no effect.
     Client::of(&Broker::start().unwrap()).create_topic();
     assert!(!client.has_response());
     broker.resume().unwrap();
@@ -95,7 +96,9 @@ fn a_paused_broker_handles_requests_only_after_it_is_resumed() {
     client.send(12, &produce_request("killed"));
     broker.restart().unwrap();
     let mut client = Client::of(&broker);
-    until("the partition is readable", || client.fetch().error_code == 0);
+    until("the partition is readable", || {
+        client.fetch().error_code == 0
+    });
     assert_eq!(client.values(), ["resumed"]);
 }
 
@@ -149,11 +152,15 @@ fn all_brokers_can_be_killed_and_restarted() {
 
 #[test]
 fn invalid_use_is_an_error() {
-    let start_error = |brokers, key, value| Cluster::start_with(brokers, &[(key, value)]).err().unwrap();
+    let start_error =
+        |brokers, key, value| Cluster::start_with(brokers, &[(key, value)]).err().unwrap();
     let cluster = Cluster::start(1).unwrap();
     cluster.kill(1).unwrap();
     for (error, expected) in [
-        (start_error(0, "num.partitions", "1"), "1 to 32 brokers, not 0"),
+        (
+            start_error(0, "num.partitions", "1"),
+            "1 to 32 brokers, not 0",
+        ),
         (start_error(3, "num.partitions", "many"), "num.partitions"),
         (
             start_error(1, "log.dirs", "/data"),

@@ -69,7 +69,13 @@ fn tasks(assignment: &Assignment, prefix: &str) -> String {
             return String::new();
         }
         let tasks = tasks.iter();
-        let tasks = tasks.map(|task| format!("{}:[{}]; ", task.subtopology_id, join(&task.partitions, ",")));
+        let tasks = tasks.map(|task| {
+            format!(
+                "{}:[{}]; ",
+                task.subtopology_id,
+                join(&task.partitions, ",")
+            )
+        });
         format!("{prefix}{kind}: {}", join(tasks, ""))
     };
     kind("ACTIVE", &assignment.active_tasks)

@@ -1,5 +1,5 @@
-//! `kafka-streams-groups`: lists, describes and deletes the groups of Kafka Streams applications, and resets their
-//! offsets.
+//! `kafka-streams-groups`: lists, describes and deletes the groups of Kafka Streams applications,
+//! and resets their offsets.
 
 mod describe;
 mod topology;
@@ -14,18 +14,27 @@ use crate::connect::{BOOTSTRAP_SERVER, SERVER, block_on};
 use crate::groups::consumer::{delete_topic_offsets, print_deleted_offsets};
 use crate::groups::reset::{self, CURRENT_AND_EXPORT, POSITIONS, Plan, RELATIVE_POSITIONS};
 use crate::groups::{
-    self, check_describe, connect, delete, exception, list, number, print_deleted, print_error, report,
-    requires, rethrown, selected, undeletable,
+    self, check_describe, connect, delete, exception, list, number, print_deleted, print_error,
+    report, requires, rethrown, selected, undeletable,
 };
 use crate::{Options, Stop};
 
-const ACTIONS: [&str; 5] = ["list", "describe", "delete", "reset-offsets", "delete-offsets"];
+const ACTIONS: [&str; 5] = [
+    "list",
+    "describe",
+    "delete",
+    "reset-offsets",
+    "delete-offsets",
+];
 
 const OPTIONS: &str = "\
---topology                             With --describe: show the topology, if a plugin of the brokers stores it.
---input-topic <TOPIC[:PARTITION,...]>  Input topic whose offsets are reset or deleted. Can be repeated.
+--topology                             With --describe: show the topology, if a plugin of the \
+                       brokers stores it.
+--input-topic <TOPIC[:PARTITION,...]>  Input topic whose offsets are reset or deleted. Can be \
+                       repeated.
 --all-input-topics                     Reset or delete the offsets of all input topics.
---delete-internal-topic <TOPIC>        With --reset-offsets --execute: delete this internal topic. Can be repeated.
+--delete-internal-topic <TOPIC>        With --reset-offsets --execute: delete this internal topic. \
+                       Can be repeated.
 --delete-all-internal-topics           Also delete the internal topics of the groups.";
 
 const STATES: &[GroupState] = &[
@@ -52,7 +61,11 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     // Unlike the other group tools, this tool exits with code 1 if a request fails.
     let has_failed = matches!(result, Err(Stop::Failed(_)));
     report("streams", result)?;
-    if has_failed { Err(Stop::Code(1)) } else { Ok(()) }
+    if has_failed {
+        Err(Stop::Code(1))
+    } else {
+        Ok(())
+    }
 }
 
 fn check_options(options: &Options) -> Result<(), Stop> {
@@ -60,7 +73,11 @@ fn check_options(options: &Options) -> Result<(), Stop> {
     options.exclude("topology", &["list", "members", "offsets", "state"])?;
     requires(options, "delete", &["group", "all-groups"])?;
     requires(options, "delete-offsets", &["group"])?;
-    requires(options, "delete-offsets", &["input-topic", "all-input-topics"])?;
+    requires(
+        options,
+        "delete-offsets",
+        &["input-topic", "all-input-topics"],
+    )?;
     requires(options, "reset-offsets", &["group", "all-groups"])?;
     requires(options, "reset-offsets", &["dry-run", "execute"])?;
     requires(options, "dry-run", &["reset-offsets"])?;
@@ -116,7 +133,11 @@ async fn act(options: &Options) -> Result<(), Stop> {
 async fn input_partitions(client: &Client, id: &str) -> Result<Vec<TopicPartition>, Stop> {
     let group = client.describe_streams_group(id).await.map_err(rethrown)?;
     let topics = group.source_topics();
-    let partitions = client.group_offsets(id).await.map_err(rethrown)?.into_keys();
+    let partitions = client
+        .group_offsets(id)
+        .await
+        .map_err(rethrown)?
+        .into_keys();
     Ok(partitions
         .filter(|partition| topics.contains(&*partition.topic))
         .collect())
@@ -147,15 +168,17 @@ async fn reset(client: &Client, options: &Options, groups: &[&str]) -> Result<()
             {
                 partitions
             } else {
-                print_error(&format!("One or more topics are not part of the group '{id}'."));
+                print_error(&format!(
+                    "One or more topics are not part of the group '{id}'."
+                ));
                 Vec::new()
             }
         } else if options.has("from-file") {
             Vec::new()
         } else {
-            return Err(
-                options.usage("--reset-offsets requires --input-topic, --all-input-topics or --from-file")
-            );
+            return Err(options.usage(
+                "--reset-offsets requires --input-topic, --all-input-topics or --from-file",
+            ));
         };
         let offsets = reset::new_offsets(client, options, id, &partitions, &committed).await?;
         if options.has("execute") {
@@ -186,10 +209,12 @@ fn internal_topics(group: &StreamsGroup) -> Vec<String> {
         .internal_topics()
         .into_iter()
         .filter(|topic| !sources.contains(topic));
-    let (internal, others): (Vec<&str>, Vec<&str>) = topics.partition(|topic| is_internal(topic, id));
+    let (internal, others): (Vec<&str>, Vec<&str>) =
+        topics.partition(|topic| is_internal(topic, id));
     for topic in others {
         print_error(&format!(
-            "The internal topic '{topic}' is not inferred as internal and thus will not be deleted with the group '{id}'."
+            "The internal topic '{topic}' is not inferred as internal and thus will not be \
+             deleted with the group '{id}'."
         ));
     }
     internal.into_iter().map(str::to_owned).collect()
@@ -204,7 +229,9 @@ pub fn is_internal(topic: &str, application: &str) -> bool {
         let number = name
             .split_once(kind)
             .and_then(|(_, rest)| rest.strip_suffix("-topic"));
-        number.is_some_and(|number| !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit()))
+        number.is_some_and(|number| {
+            !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit())
+        })
     };
     name.is_some_and(|name| {
         [
@@ -220,8 +247,13 @@ pub fn is_internal(topic: &str, application: &str) -> bool {
     })
 }
 
-/// Deletes internal topics during an offset reset. An error for a single topic does not abort the reset.
-async fn delete_internal_topics(client: &Client, group: &str, topics: &[String]) -> Result<(), Stop> {
+/// Deletes internal topics during an offset reset. An error for a single topic does not abort the
+/// reset.
+async fn delete_internal_topics(
+    client: &Client,
+    group: &str,
+    topics: &[String],
+) -> Result<(), Stop> {
     if topics.is_empty() {
         return Ok(());
     }
@@ -248,7 +280,10 @@ async fn delete_groups(client: &Client, options: &Options, groups: &[&str]) -> R
     // Look up the internal topics first, because a deleted group can no longer be described.
     let mut internal = BTreeMap::new();
     if options.has("delete-all-internal-topics") {
-        for group in groups.iter().filter(|group| !undeletable.contains_key(**group)) {
+        for group in groups
+            .iter()
+            .filter(|group| !undeletable.contains_key(**group))
+        {
             let topics = internal_topics(&client.describe_streams_group(group).await?);
             if !topics.is_empty() {
                 internal.insert(*group, topics);

@@ -1,4 +1,5 @@
-//! `kafka-streams-groups --describe --topology`: the nodes of an application, in the format of `Topology#describe`.
+//! `kafka-streams-groups --describe --topology`: the nodes of an application, in the format of
+//! `Topology#describe`.
 
 use std::collections::BTreeSet;
 
@@ -27,8 +28,8 @@ pub async fn describe(client: &Client, groups: &[&str]) -> Result<(), Stop> {
                 format!("No topology description is stored for streams group '{id}'.")
             }
             StoredTopology::PluginFailed => format!(
-                "The broker failed to fetch the topology description for streams group '{id}'. See the broker logs \
-                 for details."
+                "The broker failed to fetch the topology description for streams group '{id}'. \
+                 See the broker logs for details."
             ),
         };
         print_error(&problem);
@@ -72,7 +73,11 @@ fn subtopology_text(title: &str, nodes: &[&TopologyDescriptionNode]) -> Result<S
                 let topic = node.sink_topic.as_deref().unwrap_or("null");
                 format!("    Sink: {name} (topic: {topic})\n{inputs}")
             }
-            other => return Err(Stop::Failed(format!("node {name} has the unknown type {other}"))),
+            other => {
+                return Err(Stop::Failed(format!(
+                    "node {name} has the unknown type {other}"
+                )));
+            }
         };
     }
     Ok(text + "\n")
@@ -93,12 +98,20 @@ fn sorted<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use ottla_client::groups::streams::{TopologyDescriptionGlobalStore, TopologyDescriptionSubtopology};
+    use ottla_client::groups::streams::{
+        TopologyDescriptionGlobalStore, TopologyDescriptionSubtopology,
+    };
 
     use super::*;
 
-    /// Builds a topology node. `uses` contains the topics of a source or sink, or the state stores of a processor.
-    fn node(node_type: i8, name: &str, uses: &[&str], successors: &[&str]) -> TopologyDescriptionNode {
+    /// Builds a topology node. `uses` contains the topics of a source or sink, or the state stores
+    /// of a processor.
+    fn node(
+        node_type: i8,
+        name: &str,
+        uses: &[&str],
+        successors: &[&str],
+    ) -> TopologyDescriptionNode {
         let owned = |names: &[&str]| names.iter().map(ToString::to_string).collect();
         TopologyDescriptionNode {
             name: name.to_owned(),

@@ -13,7 +13,9 @@ use ottla_client::{Client, ClientSettings, Producer, ProducerSettings};
 use ottla_config::ClientConfig;
 
 use crate::Stop;
-use crate::connect::{BOOTSTRAP_SERVER, COMMAND_CONFIG, COMMAND_PROPERTY, PROPERTY, SERVER, block_on, load};
+use crate::connect::{
+    BOOTSTRAP_SERVER, COMMAND_CONFIG, COMMAND_PROPERTY, PROPERTY, SERVER, block_on, load,
+};
 use crate::options::Options;
 use crate::records::throttle::Throttle;
 use payload::Payload;
@@ -26,7 +28,8 @@ const OPTIONS: &str = "\
 --payload-file <FILE>           File with values, which are selected randomly.
 --payload-delimiter <TEXT>      Text between the values in the file. Default: a new line.
 --payload-monotonic             Write increasing numbers.
---key-distribution <KIND>       none (the default), range for the keys 0, 1, 2 and so on in turn, or random.
+--key-distribution <KIND>       none (the default), range for the keys 0, 1, 2 and so on in turn, \
+                       or random.
 --record-key-range <COUNT>      Number of different keys.
 --random-seed <NUMBER>          Seed for random keys and values. Default: 0.
 --throughput <COUNT>            Maximum number of records per second, or -1.
@@ -74,7 +77,9 @@ fn plan(options: &Options) -> Result<Plan, Stop> {
     options.required("throughput")?;
     options.exactly_one(&["record-size", "payload-file", "payload-monotonic"])?;
     let positive = |name: &str, default: u64| match options.number::<i64>(name)? {
-        Some(number) if number <= 0 => Err(options.usage(format!("--{name} should be greater than zero."))),
+        Some(number) if number <= 0 => {
+            Err(options.usage(format!("--{name} should be greater than zero.")))
+        }
         number => Ok(number.map_or(default, i64::unsigned_abs)),
     };
     let records = positive("num-records", 0)?;
@@ -123,17 +128,27 @@ fn config(options: &Options) -> Result<ClientConfig, Stop> {
     load(options.value(COMMAND_CONFIG), overrides, &defaults)
 }
 
-async fn measure(topic: &str, config: &ClientConfig, plan: &Plan, mut payload: Payload) -> Result<(), Stop> {
+async fn measure(
+    topic: &str,
+    config: &ClientConfig,
+    plan: &Plan,
+    mut payload: Payload,
+) -> Result<(), Stop> {
     let servers = config.get("bootstrap.servers");
     let servers = servers.ok_or_else(|| Stop::failed("Specify --bootstrap-server."))?;
     let client = Arc::new(Client::connect(ClientSettings::new(servers, config)?).await?);
     if plan.warmup > 0 {
         println!(
-            "Warmup first {} records. Steady state results will print after the complete test summary.",
+            "Warmup first {} records. Steady state results will print after the complete test \
+             summary.",
             plan.warmup
         );
     }
-    let measurements = Arc::new(Measurements::new(plan.records, plan.warmup, plan.reporting_ms));
+    let measurements = Arc::new(Measurements::new(
+        plan.records,
+        plan.warmup,
+        plan.reporting_ms,
+    ));
     let measured = measurements.clone();
     let on_completed = move |batch: Completed<'_, Sent>| match batch.result {
         Ok(_) => measured.record(&batch.contexts),

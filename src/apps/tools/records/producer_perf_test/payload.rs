@@ -28,7 +28,8 @@ impl Keys {
             ("range", Some(count)) => Ok(Self::InTurn(count)),
             ("random", Some(count)) => Ok(Self::Random(count)),
             ("none", Some(_)) => {
-                Err(options.usage("--record-key-range requires --key-distribution range or random."))
+                Err(options
+                    .usage("--record-key-range requires --key-distribution range or random."))
             }
             ("range" | "random", None) => Err(options.usage(format!(
                 "--key-distribution {distribution} requires --record-key-range."
@@ -48,10 +49,16 @@ enum Kind {
 impl Payload {
     pub fn new(options: &Options) -> Result<Self, Stop> {
         let keys = Keys::new(options)?;
-        let kind = match (options.value("payload-file"), options.has("payload-monotonic")) {
+        let kind = match (
+            options.value("payload-file"),
+            options.has("payload-monotonic"),
+        ) {
             (Some(file), _) => {
                 let delimiter = options.value("payload-delimiter").unwrap_or("\\n");
-                Kind::Values(read(file, if delimiter == "\\n" { "\n" } else { delimiter })?)
+                Kind::Values(read(
+                    file,
+                    if delimiter == "\\n" { "\n" } else { delimiter },
+                )?)
             }
             (None, true) => Kind::Numbers,
             (None, false) => Kind::Letters,
@@ -59,7 +66,10 @@ impl Payload {
         Ok(Self {
             keys,
             kind,
-            random: options.number::<i64>("random-seed")?.unwrap_or(0).cast_unsigned(),
+            random: options
+                .number::<i64>("random-seed")?
+                .unwrap_or(0)
+                .cast_unsigned(),
             buffer: vec![0; options.number::<u32>("record-size")?.unwrap_or(0) as usize],
         })
     }

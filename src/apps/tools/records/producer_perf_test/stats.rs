@@ -28,7 +28,8 @@ pub struct Measurements {
 
 impl Measurements {
     pub fn new(records: u64, warmup: u64, reporting_ms: u64) -> Self {
-        let steady = (warmup > 0).then(|| Mutex::new(Stats::new(records - warmup, reporting_ms, true)));
+        let steady =
+            (warmup > 0).then(|| Mutex::new(Stats::new(records - warmup, reporting_ms, true)));
         Self {
             start: OnceLock::new(),
             failed: AtomicU64::new(0),
@@ -87,7 +88,8 @@ impl Measurements {
         }
     }
 
-    /// Prints the metrics that this producer has, like Kafka's tool prints those of the Java client.
+    /// Prints the metrics that this producer has, like Kafka's tool prints those of the Java
+    /// client.
     pub fn print_metrics(&self, client_id: &str) {
         let all = self.all.lock();
         let failed = self.failed.load(Ordering::Relaxed) as f64;
@@ -200,7 +202,8 @@ impl Stats {
     fn print_window(&self, now_ms: u64) {
         let (records, mib, latency) = self.window.rates(now_ms);
         println!(
-            "{} records sent, {records:.1} records/sec ({mib:.2} MB/sec), {latency:.1} ms avg latency, {:.1} ms max latency.",
+            "{} records sent, {records:.1} records/sec ({mib:.2} MB/sec), {latency:.1} ms avg \
+             latency, {:.1} ms max latency.",
             self.window.count,
             f64::from(self.window.latency_max_ms)
         );
@@ -215,8 +218,8 @@ impl Stats {
         };
         let (records, mib, latency) = self.total.rates(now_ms);
         println!(
-            "{}{} records sent, {records:.6} records/sec ({mib:.2} MB/sec), {latency:.2} ms avg latency, \
-             {:.2} ms max latency, {} ms 50th, {} ms 95th, {} ms 99th, {} ms 99.9th.",
+            "{}{} records sent, {records:.6} records/sec ({mib:.2} MB/sec), {latency:.2} ms avg \
+             latency, {:.2} ms max latency, {} ms 50th, {} ms 95th, {} ms 99th, {} ms 99.9th.",
             self.total.count,
             if self.is_steady { " steady state" } else { "" },
             f64::from(self.total.latency_max_ms),

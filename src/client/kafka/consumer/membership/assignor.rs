@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_base::TopicPartition;
 
-/// A partition assignor. Each member lists the assignors that it supports in JoinGroup, and the coordinator selects one.
+/// A partition assignor. Each member lists the assignors that it supports in JoinGroup, and the
+/// coordinator selects one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Assignor {
     Range,
@@ -40,7 +41,9 @@ impl Assignor {
     /// Finds an assignor by the Java class of `partition.assignment.strategy`, or by its name.
     pub fn parse(name: &str) -> Option<Self> {
         let class = name.rsplit('.').next()?;
-        let found = ALL.iter().find(|(_, name, java)| [*name, *java].contains(&class));
+        let found = ALL
+            .iter()
+            .find(|(_, name, java)| [*name, *java].contains(&class));
         found.map(|(assignor, ..)| *assignor)
     }
 
@@ -50,14 +53,19 @@ impl Assignor {
             .map_or("", |(_, name, _)| name)
     }
 
-    /// Assigns all partitions of the subscribed topics. `topics` maps each topic to its partition count.
+    /// Assigns all partitions of the subscribed topics. `topics` maps each topic to its partition
+    /// count.
     pub fn assign(
         self,
         members: &BTreeMap<String, Subscriber>,
         topics: &BTreeMap<String, i32>,
     ) -> Assignments {
-        let mut assignments: Assignments = members.keys().map(|id| (id.clone(), BTreeSet::new())).collect();
-        // Static members come first, in the order of their instance ids, which do not change when they restart.
+        let mut assignments: Assignments = members
+            .keys()
+            .map(|id| (id.clone(), BTreeSet::new()))
+            .collect();
+        // Static members come first, in the order of their instance ids, which do not change when
+        // they restart.
         let mut order: Vec<(&String, &Subscriber)> = members.iter().collect();
         order.sort_by_key(|(id, member)| (member.instance_id.is_none(), &member.instance_id, *id));
         match self {
@@ -94,10 +102,17 @@ fn range(order: &[(&String, &Subscriber)], topics: &BTreeMap<String, i32>, to: &
     }
 }
 
-fn round_robin(order: &[(&String, &Subscriber)], topics: &BTreeMap<String, i32>, to: &mut Assignments) {
+fn round_robin(
+    order: &[(&String, &Subscriber)],
+    topics: &BTreeMap<String, i32>,
+    to: &mut Assignments,
+) {
     let mut members = order.iter().cycle();
     for (topic, &count) in topics {
-        if !order.iter().any(|(_, member)| member.topics.contains(topic)) {
+        if !order
+            .iter()
+            .any(|(_, member)| member.topics.contains(topic))
+        {
             continue;
         }
         for partition in partitions(topic, count) {
@@ -145,8 +160,8 @@ fn sticky(order: &[(&String, &Subscriber)], topics: &BTreeMap<String, i32>, to: 
     }
 }
 
-/// Removes from each assignment the partitions that another member still owns. The owner revokes them and rejoins, and
-/// the following rebalance assigns them (KIP-429).
+/// Removes from each assignment the partitions that another member still owns. The owner revokes
+/// them and rejoins, and the following rebalance assigns them (KIP-429).
 fn withhold_owned(members: &BTreeMap<String, Subscriber>, assignments: &mut Assignments) {
     for (id, assigned) in assignments {
         let is_owned = |partition: &TopicPartition| {
@@ -206,7 +221,11 @@ mod tests {
             ["a0 a3", "a1 a2"]
         );
         // The first member has to revoke two partitions before the second one gets them.
-        let moved = assign(Assignor::CooperativeSticky, &[&[0, 1, 2, 3], &[]], &[("a", 4)]);
+        let moved = assign(
+            Assignor::CooperativeSticky,
+            &[&[0, 1, 2, 3], &[]],
+            &[("a", 4)],
+        );
         assert_eq!(moved, ["a0 a1", ""]);
     }
 }

@@ -1,7 +1,8 @@
 //! Classic group protocol: JoinGroup, SyncGroup, Heartbeat.
 //!
-//! If all assignors are cooperative, the member keeps its partitions during a rebalance, and joins again after it has
-//! revoked those that move (KIP-429). Otherwise it revokes all partitions before each rebalance.
+//! If all assignors are cooperative, the member keeps its partitions during a rebalance, and joins
+//! again after it has revoked those that move (KIP-429). Otherwise it revokes all partitions before
+//! each rebalance.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,8 +14,8 @@ use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{
-    ConsumerProtocolAssignment, ConsumerProtocolSubscription, GroupId, HeartbeatRequest, JoinGroupRequest,
-    JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest,
+    ConsumerProtocolAssignment, ConsumerProtocolSubscription, GroupId, HeartbeatRequest,
+    JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest,
 };
 use kafka_protocol::protocol::{Decodable, Encodable};
 use ottla_base::{ErrorCode, TopicPartition};
@@ -144,7 +145,8 @@ impl ClassicMember<'_> {
         let topics = self.member.subscription.topics(&self.member.client).await?;
         self.watch.has_changed(&topics);
         let names: Vec<&str> = match &self.member.subscription {
-            // Subscribe to topics that do not exist yet as well, so that the group leader can assign them once they do.
+            // Subscribe to topics that do not exist yet as well, so that the group leader can
+            // assign them once they do.
             crate::Subscription::Topics { names, .. } => names.iter().map(String::as_str).collect(),
             crate::Subscription::Pattern(_) => topics.iter().map(|topic| &*topic.name).collect(),
         };
@@ -191,8 +193,12 @@ impl ClassicMember<'_> {
         Ok(response)
     }
 
-    /// Sends SyncGroup and returns the assignment of this member. The group leader first computes all assignments.
-    async fn sync(&mut self, joined: JoinGroupResponse) -> Result<BTreeSet<TopicPartition>, ClientError> {
+    /// Sends SyncGroup and returns the assignment of this member. The group leader first computes
+    /// all assignments.
+    async fn sync(
+        &mut self,
+        joined: JoinGroupResponse,
+    ) -> Result<BTreeSet<TopicPartition>, ClientError> {
         let assignments = if joined.leader == joined.member_id && !joined.skip_assignment {
             self.assign_all(&joined).await?
         } else {
@@ -231,7 +237,11 @@ impl ClassicMember<'_> {
             let owned = owned.flat_map(|topic| topic_partitions(&topic.topic, &topic.partitions));
             let subscriber = Subscriber {
                 instance_id: member.group_instance_id.as_ref().map(ToString::to_string),
-                topics: subscription.topics.iter().map(ToString::to_string).collect(),
+                topics: subscription
+                    .topics
+                    .iter()
+                    .map(ToString::to_string)
+                    .collect(),
                 owned: owned.collect(),
                 generation: subscription.generation_id,
             };
@@ -263,7 +273,8 @@ impl ClassicMember<'_> {
                     .with_topic(topic)
                     .with_partitions(partitions)
             });
-            let assignment = ConsumerProtocolAssignment::default().with_assigned_partitions(topics.collect());
+            let assignment =
+                ConsumerProtocolAssignment::default().with_assigned_partitions(topics.collect());
             Ok(SyncGroupRequestAssignment::default()
                 .with_member_id(text(member_id))
                 .with_assignment(encode(&assignment)?))

@@ -24,7 +24,8 @@ const LEAVE: i32 = -1;
 const LEAVE_TEMPORARILY: i32 = -2;
 /// Heartbeat interval until the first response.
 const HEARTBEAT: Duration = Duration::from_secs(5);
-/// Heartbeat interval until the first assignment, so that a new member does not wait longer than necessary.
+/// Heartbeat interval until the first assignment, so that a new member does not wait longer than
+/// necessary.
 const FIRST_HEARTBEATS: Duration = Duration::from_millis(500);
 
 struct ConsumerMember<'a> {
@@ -36,8 +37,8 @@ struct ConsumerMember<'a> {
     target: Option<Assignment>,
     /// Whether the broker has sent an assignment since the member joined.
     has_assignment: bool,
-    /// Whether the next heartbeat must contain all fields: after a change, and after a heartbeat whose response was not applied.
-    /// The coordinator then sends the assignment again.
+    /// Whether the next heartbeat must contain all fields: after a change, and after a heartbeat
+    /// whose response was not applied. The coordinator then sends the assignment again.
     needs_full_heartbeat: bool,
     watch: TopicWatch,
     topics: BTreeMap<String, Uuid>,
@@ -99,7 +100,8 @@ fn request(member: &Member) -> ConsumerGroupHeartbeatRequest {
 }
 
 impl ConsumerMember<'_> {
-    /// Sends a heartbeat, applies the assignment of the broker, and waits until the next heartbeat is due.
+    /// Sends a heartbeat, applies the assignment of the broker, and waits until the next heartbeat
+    /// is due.
     async fn run_once(&mut self) -> Result<(), ClientError> {
         self.send_heartbeat().await?;
         if !self.apply_assignment().await? {
@@ -108,7 +110,8 @@ impl ConsumerMember<'_> {
         Ok(())
     }
 
-    /// Waits until the next heartbeat is due. For a pattern subscription, refreshes the topics after `metadata.max.age.ms`.
+    /// Waits until the next heartbeat is due. For a pattern subscription, refreshes the topics
+    /// after `metadata.max.age.ms`.
     async fn wait_for_heartbeat(&mut self) -> Result<(), ClientError> {
         let is_new = self.owned.is_empty() && !self.has_assignment;
         sleep(if is_new {
@@ -117,7 +120,9 @@ impl ConsumerMember<'_> {
             self.heartbeat
         })
         .await;
-        if matches!(self.member.subscription, Subscription::Pattern(_)) && self.watch.due <= Instant::now() {
+        if matches!(self.member.subscription, Subscription::Pattern(_))
+            && self.watch.due <= Instant::now()
+        {
             self.find_topics().await?;
         }
         Ok(())
@@ -126,7 +131,10 @@ impl ConsumerMember<'_> {
     async fn find_topics(&mut self) -> Result<(), ClientError> {
         let topics = self.member.subscription.topics(&self.member.client).await?;
         self.needs_full_heartbeat |= self.watch.has_changed(&topics);
-        self.topics = topics.into_iter().map(|topic| (topic.name, topic.id)).collect();
+        self.topics = topics
+            .into_iter()
+            .map(|topic| (topic.name, topic.id))
+            .collect();
         Ok(())
     }
 
@@ -153,7 +161,8 @@ impl ConsumerMember<'_> {
             });
             request.topic_partitions = Some(owned.collect());
         }
-        let response: ConsumerGroupHeartbeatResponse = self.member.call(&request, Duration::ZERO).await?;
+        let response: ConsumerGroupHeartbeatResponse =
+            self.member.call(&request, Duration::ZERO).await?;
         self.member.check(response.error_code)?;
         self.needs_full_heartbeat = !is_full && response.assignment.is_some();
         {
@@ -163,13 +172,15 @@ impl ConsumerMember<'_> {
                 identity.member_id = id.to_string();
             }
         }
-        self.heartbeat = Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
+        self.heartbeat =
+            Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
         self.has_assignment |= response.assignment.is_some();
         self.target = response.assignment.or(self.target.take());
         Ok(())
     }
 
-    /// Revokes and adds partitions to reach the target assignment. Returns whether a heartbeat must acknowledge the change.
+    /// Revokes and adds partitions to reach the target assignment. Returns whether a heartbeat must
+    /// acknowledge the change.
     async fn apply_assignment(&mut self) -> Result<bool, ClientError> {
         // The target is kept until all of it is applied, because the broker sends it only once.
         let Some(target) = self.target.clone() else {
@@ -196,7 +207,8 @@ impl ConsumerMember<'_> {
         let has_changed = !revoked.is_empty() || !added.is_empty();
         let member = self.member;
         let heartbeat = || async {
-            // This heartbeat omits the owned partitions, so it keeps the session alive without acknowledging the revocation.
+            // This heartbeat omits the owned partitions, so it keeps the session alive without
+            // acknowledging the revocation.
             let _ = member.call(&request(member), Duration::ZERO).await;
         };
         member

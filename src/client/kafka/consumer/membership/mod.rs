@@ -1,8 +1,9 @@
-//! Membership in a consumer group: a background task that joins the group, sends heartbeats and reports which
-//! partitions to read.
+//! Membership in a consumer group: a background task that joins the group, sends heartbeats and
+//! reports which partitions to read.
 //!
 //! - [`classic_protocol`]: The leader of the group assigns the partitions with an [`assignor`].
-//! - [`consumer_protocol`]: the consumer protocol (KIP-848, `group.protocol=consumer`). The broker assigns the partitions.
+//! - [`consumer_protocol`]: the consumer protocol (KIP-848, `group.protocol=consumer`). The broker
+//!   assigns the partitions.
 //! - [`standalone`]: without a group, the consumer reads all partitions.
 
 mod assignor;
@@ -24,8 +25,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::groups::{FetchOffsets, commit_request, fetched_offsets};
 use crate::{
-    ApiError, Client, ClientError, CommittedOffsets, CoordinatorKind, GroupState, Node, Subscription, Topic,
-    check, text,
+    ApiError, Client, ClientError, CommittedOffsets, CoordinatorKind, GroupState, Node,
+    Subscription, Topic, check, text,
 };
 use assignor::Assignor;
 
@@ -44,7 +45,8 @@ pub struct GroupSettings {
     protocol: Protocol,
     /// `max.poll.interval.ms`
     rebalance_timeout: Duration,
-    /// Interval of the metadata refreshes that discover new topics and partitions. `metadata.max.age.ms`
+    /// Interval of the metadata refreshes that discover new topics and partitions.
+    /// `metadata.max.age.ms`
     metadata_age: Duration,
 }
 
@@ -108,13 +110,15 @@ impl GroupSettings {
 pub enum Change {
     /// New partitions with their committed offsets.
     Assigned(BTreeMap<TopicPartition, Option<i64>>),
-    /// Partitions that the member must give up. The receiver sends their final offsets to `release`. The background task
-    /// commits these offsets before the partitions move to other members.
+    /// Partitions that the member must give up. The receiver sends their final offsets to
+    /// `release`. The background task commits these offsets before the partitions move to other
+    /// members.
     Revoked {
         partitions: BTreeSet<TopicPartition>,
         release: oneshot::Sender<CommittedOffsets>,
     },
-    /// The broker has removed the member from the group, so its offsets cannot be committed any more.
+    /// The broker has removed the member from the group, so its offsets cannot be committed any
+    /// more.
     Lost(BTreeSet<TopicPartition>),
 }
 
@@ -131,9 +135,11 @@ struct Member {
     client: Arc<Client>,
     settings: GroupSettings,
     subscription: Subscription,
-    /// Dedicated connections, because JoinGroup blocks its connection until the other members have joined.
+    /// Dedicated connections, because JoinGroup blocks its connection until the other members have
+    /// joined.
     peers: BrokerPeers,
-    /// Cached coordinator. The address is cached too, so that a heartbeat never waits for a slow Metadata request.
+    /// Cached coordinator. The address is cached too, so that a heartbeat never waits for a slow
+    /// Metadata request.
     coordinator: Mutex<Option<Node>>,
     identity: Mutex<Identity>,
 }
@@ -168,7 +174,11 @@ impl Membership {
     }
 
     /// Creates a membership without a group, which is assigned all partitions of the subscription.
-    pub fn standalone(client: Arc<Client>, metadata_age: Duration, subscription: Subscription) -> Self {
+    pub fn standalone(
+        client: Arc<Client>,
+        metadata_age: Duration,
+        subscription: Subscription,
+    ) -> Self {
         Self::start(None, move |changes, stop| async move {
             let result = tokio::select! {
                 result = standalone::run(&client, metadata_age, &subscription, &changes) => result,
@@ -178,8 +188,8 @@ impl Membership {
         })
     }
 
-    /// Starts the task on the runtime of the caller. A caller that blocks, for example on a full pipe, must leave a worker
-    /// thread for the heartbeats.
+    /// Starts the task on the runtime of the caller. A caller that blocks, for example on a full
+    /// pipe, must leave a worker thread for the heartbeats.
     fn start<F: Future<Output = ()> + Send + 'static>(
         member: Option<Arc<Member>>,
         work: impl FnOnce(Changes, oneshot::Receiver<()>) -> F,
@@ -208,16 +218,22 @@ impl Membership {
         !self.changes.is_empty()
     }
 
-    /// Commits offsets as this member, and retries for at most `limit`. Does nothing without a group.
-    pub async fn commit(&self, offsets: &CommittedOffsets, limit: Duration) -> Result<(), ClientError> {
+    /// Commits offsets as this member, and retries for at most `limit`. Does nothing without a
+    /// group.
+    pub async fn commit(
+        &self,
+        offsets: &CommittedOffsets,
+        limit: Duration,
+    ) -> Result<(), ClientError> {
         match &self.member {
             Some(member) => member.commit(offsets, limit).await,
             None => Ok(()),
         }
     }
 
-    /// Waits until the group is stable and has assigned no partitions to this member. Receiving an empty assignment is
-    /// not enough: in an incremental rebalance, partitions arrive only after other members have revoked them.
+    /// Waits until the group is stable and has assigned no partitions to this member. Receiving an
+    /// empty assignment is not enough: in an incremental rebalance, partitions arrive only after
+    /// other members have revoked them.
     pub fn unassigned(&self) -> impl Future<Output = ()> + use<> {
         let member = self.member.clone();
         async move {
@@ -236,15 +252,16 @@ impl Membership {
         self.member.is_some()
     }
 
-    /// Leaves the group, so that the other members get the partitions at once. Static members of the classic protocol
-    /// stay until their session expires.
+    /// Leaves the group, so that the other members get the partitions at once. Static members of
+    /// the classic protocol stay until their session expires.
     pub async fn leave(mut self) {
         let _ = self.stop.send(());
         while self.changes.recv().await.is_some() {}
     }
 }
 
-/// Returns whether the member retries after this error. Like the Java consumer, it keeps retrying during a cluster outage.
+/// Returns whether the member retries after this error. Like the Java consumer, it keeps retrying
+/// during a cluster outage.
 fn may_continue(error: &ClientError) -> bool {
     error.is_temporary() || matches!(error, ClientError::TimedOut { .. })
 }
@@ -264,7 +281,8 @@ impl Member {
     }
 
     async fn leave(&self) {
-        // Disconnect first, because an in-flight JoinGroup request would block the request to leave.
+        // Disconnect first, because an in-flight JoinGroup request would block the request to
+        // leave.
         let coordinator = self.coordinator.lock().clone();
         if let Some(node) = coordinator {
             self.peers.at(node.id, node.address).disconnect();
@@ -295,9 +313,13 @@ impl Member {
         self.identity.lock().clone()
     }
 
-    /// Sends a request to the group coordinator. `wait` extends the request timeout by the time that the coordinator may
-    /// wait for other members.
-    async fn call<R: PeerRequest>(&self, request: &R, wait: Duration) -> Result<R::Response, ClientError> {
+    /// Sends a request to the group coordinator. `wait` extends the request timeout by the time
+    /// that the coordinator may wait for other members.
+    async fn call<R: PeerRequest>(
+        &self,
+        request: &R,
+        wait: Duration,
+    ) -> Result<R::Response, ClientError> {
         let known = self.coordinator.lock().clone();
         let node = match known {
             Some(node) => node,
@@ -312,21 +334,29 @@ impl Member {
             }
         };
         let limit = self.client.settings().request_timeout + wait;
-        let response = self.peers.at(node.id, node.address).call(request, limit).await;
+        let response = self
+            .peers
+            .at(node.id, node.address)
+            .call(request, limit)
+            .await;
         if response.is_err() {
             *self.coordinator.lock() = None;
         }
         response.map_err(|error| self.client.node_failed(error))
     }
 
-    /// Checks an error code from the coordinator. If the coordinator has moved, the next request looks it up again.
+    /// Checks an error code from the coordinator. If the coordinator has moved, the next request
+    /// looks it up again.
     fn check(&self, code: i16) -> Result<(), ClientError> {
         let coordinator = self.coordinator.lock().clone();
         if let Some(node) = coordinator {
             let peer = self.peers.at(node.id, node.address);
             peer.reconnect_if_misrouted(ErrorCode::from_code(code));
         }
-        let has_moved = [ErrorCode::NotCoordinator, ErrorCode::CoordinatorNotAvailable];
+        let has_moved = [
+            ErrorCode::NotCoordinator,
+            ErrorCode::CoordinatorNotAvailable,
+        ];
         if has_moved.iter().any(|moved| moved.code() == code) {
             *self.coordinator.lock() = None;
         }
@@ -339,7 +369,9 @@ impl Member {
         }
         let commit = || async {
             let Identity { member_id, epoch } = self.identity();
-            let offsets = offsets.iter().map(|(partition, offset)| (partition, *offset));
+            let offsets = offsets
+                .iter()
+                .map(|(partition, offset)| (partition, *offset));
             let request = commit_request(&self.settings.id, offsets)
                 .with_generation_id_or_member_epoch(epoch)
                 .with_member_id(text(member_id))
@@ -351,7 +383,8 @@ impl Member {
         self.client.retry_for(limit, commit).await
     }
 
-    /// Fetches the committed offsets of newly assigned partitions, and sends [`Change::Assigned`] to the consumer.
+    /// Fetches the committed offsets of newly assigned partitions, and sends [`Change::Assigned`]
+    /// to the consumer.
     async fn assign(
         &self,
         partitions: BTreeSet<TopicPartition>,
@@ -391,7 +424,8 @@ impl Member {
         Ok(())
     }
 
-    /// Sends [`Change::Revoked`] to the consumer and commits the offsets that it returns. Keeps sending heartbeats meanwhile.
+    /// Sends [`Change::Revoked`] to the consumer and commits the offsets that it returns. Keeps
+    /// sending heartbeats meanwhile.
     async fn revoke<F: Future<Output = ()>>(
         &self,
         partitions: BTreeSet<TopicPartition>,
@@ -403,14 +437,22 @@ impl Member {
             return;
         }
         let (release, mut released) = oneshot::channel();
-        let _ = changes.send(Ok(Change::Revoked { partitions, release })).await;
+        let _ = changes
+            .send(Ok(Change::Revoked {
+                partitions,
+                release,
+            }))
+            .await;
         let offsets = loop {
             tokio::select! {
                 offsets = &mut released => break offsets.unwrap_or_default(),
                 () = sleep(heartbeat) => send_heartbeat().await,
             }
         };
-        if let Err(error) = self.commit(&offsets, self.client.settings().api_timeout).await {
+        if let Err(error) = self
+            .commit(&offsets, self.client.settings().api_timeout)
+            .await
+        {
             tracing::debug!(%error, "failed to commit the offsets of revoked partitions");
         }
     }
@@ -435,7 +477,8 @@ impl TopicWatch {
         watch
     }
 
-    /// Returns whether the topics or their partition counts have changed since the last call, and schedules the next check.
+    /// Returns whether the topics or their partition counts have changed since the last call, and
+    /// schedules the next check.
     fn has_changed(&mut self, topics: &[Topic]) -> bool {
         // While none of the topics exists, check every second, because they may be created soon.
         let age = if topics.is_empty() {

@@ -13,15 +13,18 @@ use crate::records::Missing;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct SearchOffsets {
     pub start: i64,
-    /// The next page has the records before this offset if the newest come first, and otherwise those from it on.
+    /// The next page has the records before this offset if the newest come first, and otherwise
+    /// those from it on.
     pub position: i64,
     pub end: i64,
 }
 
-/// Position of a search in all its partitions. With the opposite order, a cursor leads to the previous page.
+/// Position of a search in all its partitions. With the opposite order, a cursor leads to the
+/// previous page.
 ///
-/// It is serialized as a string that needs no escaping in a URL, such as `0.0.17.100_1.5.5.80`: the index, start,
-/// position and end of each partition. It names no topic, so a forged cursor cannot select other data.
+/// It is serialized as a string that needs no escaping in a URL, such as `0.0.17.100_1.5.5.80`: the
+/// index, start, position and end of each partition. It names no topic, so a forged cursor cannot
+/// select other data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct Cursor(pub(super) Vec<(i32, Option<SearchOffsets>)>);
@@ -29,7 +32,11 @@ pub struct Cursor(pub(super) Vec<(i32, Option<SearchOffsets>)>);
 impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let entries = self.0.iter().map(|(index, offsets)| match offsets {
-            Some(SearchOffsets { start, position, end }) => format!("{index}.{start}.{position}.{end}"),
+            Some(SearchOffsets {
+                start,
+                position,
+                end,
+            }) => format!("{index}.{start}.{position}.{end}"),
             None => index.to_string(),
         });
         f.write_str(&join(entries, "_"))
@@ -41,7 +48,8 @@ impl FromStr for Cursor {
 
     fn from_str(text: &str) -> Result<Self, OperationError> {
         let entries: Option<_> = text.split_terminator('_').map(parse_entry).collect();
-        let invalid = || OperationError::Invalid("invalid cursor; start the search again".to_owned());
+        let invalid =
+            || OperationError::Invalid("invalid cursor; start the search again".to_owned());
         entries.map(Self).ok_or_else(invalid)
     }
 }
@@ -53,9 +61,14 @@ fn parse_entry(text: &str) -> Option<(i32, Option<SearchOffsets>)> {
         .collect::<Option<_>>()?;
     let (index, offsets) = match numbers[..] {
         [index] => (index, None),
-        [index, start, position, end] if [0, start, position, end].is_sorted() => {
-            (index, Some(SearchOffsets { start, position, end }))
-        }
+        [index, start, position, end] if [0, start, position, end].is_sorted() => (
+            index,
+            Some(SearchOffsets {
+                start,
+                position,
+                end,
+            }),
+        ),
         _ => return None,
     };
     Some((index.try_into().ok()?, offsets))
@@ -91,7 +104,8 @@ pub struct PartitionCoverage {
     pub offsets: Option<SearchOffsets>,
     /// Whether the range ends at the last stable offset, and leaves out the records after it.
     pub ends_at_open_transaction: bool,
-    /// Number of offsets that have been searched. Transaction markers and compacted records also have offsets.
+    /// Number of offsets that have been searched. Transaction markers and compacted records also
+    /// have offsets.
     pub searched: u64,
     /// Number of searched records that could not be decoded, on this page only.
     pub undecodable: u64,
@@ -103,18 +117,21 @@ pub struct PartitionCoverage {
 impl PartitionCoverage {
     /// Returns the number of offsets in the range, or `None` if it is unknown.
     pub fn total(&self) -> Option<u64> {
-        self.offsets.map(|offsets| offsets.end.abs_diff(offsets.start))
+        self.offsets
+            .map(|offsets| offsets.end.abs_diff(offsets.start))
     }
 }
 
 impl Coverage {
-    /// Returns whether the whole range has been searched. Only then does a search without matches prove that there are none.
+    /// Returns whether the whole range has been searched. Only then does a search without matches
+    /// prove that there are none.
     pub fn is_complete(&self) -> bool {
         let mut partitions = self.partitions.iter();
         partitions.all(|partition| partition.total() == Some(partition.searched))
     }
 
-    /// Returns the searched share of the range, from 0 to 1. Partitions with unknown offsets are left out.
+    /// Returns the searched share of the range, from 0 to 1. Partitions with unknown offsets are
+    /// left out.
     pub fn fraction(&self) -> f64 {
         let (mut searched, mut total) = (0.0, 0.0);
         for partition in &self.partitions {
@@ -130,7 +147,10 @@ impl Coverage {
 
     /// Returns the number of searched records that could not be decoded, on this page only.
     pub fn undecodable(&self) -> u64 {
-        let counts = self.partitions.iter().map(|partition| partition.undecodable);
+        let counts = self
+            .partitions
+            .iter()
+            .map(|partition| partition.undecodable);
         counts.fold(0, u64::saturating_add)
     }
 }

@@ -7,7 +7,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::{
-    ApiError, Client, ClientError, ConsumerSettings, FetchedBatches, Isolation, Position, topic_names,
+    ApiError, Client, ClientError, ConsumerSettings, FetchedBatches, Isolation, Position,
+    topic_names,
 };
 use tokio::time::{Instant, sleep};
 
@@ -33,9 +34,12 @@ pub(super) async fn open(
     let mut by_leader: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
     for name in &request.partitions {
         let topic = topics.get(&*name.topic);
-        let Some((topic, found)) = topic.and_then(|topic| Some((topic, topic.partition(name.partition)?)))
+        let Some((topic, found)) =
+            topic.and_then(|topic| Some((topic, topic.partition(name.partition)?)))
         else {
-            return Err(OperationError::Invalid(format!("there is no partition {name}")));
+            return Err(OperationError::Invalid(format!(
+                "there is no partition {name}"
+            )));
         };
         partitions.push(PartitionSearch::new(
             name.clone(),
@@ -47,14 +51,22 @@ pub(super) async fn open(
             by_leader.entry(leader).or_default().push(name.clone());
         }
     }
-    // A search with a cursor also sends these requests, so that it waits for all unresponsive leaders at the same time.
+    // A search with a cursor also sends these requests, so that it waits for all unresponsive
+    // leaders at the same time.
     let mut lookups = Vec::new();
     for names in by_leader.values() {
         lookups.push(request.options.in_time(find_ranges(client, names, request)));
     }
-    let ranges: BTreeMap<_, _> = by_leader.keys().copied().zip(join_all(lookups).await).collect();
+    let ranges: BTreeMap<_, _> = by_leader
+        .keys()
+        .copied()
+        .zip(join_all(lookups).await)
+        .collect();
     for (at, partition) in partitions.iter_mut().enumerate() {
-        partition.offsets = request.cursor.as_ref().and_then(|cursor| cursor.0.get(at)?.1);
+        partition.offsets = request
+            .cursor
+            .as_ref()
+            .and_then(|cursor| cursor.0.get(at)?.1);
         match partition.leader.and_then(|leader| ranges.get(&leader)) {
             Some(Ok(ranges)) => {
                 if let Some(&(offsets, uncommitted_end)) = ranges.get(&partition.name) {
@@ -72,15 +84,23 @@ pub(super) async fn open(
     Ok(partitions)
 }
 
-/// Returns the range of each partition, and the offset at which it would end with `read_uncommitted`.
+/// Returns the range of each partition, and the offset at which it would end with
+/// `read_uncommitted`.
 async fn find_ranges(
     client: &Client,
     partitions: &[TopicPartition],
     request: &SearchRequest,
 ) -> Result<BTreeMap<TopicPartition, (SearchOffsets, i64)>, OperationError> {
     let starts = offsets(client, partitions, request.from, request.options.isolation).await?;
-    // This request comes first, so that records that arrive between the two are not taken for an open transaction.
-    let uncommitted_ends = offsets(client, partitions, request.until, Isolation::ReadUncommitted).await?;
+    // This request comes first, so that records that arrive between the two are not taken for an
+    // open transaction.
+    let uncommitted_ends = offsets(
+        client,
+        partitions,
+        request.until,
+        Isolation::ReadUncommitted,
+    )
+    .await?;
     let ends = match request.options.isolation {
         Isolation::ReadUncommitted => uncommitted_ends.clone(),
         isolation => offsets(client, partitions, request.until, isolation).await?,
@@ -94,7 +114,17 @@ async fn find_ranges(
                 Order::NewestFirst => end,
                 Order::OldestFirst => start,
             };
-            (name, (SearchOffsets { start, position, end }, uncommitted_end))
+            (
+                name,
+                (
+                    SearchOffsets {
+                        start,
+                        position,
+                        end,
+                    },
+                    uncommitted_end,
+                ),
+            )
         });
     Ok(ranges.collect())
 }
@@ -108,8 +138,8 @@ pub(super) struct Fetcher<'a> {
 }
 
 impl Fetcher<'_> {
-    /// Returns batches at the fetch offset of the partition, or `None` if its range has shrunk because records were
-    /// deleted. Retries until the leader timeout is over.
+    /// Returns batches at the fetch offset of the partition, or `None` if its range has shrunk
+    /// because records were deleted. Retries until the leader timeout is over.
     pub async fn fetch(self) -> Result<Option<FetchedBatches>, ClientError> {
         let deadline = Instant::now() + self.options.leader_timeout;
         let (name, offset) = (self.partition.name.clone(), self.partition.fetch_offset());
@@ -137,8 +167,8 @@ impl Fetcher<'_> {
                 }
             }
             // The throttle time of a single response can exceed the timeout.
-            let may_be_throttled =
-                error.code() == Some(ErrorCode::OffsetNotAvailable) && attempts < THROTTLED_ATTEMPTS_MAX;
+            let may_be_throttled = error.code() == Some(ErrorCode::OffsetNotAvailable)
+                && attempts < THROTTLED_ATTEMPTS_MAX;
             if !error.is_temporary() || (Instant::now() >= deadline && !may_be_throttled) {
                 return Err(error);
             }
@@ -157,7 +187,8 @@ impl Fetcher<'_> {
     }
 
     async fn attempt(&self, offset: i64) -> Result<FetchedBatches, ClientError> {
-        // Only a `read_committed` response lists the aborted transactions, so it is used up to the last stable offset.
+        // Only a `read_committed` response lists the aborted transactions, so it is used up to the
+        // last stable offset.
         let mut fetched = self.send(offset, Isolation::ReadCommitted).await?;
         if fetched.next_offset == offset && self.options.isolation == Isolation::ReadUncommitted {
             fetched = self.send(offset, Isolation::ReadUncommitted).await?;
@@ -195,8 +226,8 @@ impl Fetcher<'_> {
     }
 }
 
-/// Returns the retriable error for an empty response. The client is throttled, or the high watermark of a new leader is
-/// behind.
+/// Returns the retriable error for an empty response. The client is throttled, or the high
+/// watermark of a new leader is behind.
 fn no_records(offset: i64) -> ClientError {
     let message = format!("the leader returns no records at offset {offset}");
     ApiError::new(ErrorCode::OffsetNotAvailable, Some(&message)).into()

@@ -5,11 +5,13 @@
 //!                                      -> otherwise: fetch for it and the following partitions, scan, repeat
 //! ```
 //!
-//! The rank of a partition is the timestamp of its next match, or of the last record that was read in it. All partitions
-//! therefore advance through time together, and a match is returned as soon as the others have passed its timestamp.
-//! Records of one partition always stay in the order of their offsets, even if their timestamps do not.
+//! The rank of a partition is the timestamp of its next match, or of the last record that was read
+//! in it. All partitions therefore advance through time together, and a match is returned as soon
+//! as the others have passed its timestamp. Records of one partition always stay in the order of
+//! their offsets, even if their timestamps do not.
 //!
-//! A search has no tasks of its own. It only runs during [`Search::next`], and dropping it cancels it.
+//! A search has no tasks of its own. It only runs during [`Search::next`], and dropping it cancels
+//! it.
 
 mod cursor;
 mod fetch;
@@ -31,16 +33,18 @@ pub use cursor::{Coverage, Cursor, PartitionCoverage, SearchOffsets};
 use fetch::Fetcher;
 use partition::PartitionSearch;
 
-/// Limit for the matches that wait for their turn. Above it, the partitions that are needed last discard theirs.
+/// Limit for the matches that wait for their turn. Above it, the partitions that are needed last
+/// discard theirs.
 const BUFFERED_BYTES_MAX: usize = 32 << 20;
-/// The matches and the responses each take at most this fraction of the available memory. The rest is for a decompressed
-/// batch, and for other searches.
+/// The matches and the responses each take at most this fraction of the available memory. The rest
+/// is for a decompressed batch, and for other searches.
 const MEMORY_DIVISOR: usize = 4;
 /// Number of full windows that fit in the buffer.
 const WINDOWS_PER_BUFFER: usize = 8;
 /// Maximum number of concurrent Fetch requests.
 const FETCHES_MAX: usize = 8;
-/// Size limits of a response. With many partitions, smaller responses keep the cost of the first page low.
+/// Size limits of a response. With many partitions, smaller responses keep the cost of the first
+/// page low.
 const FETCH_BYTES_MIN: usize = 64 << 10;
 const FETCH_BYTES_MAX: usize = 1 << 20;
 /// Minimum time between two progress events.
@@ -59,7 +63,8 @@ pub enum Order {
 #[derive(Clone, Debug)]
 pub struct SearchRequest {
     pub partitions: Vec<TopicPartition>,
-    /// Bounds of the range. They are resolved to offsets for the first page, and the cursor keeps those.
+    /// Bounds of the range. They are resolved to offsets for the first page, and the cursor keeps
+    /// those.
     pub from: Bound,
     pub until: Bound,
     pub order: Order,
@@ -94,8 +99,8 @@ pub enum SearchEvent {
     Done(Coverage),
 }
 
-/// A running search. Besides 32 MiB of matches, it holds at most eight responses and one decompressed batch. It uses
-/// less if [`ScanOptions::memory`] is scarce.
+/// A running search. Besides 32 MiB of matches, it holds at most eight responses and one
+/// decompressed batch. It uses less if [`ScanOptions::memory`] is scarce.
 pub struct Search {
     client: Arc<Client>,
     options: ScanOptions,
@@ -103,7 +108,8 @@ pub struct Search {
     /// Number of matches that still fit in the page.
     remaining: usize,
     progress_at: Instant,
-    /// Size of the largest response so far. A response has at least one batch, so it can exceed the requested size.
+    /// Size of the largest response so far. A response has at least one batch, so it can exceed the
+    /// requested size.
     response_bytes_max: Option<usize>,
 }
 
@@ -115,8 +121,12 @@ struct Limits {
 }
 
 impl Search {
-    /// Fixes the range of the search. Fails if a topic or partition does not exist, or the cursor has other partitions.
-    pub async fn start(client: Arc<Client>, request: SearchRequest) -> Result<Self, OperationError> {
+    /// Fixes the range of the search. Fails if a topic or partition does not exist, or the cursor
+    /// has other partitions.
+    pub async fn start(
+        client: Arc<Client>,
+        request: SearchRequest,
+    ) -> Result<Self, OperationError> {
         if let Some(Cursor(entries)) = &request.cursor {
             let indexes = request.partitions.iter().map(|name| name.partition);
             if !indexes.eq(entries.iter().map(|(index, _)| *index)) {
@@ -135,10 +145,15 @@ impl Search {
         })
     }
 
-    /// Returns the next event. Fails only if the matcher fails or the memory limit is reached. This method is cancel safe.
+    /// Returns the next event. Fails only if the matcher fails or the memory limit is reached. This
+    /// method is cancel safe.
     ///
-    /// It decompresses and matches up to a response without yielding, so call it on a thread that serves no other requests.
-    pub async fn next<M: RecordMatcher>(&mut self, matcher: &mut M) -> Result<SearchEvent, M::Error> {
+    /// It decompresses and matches up to a response without yielding, so call it on a thread that
+    /// serves no other requests.
+    pub async fn next<M: RecordMatcher>(
+        &mut self,
+        matcher: &mut M,
+    ) -> Result<SearchEvent, M::Error> {
         loop {
             if Instant::now() >= self.progress_at {
                 self.progress_at = Instant::now() + PROGRESS_INTERVAL;
@@ -156,7 +171,8 @@ impl Search {
         }
     }
 
-    /// Returns the coverage of the events so far. It is also valid after an error, or if the caller stops early.
+    /// Returns the coverage of the events so far. It is also valid after an error, or if the caller
+    /// stops early.
     pub fn coverage(&self) -> Coverage {
         let partitions = self.partitions.iter();
         Coverage {
@@ -178,16 +194,23 @@ impl Search {
     }
 
     fn memory_bytes(&self) -> usize {
-        self.partitions.iter().map(PartitionSearch::memory_bytes).sum()
+        self.partitions
+            .iter()
+            .map(PartitionSearch::memory_bytes)
+            .sum()
     }
 
     /// Divides the memory that is available now.
     fn limits(&self) -> Limits {
-        let (available_bytes, held_bytes) = (self.options.memory.available_bytes(), self.memory_bytes());
+        let (available_bytes, held_bytes) =
+            (self.options.memory.available_bytes(), self.memory_bytes());
         let buffered_bytes =
             BUFFERED_BYTES_MAX.min(available_bytes.saturating_add(held_bytes) / MEMORY_DIVISOR);
-        let fetch_bytes = (buffered_bytes / self.partitions.len()).clamp(FETCH_BYTES_MIN, FETCH_BYTES_MAX);
-        let response_bytes = self.response_bytes_max.unwrap_or(self.options.batch_bytes_max);
+        let fetch_bytes =
+            (buffered_bytes / self.partitions.len()).clamp(FETCH_BYTES_MIN, FETCH_BYTES_MAX);
+        let response_bytes = self
+            .response_bytes_max
+            .unwrap_or(self.options.batch_bytes_max);
         // If the buffer is nearly full, matches that are read ahead would be discarded again.
         let fetches_max = if held_bytes < buffered_bytes / 2 {
             FETCHES_MAX
@@ -236,9 +259,16 @@ impl Search {
                         .sum();
                     self.response_bytes_max = self.response_bytes_max.max(Some(bytes));
                     let partition = &mut self.partitions[index];
-                    let window_bytes = (limits.buffered_bytes / WINDOWS_PER_BUFFER).max(FETCH_BYTES_MIN);
+                    let window_bytes =
+                        (limits.buffered_bytes / WINDOWS_PER_BUFFER).max(FETCH_BYTES_MIN);
                     partition
-                        .scan(fetched, &self.options, self.remaining, window_bytes, matcher)
+                        .scan(
+                            fetched,
+                            &self.options,
+                            self.remaining,
+                            window_bytes,
+                            matcher,
+                        )
                         .await?;
                     self.limit_memory(first, limits.buffered_bytes);
                     yield_now().await;
@@ -250,7 +280,8 @@ impl Search {
         Ok(())
     }
 
-    /// Discards windows until the memory is within its limit. The partition `kept` is exempt, so that the search advances.
+    /// Discards windows until the memory is within its limit. The partition `kept` is exempt, so
+    /// that the search advances.
     fn limit_memory(&mut self, kept: usize, bytes_max: usize) {
         let mut bytes = self.memory_bytes();
         if bytes <= bytes_max {
@@ -264,13 +295,14 @@ impl Search {
         }
     }
 
-    /// Stops reading a partition. If its leader does not respond, the leader's other partitions stop too, so that the
-    /// search does not wait for each of them.
+    /// Stops reading a partition. If its leader does not respond, the leader's other partitions
+    /// stop too, so that the search does not wait for each of them.
     fn report_missing(&mut self, failed: usize, error: &ClientError) {
         let leader = self.partitions[failed].leader;
         let is_unreachable = matches!(error, ClientError::Peer(_) | ClientError::NoBroker(_));
         for (index, partition) in self.partitions.iter_mut().enumerate() {
-            let is_affected = is_unreachable && partition.leader == leader && partition.rank(index).is_some();
+            let is_affected =
+                is_unreachable && partition.leader == leader && partition.rank(index).is_some();
             if index == failed || is_affected {
                 partition.discard_window();
                 partition.missing = Some(Missing::failed(leader, error));

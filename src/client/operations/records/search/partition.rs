@@ -1,8 +1,8 @@
 //! State of a search in one partition.
 //!
-//! Kafka can only fetch forwards, so a partition is searched in windows of offsets that adjoin its position. The matches of
-//! a window are returned once all of it has been read. The position only moves past returned matches, so a window can be
-//! discarded at any time and read again.
+//! Kafka can only fetch forwards, so a partition is searched in windows of offsets that adjoin its
+//! position. The matches of a window are returned once all of it has been read. The position only
+//! moves past returned matches, so a window can be discarded at any time and read again.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -19,7 +19,8 @@ use crate::OperationError;
 use crate::records::scan::{Scan, ScanError};
 use crate::records::{FoundRecord, Missing, RecordMatcher, ScanOptions};
 
-/// Number of offsets in the first window if the newest records come first, and its maximum growth for each further one.
+/// Number of offsets in the first window if the newest records come first, and its maximum growth
+/// for each further one.
 const SPAN_INITIAL: i64 = 64;
 const SPAN_GROWTH_MAX: f64 = 8.0;
 
@@ -61,14 +62,19 @@ impl Window {
         self.fetch_offset >= self.offsets.end
     }
 
-    /// Returns the number of offsets with which a window of similar records reaches its target size.
+    /// Returns the number of offsets with which a window of similar records reaches its target
+    /// size.
     fn next_span(&self, target_bytes: usize) -> i64 {
         let growth = target_bytes as f64 / self.fetched_bytes.max(self.matches_bytes) as f64;
         let span = (self.offsets.end - self.offsets.start) as f64 * growth.min(SPAN_GROWTH_MAX);
         (span as i64).max(1)
     }
 
-    fn add_undecodable(&mut self, offsets: Range<i64>, memory: &Memory) -> Result<(), OperationError> {
+    fn add_undecodable(
+        &mut self,
+        offsets: Range<i64>,
+        memory: &Memory,
+    ) -> Result<(), OperationError> {
         match self.undecodable.last_mut() {
             Some(last) if last.end == offsets.start => last.end = offsets.end,
             _ => self.undecodable.push(offsets),
@@ -81,12 +87,20 @@ impl Window {
     }
 
     /// Adds a match. If the window is full, it shrinks at the end that the search reaches last.
-    fn add_match(&mut self, found: FoundRecord, order: Order, matches_max: usize, bytes_max: usize) {
+    fn add_match(
+        &mut self,
+        found: FoundRecord,
+        order: Order,
+        matches_max: usize,
+        bytes_max: usize,
+    ) {
         let offset = found.consumed.record.offset;
         self.matches_bytes += found.memory_bytes();
         self.matches.push_back(found);
         match order {
-            Order::OldestFirst if self.matches.len() >= matches_max || self.matches_bytes > bytes_max => {
+            Order::OldestFirst
+                if self.matches.len() >= matches_max || self.matches_bytes > bytes_max =>
+            {
                 self.offsets.end = offset + 1;
             }
             Order::OldestFirst => {}
@@ -132,7 +146,11 @@ impl PartitionSearch {
 
     /// Returns the match that is next in this partition, if it is known.
     fn head(&self) -> Option<&FoundRecord> {
-        let matches = &self.window.as_ref().filter(|window| window.is_read())?.matches;
+        let matches = &self
+            .window
+            .as_ref()
+            .filter(|window| window.is_read())?
+            .matches;
         match self.order {
             Order::NewestFirst => matches.back(),
             Order::OldestFirst => matches.front(),
@@ -143,8 +161,8 @@ impl PartitionSearch {
         self.missing.is_none() && self.head().is_none() && !self.remaining().is_empty()
     }
 
-    /// Returns the key of the merge, in which the lowest comes first, or `None` if the partition has nothing to return.
-    /// `index` orders equal timestamps.
+    /// Returns the key of the merge, in which the lowest comes first, or `None` if the partition
+    /// has nothing to return. `index` orders equal timestamps.
     pub fn rank(&self, index: usize) -> Option<(i64, i64)> {
         let timestamp = match self.head() {
             Some(head) => Some(head.consumed.record.timestamp),
@@ -207,7 +225,8 @@ impl PartitionSearch {
         self.window.as_ref().map_or(0, bytes)
     }
 
-    /// Removes the offsets before the log start offset from the range. Returns false if the next fetch is unaffected.
+    /// Removes the offsets before the log start offset from the range. Returns false if the next
+    /// fetch is unaffected.
     pub fn skip_deleted(&mut self, log_start_offset: i64) -> bool {
         if log_start_offset <= self.fetch_offset() {
             return false;
@@ -224,7 +243,9 @@ impl PartitionSearch {
         let remaining = self.remaining();
         match (&self.window, self.order) {
             (Some(window), _) => window.fetch_offset,
-            (None, Order::NewestFirst) => remaining.end.saturating_sub(self.span).max(remaining.start),
+            (None, Order::NewestFirst) => {
+                remaining.end.saturating_sub(self.span).max(remaining.start)
+            }
             (None, Order::OldestFirst) => remaining.start,
         }
     }
@@ -232,7 +253,10 @@ impl PartitionSearch {
     /// Starts a window with the first response for it.
     fn new_window(&self, fetched: &FetchedBatches) -> Window {
         let (remaining, fetch_offset) = (self.remaining(), self.fetch_offset());
-        let offsets = match (self.order, fetched.batches.first().map(|batch| batch.header)) {
+        let offsets = match (
+            self.order,
+            fetched.batches.first().map(|batch| batch.header),
+        ) {
             (Order::OldestFirst, _) => remaining.start..remaining.end.min(fetched.next_offset),
             // Include all of the first batch. Otherwise, the next window would decompress it again.
             (Order::NewestFirst, Some(AnyBatch::Current(first))) => {
@@ -247,10 +271,11 @@ impl PartitionSearch {
         }
     }
 
-    /// Searches the response for [`Self::fetch_offset`], and keeps at most `matches_max` matches. If the matcher fails or
-    /// the future is dropped, the window is discarded.
+    /// Searches the response for [`Self::fetch_offset`], and keeps at most `matches_max` matches.
+    /// If the matcher fails or the future is dropped, the window is discarded.
     ///
-    /// `window_bytes` limits the matches of a window, which always keeps one. It is also the target for its fetched size.
+    /// `window_bytes` limits the matches of a window, which always keeps one. It is also the target
+    /// for its fetched size.
     pub async fn scan<M: RecordMatcher>(
         &mut self,
         fetched: FetchedBatches,
@@ -259,7 +284,10 @@ impl PartitionSearch {
         window_bytes: usize,
         matcher: &mut M,
     ) -> Result<(), M::Error> {
-        let mut window = self.window.take().unwrap_or_else(|| self.new_window(&fetched));
+        let mut window = self
+            .window
+            .take()
+            .unwrap_or_else(|| self.new_window(&fetched));
         for batch in &fetched.batches {
             if batch.header.last_offset() < window.offsets.end {
                 window.fetched_bytes += batch.header.size_bytes();
@@ -275,7 +303,8 @@ impl PartitionSearch {
                     let describe = || format!("batch at offset {}: {error}", offsets.start);
                     self.batch_error.get_or_insert_with(describe);
                     window.add_undecodable(offsets, &options.memory)?;
-                    // The batch may have been a compression bomb, and the response can have hundreds of them.
+                    // The batch may have been a compression bomb, and the response can have
+                    // hundreds of them.
                     yield_now().await;
                     continue;
                 }
@@ -292,7 +321,9 @@ impl PartitionSearch {
                 window.add_undecodable(offset..offset + 1, &options.memory)?;
             }
             if verdict.is_match {
-                let found = found.detached(&options.memory).map_err(OperationError::from)?;
+                let found = found
+                    .detached(&options.memory)
+                    .map_err(OperationError::from)?;
                 window.add_match(found, self.order, matches_max, window_bytes);
             }
             if offset + 1 >= window.offsets.end {
@@ -312,7 +343,8 @@ impl PartitionSearch {
         Ok(())
     }
 
-    /// Counts the undecodable records that the position has passed, so that no record counts on two pages.
+    /// Counts the undecodable records that the position has passed, so that no record counts on two
+    /// pages.
     fn undecodable(&self) -> u64 {
         let Some((window, offsets)) = self.window.as_ref().zip(self.offsets) else {
             return self.undecodable;

@@ -1,5 +1,5 @@
-//! Source of the OAUTHBEARER tokens with which this node logs in to other nodes: created locally without a signature,
-//! read from a file, or requested with client credentials.
+//! Source of the OAUTHBEARER tokens with which this node logs in to other nodes: created locally
+//! without a signature, read from a file, or requested with client credentials.
 
 use std::path::PathBuf;
 
@@ -76,9 +76,12 @@ impl Reader<'_> {
             SettingError::new(&key, why)
         })?;
         match self.handler(HANDLER) {
-            // Kafka starts with such a module, which suffices for the only broker of a cluster. A combined node also starts
-            // after an error, and then refuses other brokers.
-            None if options.is_empty() && !self.listener.is_controller && !self.config.is_controller => {
+            // Kafka starts with such a module, which suffices for the only broker of a cluster. A
+            // combined node also starts after an error, and then refuses other brokers.
+            None if options.is_empty()
+                && !self.listener.is_controller
+                && !self.config.is_controller =>
+            {
                 Ok(OauthClientSettings {
                     source: TokenSource::Unsigned {
                         claims: Vec::new(),
@@ -128,32 +131,45 @@ impl Reader<'_> {
             KeyLocation::File(path) => return Ok(TokenSource::File(path)),
             KeyLocation::Web(location) => location,
         };
-        // Kafka 4.1 added configuration keys for these settings. The login module options that they replace are still
-        // supported.
+        // Kafka 4.1 added configuration keys for these settings. The login module options that they
+        // replace are still supported.
         let either = |key: Key<Option<String>>, option: &str| {
-            self.text(key).or_else(|| options.get(option).map(str::to_owned))
+            self.text(key)
+                .or_else(|| options.get(option).map(str::to_owned))
         };
         let needed = |key: Key<Option<String>>, option: &str| {
-            let missing =
-                || SettingError::new(key, "required to obtain a token for connections to other nodes");
+            let missing = || {
+                SettingError::new(
+                    key,
+                    "required to obtain a token for connections to other nodes",
+                )
+            };
             either(key, option).ok_or_else(missing)
         };
         let secret = keys::SASL_OAUTHBEARER_CLIENT_CREDENTIALS_CLIENT_SECRET;
         Ok(TokenSource::Endpoint {
             location,
-            client_id: needed(keys::SASL_OAUTHBEARER_CLIENT_CREDENTIALS_CLIENT_ID, "clientId")?,
+            client_id: needed(
+                keys::SASL_OAUTHBEARER_CLIENT_CREDENTIALS_CLIENT_ID,
+                "clientId",
+            )?,
             client_secret: needed(secret, "clientSecret")?,
             scope: either(keys::SASL_OAUTHBEARER_SCOPE, "scope"),
         })
     }
 }
 
-/// Parses the SASL extensions in the options of a login module. Their characters must be valid in the message that
-/// contains the token.
-fn extensions(key: &str, options: &Options, prefix: &str) -> Result<Vec<(String, String)>, SettingError> {
+/// Parses the SASL extensions in the options of a login module. Their characters must be valid in
+/// the message that contains the token.
+fn extensions(
+    key: &str,
+    options: &Options,
+    prefix: &str,
+) -> Result<Vec<(String, String)>, SettingError> {
     let is_good = |name: &str, value: &str| {
-        let is_name =
-            !name.is_empty() && name != "auth" && name.bytes().all(|byte| byte.is_ascii_alphabetic());
+        let is_name = !name.is_empty()
+            && name != "auth"
+            && name.bytes().all(|byte| byte.is_ascii_alphabetic());
         let is_value_byte = |byte: u8| matches!(byte, b'\t' | b'\r' | b'\n' | b' '..=b'~');
         is_name && !value.is_empty() && value.bytes().all(is_value_byte)
     };
@@ -183,7 +199,12 @@ fn unsigned_source(key: &str, options: &Options) -> Result<TokenSource, SettingE
         Some(rest.as_str().split(sign).map(str::to_owned).collect())
     };
     let lists = options.with_prefix("unsecuredLoginListClaim_");
-    let lists = lists.map(|(name, value)| (name.to_owned(), Claim::List(list(value).unwrap_or_default())));
+    let lists = lists.map(|(name, value)| {
+        (
+            name.to_owned(),
+            Claim::List(list(value).unwrap_or_default()),
+        )
+    });
     let mut claims: Vec<(String, Claim)> = texts.chain(lists).collect();
     for (name, value) in options.with_prefix("unsecuredLoginNumberClaim_") {
         let number = value
@@ -191,22 +212,32 @@ fn unsigned_source(key: &str, options: &Options) -> Result<TokenSource, SettingE
             .parse()
             .ok()
             .filter(|number: &f64| number.is_finite());
-        let number =
-            number.ok_or_else(|| fail(&format!("unsecuredLoginNumberClaim_{name} must be a number")))?;
+        let number = number.ok_or_else(|| {
+            fail(&format!(
+                "unsecuredLoginNumberClaim_{name} must be a number"
+            ))
+        })?;
         claims.push((name.to_owned(), Claim::Number(number)));
     }
-    if let Some((name, _)) = claims.iter().find(|(name, _)| name == "iat" || name == "exp") {
-        return Err(fail(&format!("claim {name} cannot be set by the login module")));
+    if let Some((name, _)) = claims
+        .iter()
+        .find(|(name, _)| name == "iat" || name == "exp")
+    {
+        return Err(fail(&format!(
+            "claim {name} cannot be set by the login module"
+        )));
     }
     let principal = claim("PrincipalClaimName").unwrap_or("sub");
     if !claims.iter().any(|(name, _)| name == principal) {
         return Err(fail(&format!(
-            "specify the identity of this node with unsecuredLoginStringClaim_{principal}=\"...\", or a token provider with {HANDLER}"
+            "specify the identity of this node with \
+             unsecuredLoginStringClaim_{principal}=\"...\", or a token provider with {HANDLER}"
         )));
     }
     Ok(TokenSource::Unsigned {
         claims,
-        lifetime_s: lifetime_s.map_err(|_| fail("unsecuredLoginLifetimeSeconds must be a number"))?,
+        lifetime_s: lifetime_s
+            .map_err(|_| fail("unsecuredLoginLifetimeSeconds must be a number"))?,
     })
 }
 
@@ -218,7 +249,8 @@ mod tests {
     use crate::peer_connections::Credentials;
 
     const LOGIN: &str = "listener.name.safe.oauthbearer.sasl.login.callback.handler.class";
-    const CLIENT: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler";
+    const CLIENT: &str =
+        "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler";
 
     #[test]
     fn client_tokens_use_the_settings_of_the_listener() {
@@ -226,7 +258,10 @@ mod tests {
             let properties = [&[(JAAS, jaas)], more].concat();
             let java = format!("-D{ALLOWED_URLS}=https://there/token");
             let config = load(&properties, &java).unwrap();
-            match config.broker_link().map(|link| link.login.unwrap().credentials) {
+            match config
+                .broker_link()
+                .map(|link| link.login.unwrap().credentials)
+            {
                 Ok(Credentials::Token(tokens)) => Ok(tokens),
                 Ok(_) => panic!("no token"),
                 Err(error) => Err(error.to_string()),
@@ -235,8 +270,9 @@ mod tests {
         let trust = ("ssl.truststore.location", "/t.jks");
         let made = own(
             &format!(
-                "{MODULE} unsecuredLoginStringClaim_sub=\"node\" unsecuredLoginListClaim_scope=\",a,b\" \
-                 unsecuredLoginNumberClaim_level=\"2.5\" unsecuredLoginExtension_x=\"y\";"
+                "{MODULE} unsecuredLoginStringClaim_sub=\"node\" \
+                 unsecuredLoginListClaim_scope=\",a,b\" unsecuredLoginNumberClaim_level=\"2.5\" \
+                 unsecuredLoginExtension_x=\"y\";"
             ),
             &[trust],
         );
@@ -254,7 +290,10 @@ mod tests {
         for (options, part) in [
             ("", "specify the identity of this node"),
             ("unsecuredLoginStringClaim_exp=\"1\"", "claim exp"),
-            ("unsecuredLoginNumberClaim_x=\"one\"", "Claim_x must be a number"),
+            (
+                "unsecuredLoginNumberClaim_x=\"one\"",
+                "Claim_x must be a number",
+            ),
             (
                 "unsecuredLoginStringClaim_sub=\"node\" unsecuredLoginExtension_auth=\"x\"",
                 "Extension_auth",

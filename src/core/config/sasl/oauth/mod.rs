@@ -1,10 +1,11 @@
-//! OAUTHBEARER (KIP-255, KIP-768): validation rules for the tokens of clients. The tokens with which this node logs in
-//! to other nodes are configured in [`client_tokens`].
+//! OAUTHBEARER (KIP-255, KIP-768): validation rules for the tokens of clients. The tokens with
+//! which this node logs in to other nodes are configured in [`client_tokens`].
 //!
-//! As in Kafka, the listener's callback handler determines the validation. Without a handler, tokens are unsigned,
-//! which needs no further configuration and is meant for development. If the URL of the keys is set, or an `oauth.*`
-//! option of Strimzi's validator, the operator expects signed tokens. A missing handler is then a startup error, because
-//! unsigned tokens would let any client in.
+//! As in Kafka, the listener's callback handler determines the validation. Without a handler,
+//! tokens are unsigned, which needs no further configuration and is meant for development. If the
+//! URL of the keys is set, or an `oauth.*` option of Strimzi's validator, the operator expects
+//! signed tokens. A missing handler is then a startup error, because unsigned tokens would let any
+//! client in.
 
 pub mod client_tokens;
 pub mod strimzi;
@@ -25,8 +26,8 @@ const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
 const SIGNED_HANDLER: &str = "OAuthBearerValidatorCallbackHandler";
 const UNSIGNED_HANDLER: &str = "internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
 const KEYS_URL: Key<Option<String>> = keys::SASL_OAUTHBEARER_JWKS_ENDPOINT_URL;
-/// URLs that may be accessed. Kafka reads them from a system property, because its client settings can come from
-/// untrusted sources.
+/// URLs that may be accessed. Kafka reads them from a system property, because its client settings
+/// can come from untrusted sources.
 const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
 
 /// Validation rules for tokens.
@@ -48,8 +49,8 @@ pub struct UnsignedRules {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedRules {
-    /// A token must contain one of these audiences, or have no audience if the list is empty. `None` if the audience is
-    /// not checked.
+    /// A token must contain one of these audiences, or have no audience if the list is empty.
+    /// `None` if the audience is not checked.
     pub audiences: Option<Vec<String>>,
     pub issuer: Option<String>,
     pub clock_skew_s: i64,
@@ -102,7 +103,9 @@ impl Reader<'_> {
         let rules = match self.handler(HANDLER) {
             None if self.text(KEYS_URL).is_some() => Err(self.missing_handler()),
             None => self.unsigned(options),
-            Some(class) if class == format!("{PACKAGE}.{UNSIGNED_HANDLER}") => self.unsigned(options),
+            Some(class) if class == format!("{PACKAGE}.{UNSIGNED_HANDLER}") => {
+                self.unsigned(options)
+            }
             Some(class) if class == format!("{PACKAGE}.{SIGNED_HANDLER}") => self.signed(options),
             Some(strimzi::HANDLER) => strimzi::rules(self, options),
             Some(class) => Err(classes::unsupported(
@@ -129,14 +132,16 @@ impl Reader<'_> {
 
     fn missing_handler(&self) -> SettingError {
         let why = format!(
-            "listener {} sets {KEYS_URL}, which requires {PACKAGE}.{SIGNED_HANDLER} here; without it Apache Kafka accepts unsigned tokens (to allow that, specify {PACKAGE}.{UNSIGNED_HANDLER})",
+            "listener {} sets {KEYS_URL}, which requires {PACKAGE}.{SIGNED_HANDLER} here; without \
+             it Apache Kafka accepts unsigned tokens (to allow that, specify \
+             {PACKAGE}.{UNSIGNED_HANDLER})",
             self.listener.name
         );
         SettingError::new(self.key(OAUTH, HANDLER), why)
     }
 
-    /// Warns about claims that are not verified. Apache Kafka 4.4 does not start in this case, but 4.3 does, and Ottla
-    /// replaces both.
+    /// Warns about claims that are not verified. Apache Kafka 4.4 does not start in this case, but
+    /// 4.3 does, and Ottla replaces both.
     fn token_warnings(&self, rules: &TokenRules) -> Vec<SettingError> {
         let listener = &self.listener.name;
         let rules = match rules {
@@ -144,7 +149,8 @@ impl Reader<'_> {
             TokenRules::Strimzi(..) => return Vec::new(),
             TokenRules::Unsigned(_) => {
                 let why = format!(
-                    "listener {listener} accepts unsigned OAUTHBEARER tokens: clients can claim any identity"
+                    "listener {listener} accepts unsigned OAUTHBEARER tokens: clients can claim \
+                     any identity"
                 );
                 return vec![SettingError::new(self.key(OAUTH, HANDLER), why)];
             }
@@ -152,7 +158,8 @@ impl Reader<'_> {
         let warning = |claim: &str, tokens: &str| {
             let why = format!(
                 "not set, so listener {listener} accepts {tokens}. Set it, or set \
-                 sasl.oauthbearer.allow.unverified.{claim}=true; Apache Kafka 4.4 does not start without one of them"
+                 sasl.oauthbearer.allow.unverified.{claim}=true; Apache Kafka 4.4 does not start \
+                 without one of them"
             );
             SettingError::new(format!("sasl.oauthbearer.expected.{claim}"), why)
         };
@@ -160,8 +167,13 @@ impl Reader<'_> {
         if rules.audiences.as_ref().is_some_and(Vec::is_empty) {
             warnings.push(warning("audience", "only tokens without an audience"));
         }
-        if rules.issuer.is_none() && !self.get(OAUTH, keys::SASL_OAUTHBEARER_ALLOW_UNVERIFIED_ISSUER) {
-            warnings.push(warning("issuer", "tokens of any issuer that uses the same keys"));
+        if rules.issuer.is_none()
+            && !self.get(OAUTH, keys::SASL_OAUTHBEARER_ALLOW_UNVERIFIED_ISSUER)
+        {
+            warnings.push(warning(
+                "issuer",
+                "tokens of any issuer that uses the same keys",
+            ));
         }
         warnings
     }
@@ -177,8 +189,8 @@ impl Reader<'_> {
         })?;
         if let Some((name, _)) = options.with_prefix("oauth.").next() {
             let why = format!(
-                "the option oauth.{name} needs Strimzi's validator, without which listener {} would accept unsigned tokens from any \
-                 client. Set {} to {}",
+                "the option oauth.{name} needs Strimzi's validator, without which listener {} \
+                 would accept unsigned tokens from any client. Set {} to {}",
                 self.listener.name,
                 self.key(OAUTH, HANDLER),
                 strimzi::HANDLER
@@ -195,7 +207,8 @@ impl Reader<'_> {
         // With characters that RFC 6749 does not allow in a scope, Apache Kafka refuses all tokens.
         let required = option("RequiredScope").unwrap_or_default();
         if required.contains(|c| !matches!(c, ' '..='~') || matches!(c, '"' | '\\')) {
-            let why = "unsecuredValidatorRequiredScope must consist of printable ASCII characters, without quotes and backslashes";
+            let why = "unsecuredValidatorRequiredScope must consist of printable ASCII \
+                       characters, without quotes and backslashes";
             return Err(SettingError::new(key(), why));
         }
 
@@ -220,7 +233,10 @@ impl Reader<'_> {
             let value = u64::try_from(self.get(OAUTH, key)).ok();
             let value = value.filter(|value| *value >= least);
             value.ok_or_else(|| {
-                SettingError::new(self.source_key(OAUTH, key), format!("must be at least {least}"))
+                SettingError::new(
+                    self.source_key(OAUTH, key),
+                    format!("must be at least {least}"),
+                )
             })
         };
         let keys = KeySource {
@@ -233,7 +249,8 @@ impl Reader<'_> {
             retry_ms_max: number(keys::SASL_OAUTHBEARER_JWKS_ENDPOINT_RETRY_BACKOFF_MAX_MS, 0)?,
         };
         let claim = |key: Key<String>| {
-            let empty = || SettingError::new(self.source_key(OAUTH, key), "must be the name of a claim");
+            let empty =
+                || SettingError::new(self.source_key(OAUTH, key), "must be the name of a claim");
             self.text(key).ok_or_else(empty)
         };
         let audiences = match self.get(OAUTH, keys::SASL_OAUTHBEARER_EXPECTED_AUDIENCE) {
@@ -244,7 +261,9 @@ impl Reader<'_> {
         let rules = SignedRules {
             audiences,
             issuer: self.text(keys::SASL_OAUTHBEARER_EXPECTED_ISSUER),
-            clock_skew_s: self.get(OAUTH, keys::SASL_OAUTHBEARER_CLOCK_SKEW_SECONDS).into(),
+            clock_skew_s: self
+                .get(OAUTH, keys::SASL_OAUTHBEARER_CLOCK_SKEW_SECONDS)
+                .into(),
             scope_claim: claim(keys::SASL_OAUTHBEARER_SCOPE_CLAIM_NAME)?,
             subject_claim: claim(keys::SASL_OAUTHBEARER_SUB_CLAIM_NAME)?,
         };
@@ -254,7 +273,10 @@ impl Reader<'_> {
     /// Checks that the class is one of Kafka's classes that Ottla implements.
     fn check_class(&self, key: Key<String>, known: &[&str]) -> Result<(), SettingError> {
         let class = self.text(key).unwrap_or_default();
-        if known.iter().any(|known| class == format!("{PACKAGE}.{known}")) {
+        if known
+            .iter()
+            .any(|known| class == format!("{PACKAGE}.{known}"))
+        {
             Ok(())
         } else {
             Err(classes::unsupported(
@@ -292,7 +314,8 @@ impl Reader<'_> {
         let allowed = self.config.java.property(ALLOWED_URLS).unwrap_or_default();
         if !allowed.split(',').any(|allowed| java_trim(allowed) == url) {
             let why = format!(
-                "this URL must be allowed in KAFKA_OPTS, as for Apache Kafka: -D{ALLOWED_URLS}={url}"
+                "this URL must be allowed in KAFKA_OPTS, as for Apache Kafka: \
+                 -D{ALLOWED_URLS}={url}"
             );
             return Err(fail(&why));
         }
@@ -305,7 +328,11 @@ impl Reader<'_> {
                 .map(|path| KeyLocation::File(PathBuf::from(path)))
                 .ok_or_else(|| fail("the URL must name a file"));
         }
-        let limit = |key: Key<Option<i32>>| u64::try_from(self.get(OAUTH, key)?).ok().filter(|ms| *ms > 0);
+        let limit = |key: Key<Option<i32>>| {
+            u64::try_from(self.get(OAUTH, key)?)
+                .ok()
+                .filter(|ms| *ms > 0)
+        };
         Ok(KeyLocation::Web(WebLocation {
             url,
             tls: self.trust(options)?.map(Box::new),
@@ -314,8 +341,8 @@ impl Reader<'_> {
         }))
     }
 
-    /// Returns the trust store. As in Java, the one in the login module's options takes precedence over the JVM-wide
-    /// one.
+    /// Returns the trust store. As in Java, the one in the login module's options takes precedence
+    /// over the JVM-wide one.
     fn trust(&self, options: Option<&Options>) -> Result<Option<TlsClientSettings>, SettingError> {
         self.trust_of(&|key| options?.get(key))
     }
@@ -355,10 +382,12 @@ mod tests {
     use crate::broker::BrokerConfig;
     use crate::test_config;
 
-    pub const MODULE: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required";
+    pub const MODULE: &str =
+        "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required";
     pub const JAAS: &str = "listener.name.safe.oauthbearer.sasl.jaas.config";
     pub const SERVER: &str = "listener.name.safe.oauthbearer.sasl.server.callback.handler.class";
-    const SIGNED: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler";
+    const SIGNED: &str =
+        "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler";
 
     /// Loads a configuration with these Java system properties.
     pub fn load(properties: &[(&str, &str)], java: &str) -> Result<BrokerConfig, String> {
@@ -384,8 +413,7 @@ mod tests {
 
     #[test]
     fn signed_tokens_are_checked_by_the_keys_of_the_listener_or_of_all() {
-        let java =
-            "-Xmx1g -Dorg.apache.kafka.sasl.oauthbearer.allowed.urls=http://here/keys,https://there/keys";
+        let java = "-Xmx1g -Dorg.apache.kafka.sasl.oauthbearer.allowed.urls=http://here/keys,https://there/keys";
         let properties = [
             (SERVER, SIGNED),
             ("sasl.oauthbearer.jwks.endpoint.url", "https://there/keys"),
@@ -401,7 +429,10 @@ mod tests {
         ];
         let config = load(&properties, java).unwrap();
         assert!(
-            !config.notices().iter().any(|notice| notice.contains("unknown")),
+            !config
+                .notices()
+                .iter()
+                .any(|notice| notice.contains("unknown")),
             "{:?}",
             config.notices()
         );
@@ -441,8 +472,8 @@ mod tests {
                 panic!("the tokens are signed")
             };
             let notices = config.notices().join("\n");
-            let warned =
-                ["audience", "issuer"].map(|claim| notices.contains(&format!("unverified.{claim}=true")));
+            let warned = ["audience", "issuer"]
+                .map(|claim| notices.contains(&format!("unverified.{claim}=true")));
             (rules.audiences, rules.issuer, warned)
         };
         let any_audience = ("sasl.oauthbearer.allow.unverified.audience", "true");
@@ -472,7 +503,8 @@ mod tests {
     #[test]
     fn unsigned_tokens_have_their_rules_in_the_login_module() {
         let jaas = format!(
-            "{MODULE} unsecuredValidatorPrincipalClaimName=\"who\" unsecuredValidatorRequiredScope=\"a  b\" \
+            "{MODULE} unsecuredValidatorPrincipalClaimName=\"who\" \
+             unsecuredValidatorRequiredScope=\"a  b\" \
              unsecuredValidatorAllowableClockSkewMs=\"3000\";"
         );
         let config = load(&[(JAAS, &jaas)], "").unwrap();
@@ -503,7 +535,11 @@ mod tests {
         /// Keys with their values, Java options, and a part of the expected error.
         type Case<'a> = (&'a [(&'a str, &'a str)], &'a str, &'a str);
         let cases: &[Case<'_>] = &[
-            (&[], "", "enables OAUTHBEARER: specify its login module here"),
+            (
+                &[],
+                "",
+                "enables OAUTHBEARER: specify its login module here",
+            ),
             (
                 &[(JAAS, &module), (KEYS_URL.name(), keys)],
                 "",

@@ -1,6 +1,7 @@
 //! The options of Strimzi's OAuth library (strimzi-kafka-oauth 0.18) for signed tokens.
 //!
-//! As in that library, a system property takes precedence over an environment variable, and both over the option of the login module.
+//! As in that library, a system property takes precedence over an environment variable, and both
+//! over the option of the login module.
 
 use super::{KeyLocation, KeySource, OAUTH, TokenRules, WebLocation};
 use crate::error::SettingError;
@@ -9,7 +10,8 @@ use crate::keys;
 use crate::sasl::Reader;
 use crate::value::java_trim;
 
-pub(super) const HANDLER: &str = "io.strimzi.kafka.oauth.server.JaasServerOauthValidatorCallbackHandler";
+pub(super) const HANDLER: &str =
+    "io.strimzi.kafka.oauth.server.JaasServerOauthValidatorCallbackHandler";
 
 const IMPLEMENTED: &[&str] = &[
     "oauth.check.access.token.type",
@@ -33,7 +35,8 @@ const IMPLEMENTED: &[&str] = &[
     "oauth.username.prefix",
     "oauth.valid.issuer.uri",
 ];
-/// Options without an effect. Only custom authorizers use the groups. Ottla always uses the keys whose `use` is `sig` or missing.
+/// Options without an effect. Only custom authorizers use the groups. Ottla always uses the keys
+/// whose `use` is `sig` or missing.
 const IGNORED: &[&str] = &[
     "oauth.access.token.is.jwt",
     "oauth.config.id",
@@ -48,7 +51,8 @@ const IGNORED: &[&str] = &[
     "oauth.jwks.refresh.min.pause.seconds",
     "oauth.token.endpoint.uri",
 ];
-/// Unsupported options that are also looked up in variables and system properties. The login module must have no unknown option.
+/// Unsupported options that are also looked up in variables and system properties. The login module
+/// must have no unknown option.
 const REFUSED: &[&str] = &[
     "oauth.custom.claim.check",
     "oauth.force.jsonpath.username.extraction",
@@ -85,17 +89,25 @@ struct OptionReader<'a> {
     options: Option<&'a Options>,
 }
 
-pub(super) fn rules(reader: &Reader<'_>, options: Option<&Options>) -> Result<TokenRules, SettingError> {
+pub(super) fn rules(
+    reader: &Reader<'_>,
+    options: Option<&Options>,
+) -> Result<TokenRules, SettingError> {
     let options = OptionReader { reader, options };
     options.check_supported()?;
     Ok(TokenRules::Strimzi(options.rules()?, options.key_source()?))
 }
 
 impl OptionReader<'_> {
-    /// Returns the exact text, because white space is part of a prefix, and an empty value can disable a check.
+    /// Returns the exact text, because white space is part of a prefix, and an empty value can
+    /// disable a check.
     fn get(&self, name: &str) -> Option<&str> {
         let of_module = || self.options?.exact(name);
-        self.reader.config.java.oauth_option(name).or_else(of_module)
+        self.reader
+            .config
+            .java
+            .oauth_option(name)
+            .or_else(of_module)
     }
 
     fn key(&self) -> String {
@@ -121,21 +133,32 @@ impl OptionReader<'_> {
     }
 
     fn duration_ms(&self, name: &str, default_s: u32) -> Result<u64, SettingError> {
-        let seconds = self.get(name).map_or(Some(default_s), |text| text.parse().ok());
+        let seconds = self
+            .get(name)
+            .map_or(Some(default_s), |text| text.parse().ok());
         let ms = seconds.filter(|s| *s > 0).map(|s| u64::from(s) * 1000);
         ms.ok_or_else(|| self.error(name, "must be a positive number"))
     }
 
     fn check_supported(&self) -> Result<(), SettingError> {
-        let of_module = self.options.into_iter().flat_map(|all| all.with_prefix("oauth."));
+        let of_module = self
+            .options
+            .into_iter()
+            .flat_map(|all| all.with_prefix("oauth."));
         let mut unsupported = of_module
             .map(|(name, _)| format!("oauth.{name}"))
-            .filter(|name| !IMPLEMENTED.contains(&name.as_str()) && !IGNORED.contains(&name.as_str()));
+            .filter(|name| {
+                !IMPLEMENTED.contains(&name.as_str()) && !IGNORED.contains(&name.as_str())
+            });
         let refused = REFUSED.iter().find(|name| self.get(name).is_some());
-        match refused.map(ToString::to_string).or_else(|| unsupported.next()) {
+        match refused
+            .map(ToString::to_string)
+            .or_else(|| unsupported.next())
+        {
             Some(name) => Err(self.error(
                 &name,
-                "is not supported. Ottla verifies tokens only with oauth.jwks.endpoint.uri, by their issuer, audience and type",
+                "is not supported. Ottla verifies tokens only with oauth.jwks.endpoint.uri, by \
+                 their issuer, audience and type",
             )),
             None => Ok(()),
         }
@@ -147,14 +170,20 @@ impl OptionReader<'_> {
             self.required(ISSUER, "unless oauth.check.issuer is false")?;
         }
         let audience = self.flag("oauth.check.audience", false)?;
-        let audience = audience.then(|| self.required("oauth.client.id", "for oauth.check.audience"));
-        let usernames = [self.username("username")?, self.username("fallback.username")?];
+        let audience =
+            audience.then(|| self.required("oauth.client.id", "for oauth.check.audience"));
+        let usernames = [
+            self.username("username")?,
+            self.username("fallback.username")?,
+        ];
         let usernames = match usernames {
             [None, None] => vec![UsernameClaim {
                 claim: "sub".to_owned(),
                 prefix: String::new(),
             }],
-            [None, Some(_)] => return Err(self.error("oauth.username.claim", "is required for a fallback")),
+            [None, Some(_)] => {
+                return Err(self.error("oauth.username.claim", "is required for a fallback"));
+            }
             usernames => usernames.into_iter().flatten().collect(),
         };
         Ok(StrimziRules {
@@ -170,12 +199,17 @@ impl OptionReader<'_> {
             format!("oauth.{stem}.claim"),
             self.get(&format!("oauth.{stem}.prefix")),
         );
-        match self.get(&name).map(java_trim).filter(|claim| !claim.is_empty()) {
+        match self
+            .get(&name)
+            .map(java_trim)
+            .filter(|claim| !claim.is_empty())
+        {
             None if prefix.is_some() => Err(self.error(&name, "is required for its prefix")),
             None => Ok(None),
-            Some(claim) if claim.starts_with('[') => {
-                Err(self.error(&name, "must be the name of a claim; JsonPath is not supported"))
-            }
+            Some(claim) if claim.starts_with('[') => Err(self.error(
+                &name,
+                "must be the name of a claim; JsonPath is not supported",
+            )),
             Some(claim) => Ok(Some(UsernameClaim {
                 claim: claim.to_owned(),
                 prefix: prefix.unwrap_or_default().to_owned(),
@@ -204,7 +238,9 @@ impl OptionReader<'_> {
             "ssl.truststore.password" if has_text || is_pem => None,
             _ => self.get(&format!("oauth.{key}")),
         })?;
-        let client = self.get("oauth.client.id").zip(self.get("oauth.client.secret"));
+        let client = self
+            .get("oauth.client.id")
+            .zip(self.get("oauth.client.secret"));
         Ok(KeySource {
             key: self.key(),
             location: KeyLocation::Web(WebLocation {
@@ -227,12 +263,16 @@ mod tests {
     use super::super::tests::{JAAS, MODULE, SERVER, load};
     use super::*;
 
-    const KEYS: &str = r#"oauth.jwks.endpoint.uri="https://provider/keys" oauth.valid.issuer.uri="a""#;
+    const KEYS: &str =
+        r#"oauth.jwks.endpoint.uri="https://provider/keys" oauth.valid.issuer.uri="a""#;
 
     fn rules(options: &str, java: &str) -> Result<StrimziRules, String> {
         let jaas = format!("{MODULE} {options};");
         let config = load(&[(SERVER, HANDLER), (JAAS, &jaas)], java)?;
-        match config.sasl(config.listeners.by_name("SAFE").unwrap()).tokens {
+        match config
+            .sasl(config.listeners.by_name("SAFE").unwrap())
+            .tokens
+        {
             Some(TokenRules::Strimzi(rules, _)) => Ok(rules),
             _ => panic!("the rules are Strimzi's"),
         }
@@ -241,7 +281,10 @@ mod tests {
     #[test]
     fn system_properties_override_the_login_module() {
         let issuer = |java| rules(KEYS, java).unwrap().issuer.unwrap();
-        assert_eq!([issuer(""), issuer("-Doauth.valid.issuer.uri=b")], ["a", "b"]);
+        assert_eq!(
+            [issuer(""), issuer("-Doauth.valid.issuer.uri=b")],
+            ["a", "b"]
+        );
         let refusal = rules(KEYS, "-Doauth.custom.claim.check=x").unwrap_err();
         assert!(
             refusal.contains("oauth.custom.claim.check is not supported"),
@@ -259,7 +302,9 @@ mod tests {
 
     #[test]
     fn the_console_does_not_drop_the_prefix_of_a_user_name() {
-        let jaas = format!(r#"{MODULE} {KEYS} oauth.username.claim="sub" oauth.username.prefix="oauth-";"#);
+        let jaas = format!(
+            r#"{MODULE} {KEYS} oauth.username.claim="sub" oauth.username.prefix="oauth-";"#
+        );
         let properties = [
             (SERVER, HANDLER),
             (JAAS, &jaas),
@@ -278,7 +323,10 @@ mod tests {
                 r#"oauth.introspection.endpoint.uri="x""#,
                 "endpoint.uri is not supported",
             ),
-            (r#"oauth.later.option="x""#, "oauth.later.option is not supported"),
+            (
+                r#"oauth.later.option="x""#,
+                "oauth.later.option is not supported",
+            ),
             (r#"oauth.username.claim="['a'].['b']""#, "JsonPath"),
             (
                 r#"oauth.username.prefix="a-""#,
@@ -288,12 +336,18 @@ mod tests {
                 r#"oauth.fallback.username.claim="azp""#,
                 "oauth.username.claim is required",
             ),
-            (r#"oauth.check.audience="true""#, "oauth.client.id is required"),
+            (
+                r#"oauth.check.audience="true""#,
+                "oauth.client.id is required",
+            ),
             (r#"oauth.check.audience="on""#, "true or false"),
             (r#"oauth.jwks.refresh.seconds="360""#, "must be greater"),
         ] {
             let refusal = rules(&format!("{KEYS} {options}"), "").unwrap_err();
-            assert!(refusal.contains(part) && refusal.contains(JAAS), "{refusal}");
+            assert!(
+                refusal.contains(part) && refusal.contains(JAAS),
+                "{refusal}"
+            );
         }
         let refusal = rules(r#"oauth.jwks.endpoint.uri="https://provider/keys""#, "").unwrap_err();
         assert!(

@@ -1,4 +1,5 @@
-//! Partition assignors. An assignor receives the members of the whole group and returns the complete target assignment.
+//! Partition assignors. An assignor receives the members of the whole group and returns the
+//! complete target assignment.
 
 mod range;
 mod uniform;
@@ -26,9 +27,11 @@ pub type Assignment = BTreeMap<Arc<str>, Partitions>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Assignor {
-    /// Distributes the partitions of all topics evenly and keeps the previous assignment where possible.
+    /// Distributes the partitions of all topics evenly and keeps the previous assignment where
+    /// possible.
     Uniform,
-    /// Assigns the same range of every topic, so partitions with the same number belong to the same member.
+    /// Assigns the same range of every topic, so partitions with the same number belong to the same
+    /// member.
     Range,
 }
 
@@ -41,7 +44,8 @@ impl Assignor {
         }
     }
 
-    /// Parses an entry of `group.consumer.assignors`: the name of an assignor, or its class name in Kafka.
+    /// Parses an entry of `group.consumer.assignors`: the name of an assignor, or its class name in
+    /// Kafka.
     pub fn by_setting(text: &str) -> Option<Self> {
         match text.strip_prefix("org.apache.kafka.coordinator.group.assignor.") {
             None => Self::by_name(text),

@@ -1,5 +1,5 @@
-//! The `range` assignor: for each topic, the members in order receive contiguous ranges of partitions. If the
-//! partitions cannot be divided evenly, the first members receive one more.
+//! The `range` assignor: for each topic, the members in order receive contiguous ranges of
+//! partitions. If the partitions cannot be divided evenly, the first members receive one more.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Assignor guarantees: each partition is assigned exactly once, the distribution is even, and partitions only move
-//! when necessary.
+//! Assignor guarantees: each partition is assigned exactly once, the distribution is even, and
+//! partitions only move when necessary.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +37,8 @@ fn range_assigns_the_same_partitions_of_every_topic() {
         .map(|id| (id.into(), member([1, 2], Partitions::new())))
         .into();
     let assignment = Assignor::Range.assign(&members, &topics(&[3, 3]));
-    let first = BTreeMap::from([1, 2].map(|topic| (Uuid::from_u128(topic), BTreeSet::from([0, 1]))));
+    let first =
+        BTreeMap::from([1, 2].map(|topic| (Uuid::from_u128(topic), BTreeSet::from([0, 1]))));
     assert_eq!(assignment.get("a"), Some(&first));
     assert_eq!(sizes(&assignment), [4, 2]);
 }

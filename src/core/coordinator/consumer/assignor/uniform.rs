@@ -1,9 +1,9 @@
-//! The `uniform` assignor: all members receive the same number of partitions, and partitions stay with their member
-//! where possible.
+//! The `uniform` assignor: all members receive the same number of partitions, and partitions stay
+//! with their member where possible.
 //!
-//! If all members subscribe to the same topics, a single pass fills each member up to the quota. Otherwise, each
-//! partition goes to the subscriber with the fewest partitions, and partitions then move as long as this improves the
-//! balance.
+//! If all members subscribe to the same topics, a single pass fills each member up to the quota.
+//! Otherwise, each partition goes to the subscriber with the fewest partitions, and partitions then
+//! move as long as this improves the balance.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use super::{Assignment, Members};
 use crate::modern_group::assignment::Partitions;
 use crate::modern_group::topics::Topics;
 
-/// Maximum number of balancing passes over all partitions. Each pass moves all partitions that it can, so a few are
-/// enough.
+/// Maximum number of balancing passes over all partitions. Each pass moves all partitions that it
+/// can, so a few are enough.
 const BALANCE_ROUNDS_MAX: usize = 16;
 
 pub fn assign(members: &Members, topics: &Topics) -> Assignment {
@@ -30,7 +30,11 @@ pub fn assign(members: &Members, topics: &Topics) -> Assignment {
     }
 }
 
-fn assign_same_subscription(members: &Members, subscribed: &BTreeSet<Uuid>, topics: &Topics) -> Assignment {
+fn assign_same_subscription(
+    members: &Members,
+    subscribed: &BTreeSet<Uuid>,
+    topics: &Topics,
+) -> Assignment {
     let mut unassigned = all_partitions(subscribed, topics);
     let quota = unassigned.len() / members.len().max(1);
     let mut extra = unassigned.len() % members.len().max(1);
@@ -40,16 +44,17 @@ fn assign_same_subscription(members: &Members, subscribed: &BTreeSet<Uuid>, topi
         let mut capacity = quota + usize::from(extra > 0);
         let mut retained = Partitions::new();
         for (topic, partition) in pairs(&member.target) {
-            // Partitions that are no longer assignable or already belong to another member do not count towards the
-            // quota.
+            // Partitions that are no longer assignable or already belong to another member do not
+            // count towards the quota.
             if capacity > 0 && unassigned.remove(&(topic, partition)) {
                 retained.entry(topic).or_default().insert(partition);
                 capacity -= 1;
             }
         }
         let mut is_longer = extra > 0;
-        // `extra` members receive one partition more than the others. A member whose previous partitions do not fill
-        // this larger quota leaves it to a later member, as long as enough members remain.
+        // `extra` members receive one partition more than the others. A member whose previous
+        // partitions do not fill this larger quota leaves it to a later member, as long as enough
+        // members remain.
         if capacity > 0 && is_longer && members.len() - index > extra {
             capacity -= 1;
             is_longer = false;
@@ -98,8 +103,8 @@ struct Mixed<'a> {
     loads: BTreeMap<&'a Arc<str>, Load>,
 }
 
-/// Number of partitions assigned to a member, and the audiences that contain it. An audience is the set of subscribers
-/// of one or more topics.
+/// Number of partitions assigned to a member, and the audiences that contain it. An audience is the
+/// set of subscribers of one or more topics.
 #[derive(Default)]
 struct Load {
     partitions: usize,
@@ -134,7 +139,8 @@ impl<'a> Mixed<'a> {
 
     fn add_audience(&mut self, subscribers: &[&'a Arc<str>]) -> usize {
         let audience = self.by_load.len();
-        self.by_load.push(subscribers.iter().map(|id| (0, *id)).collect());
+        self.by_load
+            .push(subscribers.iter().map(|id| (0, *id)).collect());
         for id in subscribers {
             if let Some(load) = self.loads.get_mut(id) {
                 load.audiences.push(audience);
@@ -163,7 +169,8 @@ impl<'a> Mixed<'a> {
         assignment
     }
 
-    /// Keeps the previous partitions that still exist and are still subscribed to. Balancing follows later.
+    /// Keeps the previous partitions that still exist and are still subscribed to. Balancing
+    /// follows later.
     fn retain_previous(&mut self) {
         for (id, member) in self.members {
             for (topic, partition) in pairs(&member.target) {
@@ -178,8 +185,8 @@ impl<'a> Mixed<'a> {
         }
     }
 
-    /// Assigns the remaining partitions. Topics with the fewest subscribers come first, because they offer the least
-    /// choice.
+    /// Assigns the remaining partitions. Topics with the fewest subscribers come first, because
+    /// they offer the least choice.
     fn assign_remaining(&mut self) {
         let size = |audience: &usize| self.by_load.get(*audience).map_or(0, BTreeSet::len);
         let mut by_choice: Vec<(usize, Uuid)> = self

@@ -1,4 +1,5 @@
-//! Conversion of a consumer group into a classic group when no member of the consumer protocol is left.
+//! Conversion of a consumer group into a classic group when no member of the consumer protocol is
+//! left.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,8 +26,8 @@ pub(crate) struct Downgraded {
     rebalance: Option<&'static str>,
 }
 
-/// Returns whether all remaining members use the classic protocol and the group does not exceed the maximum size of
-/// classic groups.
+/// Returns whether all remaining members use the classic protocol and the group does not exceed the
+/// maximum size of classic groups.
 pub(in crate::consumer) fn only_classic_without(
     group: &ConsumerGroup,
     leaving: &[&Member],
@@ -41,8 +42,8 @@ pub(in crate::consumer) fn only_classic_without(
     staying > 0 && staying_classic == staying && staying <= max_size
 }
 
-/// Returns the step that converts the group into a classic one without the given members. Returns `None` if the
-/// metadata that the remaining members sent when they joined cannot be parsed.
+/// Returns the step that converts the group into a classic one without the given members. Returns
+/// `None` if the metadata that the remaining members sent when they joined cannot be parsed.
 pub(in crate::consumer) fn downgrade(
     group: &ConsumerGroup,
     leaving: &[&Member],
@@ -58,8 +59,8 @@ pub(in crate::consumer) fn downgrade(
     step(group, &staying, None, rebalance, topics, now).ok()
 }
 
-/// Returns the step that converts the group into a classic one after a classic member has replaced the last member of
-/// the consumer protocol. The records of the replacement come first.
+/// Returns the step that converts the group into a classic one after a classic member has replaced
+/// the last member of the consumer protocol. The records of the replacement come first.
 pub(super) fn downgrade_with(
     group: &ConsumerGroup,
     old: &Member,
@@ -72,15 +73,22 @@ pub(super) fn downgrade_with(
     let members: Vec<&Member> = others.chain([new]).collect();
     let is_unfinished = |member: &&Member| !member.is_reconciled_to(group.assignment_epoch);
     let must_rebalance = has_stale_target || members.iter().any(is_unfinished);
-    let rebalance =
-        must_rebalance.then_some("incomplete assignment after downgrade from the consumer protocol");
-    step(group, &members, Some((&old.id, &new.id)), rebalance, topics, now)
+    let rebalance = must_rebalance
+        .then_some("incomplete assignment after downgrade from the consumer protocol");
+    step(
+        group,
+        &members,
+        Some((&old.id, &new.id)),
+        rebalance,
+        topics,
+        now,
+    )
 }
 
-/// Returns the step for the conversion. The classic group takes over the current assignment instead of the target
-/// assignment, because other members may still own partitions of the target. If some members have not reached their
-/// target, all members must rejoin. The record then has no leader, so that a coordinator that loads it also requests
-/// the rejoin.
+/// Returns the step for the conversion. The classic group takes over the current assignment instead
+/// of the target assignment, because other members may still own partitions of the target. If some
+/// members have not reached their target, all members must rejoin. The record then has no leader,
+/// so that a coordinator that loads it also requests the rejoin.
 fn step(
     group: &ConsumerGroup,
     members: &[&Member],
@@ -90,7 +98,8 @@ fn step(
     now: Now,
 ) -> Result<GroupOutcome, SchemaError> {
     let converted = members.iter().copied().map(converted).collect();
-    let mut classic = ClassicGroup::of_consumers(group.id.clone(), group.epoch, converted, now.wall_ms);
+    let mut classic =
+        ClassicGroup::of_consumers(group.id.clone(), group.epoch, converted, now.wall_ms);
     let protocol = classic.protocol.clone().unwrap_or_default();
     for member in members {
         if let Some(classic) = classic.member_mut(&member.id) {
@@ -126,16 +135,25 @@ fn converted(member: &Member) -> ClassicMember {
         client_host: member.client_host.clone(),
         rebalance_timeout_ms: member.rebalance_timeout_ms,
         session_timeout_ms: classic.session_timeout_ms,
-        protocols: classic.supported_protocols.into_iter().map(protocol).collect(),
+        protocols: classic
+            .supported_protocols
+            .into_iter()
+            .map(protocol)
+            .collect(),
         assignment: Bytes::new(),
         ..ClassicMember::default()
     }
 }
 
 impl GroupShard {
-    /// Installs the classic group after its records were written. The group is not restored from its record, because
-    /// the record does not contain the complete state.
-    pub(crate) fn install(&mut self, id: &Arc<str>, downgraded: Downgraded, now: Now) -> Outcome<Self> {
+    /// Installs the classic group after its records were written. The group is not restored from
+    /// its record, because the record does not contain the complete state.
+    pub(crate) fn install(
+        &mut self,
+        id: &Arc<str>,
+        downgraded: Downgraded,
+        now: Now,
+    ) -> Outcome<Self> {
         self.groups.insert(id.clone(), downgraded.group);
         let outcome = self.with_group(id, now, |transition| {
             let members: Vec<Arc<str>> = transition
@@ -143,7 +161,9 @@ impl GroupShard {
                 .members()
                 .map(|member| member.id.clone())
                 .collect();
-            members.iter().for_each(|member| transition.reset_session(member));
+            members
+                .iter()
+                .for_each(|member| transition.reset_session(member));
             if let Some(reason) = downgraded.rebalance {
                 transition.prepare_rebalance(reason);
             }

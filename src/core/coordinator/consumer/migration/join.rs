@@ -1,5 +1,5 @@
-//! JoinGroup in a consumer group: a member of the classic protocol sends its subscription and owned partitions and
-//! receives its epoch. It fetches its assignment with SyncGroup.
+//! JoinGroup in a consumer group: a member of the classic protocol sends its subscription and owned
+//! partitions and receives its epoch. It fetches its assignment with SyncGroup.
 
 use std::sync::Arc;
 
@@ -26,7 +26,12 @@ impl GroupShard {
         now: Now,
     ) -> Outcome<Self> {
         let id: Arc<str> = request.group_id.as_str().into();
-        if let Some(group) = self.consumer.groups.get(&id).filter(|group| group.is_empty()) {
+        if let Some(group) = self
+            .consumer
+            .groups
+            .get(&id)
+            .filter(|group| group.is_empty())
+        {
             let tombstones = group.tombstones(None);
             return self.make_classic(id, tombstones, request, token, now);
         }
@@ -50,7 +55,10 @@ impl GroupShard {
         let classic = ClassicGroup::new(id.clone(), now.wall_ms);
         if !request.member_id.is_empty() {
             let error = ErrorCode::UnknownMemberId;
-            return Outcome::respond(token, Response::Joined(Joined::error(&request.member_id, error)));
+            return Outcome::respond(
+                token,
+                Response::Joined(Joined::error(&request.member_id, error)),
+            );
         }
         let mut records = tombstones;
         records.push(classic.creation_record());
@@ -70,7 +78,11 @@ impl GroupShard {
     ) -> Result<(GroupOutcome, Joined), ErrorCode> {
         let config = self.managed_config(id);
         let config = &config.consumer;
-        let group = self.consumer.groups.get(id).ok_or(ErrorCode::UnknownMemberId)?;
+        let group = self
+            .consumer
+            .groups
+            .get(id)
+            .ok_or(ErrorCode::UnknownMemberId)?;
         let member_id = member_id(request);
         self.admit_classic(group, request, &member_id, config.max_size)?;
         let needs_id = request.member_id.is_empty() && request.group_instance_id.is_none();
@@ -152,7 +164,8 @@ impl GroupShard {
     }
 }
 
-/// Returns the member id. All members of consumer groups have ids of this form, regardless of their protocol.
+/// Returns the member id. All members of consumer groups have ids of this form, regardless of their
+/// protocol.
 fn member_id(request: &JoinGroup) -> Arc<str> {
     if request.member_id.is_empty() {
         uuid_to_string(request.fresh_id).into()
@@ -161,16 +174,19 @@ fn member_id(request: &JoinGroup) -> Arc<str> {
     }
 }
 
-/// Returns the subscription from the member's metadata. It is the same for all assignors except for their custom data,
-/// so the first protocol is used, which is also returned to the member.
+/// Returns the subscription from the member's metadata. It is the same for all assignors except for
+/// their custom data, so the first protocol is used, which is also returned to the member.
 fn subscription(protocols: &[Protocol]) -> Result<(String, Subscription), ErrorCode> {
-    let first = protocols.first().ok_or(ErrorCode::InconsistentGroupProtocol)?;
+    let first = protocols
+        .first()
+        .ok_or(ErrorCode::InconsistentGroupProtocol)?;
     let decoded = consumer_protocol::decode::<Subscription>(&first.metadata);
     let (_, subscription) = decoded.map_err(|_| ErrorCode::InconsistentGroupProtocol)?;
     Ok((first.name.clone(), subscription))
 }
 
-/// Returns the member as it was before this join. A static member without a member id replaces its previous instance.
+/// Returns the member as it was before this join. A static member without a member id replaces its
+/// previous instance.
 fn classic_member(
     update: &mut MemberUpdate<'_>,
     request: &JoinGroup,
@@ -179,7 +195,9 @@ fn classic_member(
 ) -> Result<Member, ErrorCode> {
     let is_new = request.group_instance_id.is_none() || request.member_id.is_empty();
     match static_member {
-        Some(static_member) if request.member_id.is_empty() => Ok(update.replace(static_member, member_id)),
+        Some(static_member) if request.member_id.is_empty() => {
+            Ok(update.replace(static_member, member_id))
+        }
         Some(static_member) if static_member.id != member_id => Err(ErrorCode::FencedInstanceId),
         Some(static_member) => Ok(static_member.clone()),
         None if is_new => {
@@ -207,7 +225,11 @@ fn updated(before: &Member, request: &JoinGroup, subscription: &Subscription) ->
             regex: Some(String::new()),
             classic: Some(ClassicMemberMetadata {
                 session_timeout_ms: request.session_timeout_ms,
-                supported_protocols: request.protocols.iter().map(ClassicProtocol::from).collect(),
+                supported_protocols: request
+                    .protocols
+                    .iter()
+                    .map(ClassicProtocol::from)
+                    .collect(),
             }),
             ..member.details
         },

@@ -7,10 +7,11 @@
 //!                  only members of the classic protocol are left
 //! ```
 //!
-//! The conversion is one batch of records: tombstones of the old group, followed by the new group. Generations and
-//! epochs continue from the previous value, so members only see a rebalance. A group with members of both protocols is
-//! a consumer group, and this module handles its classic members: heartbeat responses request a rejoin, JoinGroup
-//! corresponds to a heartbeat of the consumer protocol, and SyncGroup returns the resulting assignment.
+//! The conversion is one batch of records: tombstones of the old group, followed by the new group.
+//! Generations and epochs continue from the previous value, so members only see a rebalance. A
+//! group with members of both protocols is a consumer group, and this module handles its classic
+//! members: heartbeat responses request a rejoin, JoinGroup corresponds to a heartbeat of the
+//! consumer protocol, and SyncGroup returns the resulting assignment.
 
 mod downgrade;
 mod join;

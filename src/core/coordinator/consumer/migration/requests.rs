@@ -5,7 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_base::ErrorCode;
 
-use crate::command::{Heartbeat, LeaveGroup, LeavingMember, LeftMember, Response, SyncGroup, Synced};
+use crate::command::{
+    Heartbeat, LeaveGroup, LeavingMember, LeftMember, Response, SyncGroup, Synced,
+};
 use crate::consumer::group::ConsumerGroup;
 use crate::consumer::member::Member;
 use crate::consumer_protocol::{self, Assignment, PROTOCOL_TYPE};
@@ -29,20 +31,32 @@ impl GroupShard {
 
     fn synced(&mut self, request: SyncGroup, now: Now) -> Result<Synced, ErrorCode> {
         let id: Arc<str> = request.group_id.as_str().into();
-        let group = self.consumer.groups.get(&id).ok_or(ErrorCode::UnknownMemberId)?;
+        let group = self
+            .consumer
+            .groups
+            .get(&id)
+            .ok_or(ErrorCode::UnknownMemberId)?;
         let instance_id = request.group_instance_id.as_deref();
-        let (member, classic) =
-            classic_member(group, &request.member_id, instance_id, request.generation_id)?;
+        let (member, classic) = classic_member(
+            group,
+            &request.member_id,
+            instance_id,
+            request.generation_id,
+        )?;
         let first = classic.supported_protocols.first();
         let differs = |requested: &Option<String>, current: Option<&str>| {
             requested.is_some() && requested.as_deref() != current
         };
         let name = first.map(|protocol| protocol.name.as_str());
-        if differs(&request.protocol_type, Some(PROTOCOL_TYPE)) || differs(&request.protocol_name, name) {
+        if differs(&request.protocol_type, Some(PROTOCOL_TYPE))
+            || differs(&request.protocol_name, name)
+        {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
-        // A member that must revoke partitions first receives its reduced assignment. It rejoins after the revocation.
-        if group.assignment_epoch > member.epoch && member.state != MemberState::UnrevokedPartitions {
+        // A member that must revoke partitions first receives its reduced assignment. It rejoins
+        // after the revocation.
+        if group.assignment_epoch > member.epoch && member.state != MemberState::UnrevokedPartitions
+        {
             self.member_timers.join(&id, member, now);
             return Err(ErrorCode::RebalanceInProgress);
         }
@@ -52,8 +66,13 @@ impl GroupShard {
             .and_then(|version| assigned.to_bytes(version))
             .map_err(|_| ErrorCode::UnknownServerError)?;
         self.member_timers.cancel(Wait::Sync, &id, &member.id);
-        self.member_timers
-            .start(Wait::Session, &id, &member.id, classic.session_timeout_ms, now);
+        self.member_timers.start(
+            Wait::Session,
+            &id,
+            &member.id,
+            classic.session_timeout_ms,
+            now,
+        );
         Ok(Synced {
             protocol_type: request.protocol_type,
             protocol_name: request.protocol_name,
@@ -69,12 +88,25 @@ impl GroupShard {
         now: Now,
     ) -> Result<(), ErrorCode> {
         let id: Arc<str> = request.group_id.as_str().into();
-        let group = self.consumer.groups.get(&id).ok_or(ErrorCode::UnknownMemberId)?;
+        let group = self
+            .consumer
+            .groups
+            .get(&id)
+            .ok_or(ErrorCode::UnknownMemberId)?;
         let instance_id = request.group_instance_id.as_deref();
-        let (member, classic) =
-            classic_member(group, &request.member_id, instance_id, request.generation_id)?;
-        self.member_timers
-            .start(Wait::Session, &id, &member.id, classic.session_timeout_ms, now);
+        let (member, classic) = classic_member(
+            group,
+            &request.member_id,
+            instance_id,
+            request.generation_id,
+        )?;
+        self.member_timers.start(
+            Wait::Session,
+            &id,
+            &member.id,
+            classic.session_timeout_ms,
+            now,
+        );
         let must_join = member.epoch < group.assignment_epoch
             || match member.state {
                 MemberState::UnrevokedPartitions => true,
@@ -122,11 +154,14 @@ impl GroupShard {
 }
 
 /// Administrators identify a static member by its instance id only.
-fn leaving_member<'a>(group: &'a ConsumerGroup, identity: &LeavingMember) -> Result<&'a Member, ErrorCode> {
+fn leaving_member<'a>(
+    group: &'a ConsumerGroup,
+    identity: &LeavingMember,
+) -> Result<&'a Member, ErrorCode> {
     match identity.group_instance_id.as_deref() {
-        Some(instance_id) if identity.member_id.is_empty() => {
-            group.static_member(instance_id).ok_or(ErrorCode::UnknownMemberId)
-        }
+        Some(instance_id) if identity.member_id.is_empty() => group
+            .static_member(instance_id)
+            .ok_or(ErrorCode::UnknownMemberId),
         instance_id => member(group, &identity.member_id, instance_id),
     }
 }

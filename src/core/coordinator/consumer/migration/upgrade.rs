@@ -1,4 +1,5 @@
-//! Conversion of a classic group with members into a consumer group when a member of the consumer protocol joins.
+//! Conversion of a classic group with members into a consumer group when a member of the consumer
+//! protocol joins.
 
 use std::sync::Arc;
 
@@ -19,12 +20,13 @@ use crate::modern_group::topics::Topics;
 use crate::records::{ClassicMemberMetadata, ClassicProtocol, Record};
 use crate::shard::GroupShard;
 
-/// Assignors that are part of the clients. Some add custom data to an assignment, such as the sticky assignors of
-/// librdkafka, and Apache Kafka refuses to convert such groups. The data only repeats which member has which
-/// partitions, so it can be ignored.
+/// Assignors that are part of the clients. Some add custom data to an assignment, such as the
+/// sticky assignors of librdkafka, and Apache Kafka refuses to convert such groups. The data only
+/// repeats which member has which partitions, so it can be ignored.
 const WELL_KNOWN_ASSIGNORS: &[&str] = &["range", "roundrobin", "sticky", "cooperative-sticky"];
 
-/// Returns the consumer group, with the last generation as its epoch and the current assignment of its members.
+/// Returns the consumer group, with the last generation as its epoch and the current assignment of
+/// its members.
 pub(in crate::consumer) fn upgrade(
     classic: &ClassicGroup,
     policy: MigrationPolicy,
@@ -43,31 +45,39 @@ pub(in crate::consumer) fn upgrade(
         return Err(refuse("online upgrade is disabled"));
     }
     if !classic.uses_consumer_protocol() {
-        return Err(refuse("the group does not use the consumer embedded protocol"));
+        return Err(refuse(
+            "the group does not use the consumer embedded protocol",
+        ));
     }
     if classic.members().len() > max_size {
-        return Err(refuse("the group size exceeds the consumer group maximum size"));
+        return Err(refuse(
+            "the group size exceeds the consumer group maximum size",
+        ));
     }
     // A group without a completed generation has not selected a protocol yet.
-    let protocol = classic.protocol.clone().or_else(|| classic.select_protocol());
+    let protocol = classic
+        .protocol
+        .clone()
+        .or_else(|| classic.select_protocol());
     let protocol = protocol.ok_or_else(|| refuse("the members have no common assignor"))?;
     let partitions = |topic| usize::try_from(topics.partition_count(topic)).unwrap_or_default();
     let mut group = ConsumerGroup::new(classic.id.clone());
     group.epoch = classic.generation;
     group.assignment_epoch = classic.generation;
-    // Members with an assignment come first, because assigned partitions take precedence over partitions that a member
-    // only claims to own.
+    // Members with an assignment come first, because assigned partitions take precedence over
+    // partitions that a member only claims to own.
     let mut members: Vec<&ClassicMember> = classic.members().collect();
     members.sort_by_key(|member| member.assignment.is_empty());
     for member in members {
-        let member =
-            converted(member, &protocol, &group, topics).map_err(|error| refuse(&error.to_string()))?;
+        let member = converted(member, &protocol, &group, topics)
+            .map_err(|error| refuse(&error.to_string()))?;
         let target = assignment::partitions(&[&member.assigned]);
         group.targets.insert(member.id.clone(), target);
         group.insert(member);
     }
-    // The metadata hash is only set if every partition has an owner. Otherwise, the missing hash causes the next
-    // heartbeat to increment the group epoch, and the unassigned partitions are assigned.
+    // The metadata hash is only set if every partition has an owner. Otherwise, the missing hash
+    // causes the next heartbeat to increment the group epoch, and the unassigned partitions are
+    // assigned.
     let names = group.names_subscribed_by(group.members());
     if group.owned_count()
         == topics
@@ -86,8 +96,8 @@ enum NotConvertible {
     #[error("the embedded consumer protocol is malformed")]
     Malformed(#[from] SchemaError),
     #[error(
-        "an unsupported custom assignor is in use. Please refer to the documentation or switch to a default \
-         assignor before re-attempting the upgrade"
+        "an unsupported custom assignor is in use. Please refer to the documentation or switch to \
+         a default assignor before re-attempting the upgrade"
     )]
     CustomAssignor,
     #[error("a partition is assigned to two members")]
@@ -116,7 +126,11 @@ fn converted(
         details: ConsumerMemberDetails {
             classic: Some(ClassicMemberMetadata {
                 session_timeout_ms: classic.session_timeout_ms,
-                supported_protocols: classic.protocols.iter().map(ClassicProtocol::from).collect(),
+                supported_protocols: classic
+                    .protocols
+                    .iter()
+                    .map(ClassicProtocol::from)
+                    .collect(),
             }),
             ..ConsumerMemberDetails::default()
         },
@@ -127,8 +141,8 @@ fn converted(
     })
 }
 
-/// Returns the member's assignment without partitions of other members. A consumer group in which two members own the
-/// same partition could never be loaded again.
+/// Returns the member's assignment without partitions of other members. A consumer group in which
+/// two members own the same partition could never be loaded again.
 fn assigned(
     bytes: &[u8],
     protocol: &str,
@@ -151,9 +165,9 @@ fn assigned(
     }
 }
 
-/// Returns the partitions of a member that has no assignment because the classic group is upgraded during a rebalance.
-/// With cooperative rebalancing, the member may still own the partitions in its subscription, unless they have been
-/// assigned to another member since.
+/// Returns the partitions of a member that has no assignment because the classic group is upgraded
+/// during a rebalance. With cooperative rebalancing, the member may still own the partitions in its
+/// subscription, unless they have been assigned to another member since.
 fn unassigned(subscription: &Subscription, group: &ConsumerGroup, topics: &Topics) -> Partitions {
     let mut claimed = subscription.owned(topics);
     for (topic, numbers) in &mut claimed {
@@ -171,7 +185,9 @@ impl ConsumerGroup {
         let targets = self
             .members()
             .map(|member| self.target_record(&member.id, &self.target_assignment(&member.id)));
-        let current = self.members().map(|member| member.current_assignment_record(id));
+        let current = self
+            .members()
+            .map(|member| member.current_assignment_record(id));
         members
             .chain([self.epoch_record(self.epoch, self.metadata_hash)])
             .chain(targets)
@@ -182,8 +198,9 @@ impl ConsumerGroup {
 }
 
 impl GroupShard {
-    /// Fails the classic group's pending requests so that its members rejoin. Session timers run in both the classic and the new
-    /// consumer group, so members still expire if the upgrade cannot be written.
+    /// Fails the classic group's pending requests so that its members rejoin. Session timers run in
+    /// both the classic and the new consumer group, so members still expire if the upgrade cannot
+    /// be written.
     pub(in crate::consumer) fn upgraded(
         &mut self,
         group: &ConsumerGroup,

@@ -1,5 +1,5 @@
-//! Formats the state of consumer groups as single lines. Topics are shown by their numeric id: `1:0,1` means partitions
-//! 0 and 1 of topic 1.
+//! Formats the state of consumer groups as single lines. Topics are shown by their numeric id:
+//! `1:0,1` means partitions 0 and 1 of topic 1.
 
 use ottla_base::Uuid;
 
@@ -14,7 +14,9 @@ pub fn response(response: &ConsumerHeartbeatResponse) -> String {
     let assignment = response
         .assignment
         .as_ref()
-        .map_or_else(String::new, |assignment| format!(" [{}]", partitions(assignment)));
+        .map_or_else(String::new, |assignment| {
+            format!(" [{}]", partitions(assignment))
+        });
     format!("epoch {}{assignment}", response.member_epoch)
 }
 
@@ -90,7 +92,11 @@ pub fn record(record: &Record) -> String {
             "+ epoch {} = {} hash {}",
             key.group,
             value.epoch,
-            if value.metadata_hash == 0 { "none" } else { "some" }
+            if value.metadata_hash == 0 {
+                "none"
+            } else {
+                "some"
+            }
         ),
         Record::ConsumerGroupMemberMetadata(key, Some(value)) => format!(
             "+ member {} {}{} = {} timeout {} assignor {}{}",
@@ -147,18 +153,24 @@ pub fn record(record: &Record) -> String {
 }
 
 fn classic(member: &ClassicMemberMetadata) -> String {
-    let names = join(&member.supported_protocols, |protocol| protocol.name.clone());
+    let names = join(&member.supported_protocols, |protocol| {
+        protocol.name.clone()
+    });
     format!(" classic {names} session {}", member.session_timeout_ms)
 }
 
 fn tombstone(record: &Record) -> String {
     match record {
         Record::ConsumerGroupMetadata(key, _) => format!("- epoch {}", key.group),
-        Record::ConsumerGroupPartitionMetadata(key, _) => format!("- partition-metadata {}", key.group),
+        Record::ConsumerGroupPartitionMetadata(key, _) => {
+            format!("- partition-metadata {}", key.group)
+        }
         Record::ConsumerGroupMemberMetadata(key, _) => {
             format!("- member {} {}", key.group, short_id(&key.member))
         }
-        Record::ConsumerGroupTargetAssignmentMetadata(key, _) => format!("- target-epoch {}", key.group),
+        Record::ConsumerGroupTargetAssignmentMetadata(key, _) => {
+            format!("- target-epoch {}", key.group)
+        }
         Record::ConsumerGroupTargetAssignmentMember(key, _) => {
             format!("- target {} {}", key.group, short_id(&key.member))
         }
@@ -189,10 +201,18 @@ pub fn partitions(partitions: &Partitions) -> String {
 
 /// `1:0@3` means partition 0 of topic 1, assigned in epoch 3.
 fn owned(owned: &Owned) -> String {
-    let one = |(id, partition, epoch): (Uuid, i32, i32)| format!("{}:{partition}@{epoch}", id.as_u128());
-    assignment::iter(owned).map(one).collect::<Vec<_>>().join(" ")
+    let one =
+        |(id, partition, epoch): (Uuid, i32, i32)| format!("{}:{partition}@{epoch}", id.as_u128());
+    assignment::iter(owned)
+        .map(one)
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 pub fn numbers(numbers: &[i32]) -> String {
-    numbers.iter().map(i32::to_string).collect::<Vec<_>>().join(",")
+    numbers
+        .iter()
+        .map(i32::to_string)
+        .collect::<Vec<_>>()
+        .join(",")
 }

@@ -94,7 +94,11 @@ fn joined(joined: &Joined) -> String {
         return format!("{} id={:?}", joined.error, short_id(&joined.member_id));
     }
     let members = join(&joined.members, |m| {
-        format!("{}{}", short_id(&m.member_id), instance(&m.group_instance_id))
+        format!(
+            "{}{}",
+            short_id(&m.member_id),
+            instance(&m.group_instance_id)
+        )
     });
     format!(
         "joined {} gen {} leader {} {}/{}{}{}",
@@ -164,7 +168,9 @@ pub fn record(record: &Record) -> String {
                 assignment(&member.assignment)
             ))
         ),
-        Record::OffsetCommit(key, None) => format!("- offset {} {}-{}", key.group, key.topic, key.partition),
+        Record::OffsetCommit(key, None) => {
+            format!("- offset {} {}-{}", key.group, key.topic, key.partition)
+        }
         Record::OffsetCommit(key, Some(value)) => {
             let expiry = match value.expire_timestamp {
                 -1 => String::new(),
@@ -209,7 +215,9 @@ pub fn state(shard: &GroupShard, id: &str) -> String {
 
 pub fn short_id(id: &str) -> String {
     match id.split_once("-00000000-0000-0000-0000-") {
-        Some((prefix, number)) => format!("{prefix}#{}", u64::from_str_radix(number, 16).expect("hex")),
+        Some((prefix, number)) => {
+            format!("{prefix}#{}", u64::from_str_radix(number, 16).expect("hex"))
+        }
         // Classic members of consumer groups have ids in another format.
         None => match ottla_base::ids::uuid_from_string(id) {
             Some(number) if id.len() == 22 => format!("#{}", number.as_u128()),

@@ -8,15 +8,20 @@ use crate::records::*;
 
 pub fn response(response: &ShareHeartbeatResponse) -> String {
     let assignment = response.assignment.as_ref();
-    let assignment =
-        assignment.map_or_else(String::new, |assignment| format!(" [{}]", partitions(assignment)));
-    let states = response.new_states.as_ref().map_or_else(String::new, new_states);
+    let assignment = assignment.map_or_else(String::new, |assignment| {
+        format!(" [{}]", partitions(assignment))
+    });
+    let states = response
+        .new_states
+        .as_ref()
+        .map_or_else(String::new, new_states);
     format!("epoch {}{assignment}{states}", response.member_epoch)
 }
 
 fn new_states(states: &NewStates) -> String {
     let of_topics = states.start_offsets.iter();
-    let starts = of_topics.map(|(topic, partitions)| format!(" {}:{partitions:?}", topic.as_u128()));
+    let starts =
+        of_topics.map(|(topic, partitions)| format!(" {}:{partitions:?}", topic.as_u128()));
     format!(
         " make{} in epoch {}",
         starts.collect::<String>(),
@@ -76,7 +81,11 @@ pub fn record(record: &Record) -> String {
             "+ share {} = {} hash {}",
             key.group,
             value.epoch,
-            if value.metadata_hash == 0 { "none" } else { "some" }
+            if value.metadata_hash == 0 {
+                "none"
+            } else {
+                "some"
+            }
         ),
         Record::ShareGroupMemberMetadata(key, Some(value)) => format!(
             "+ share-member {} {} = {}",

@@ -1,5 +1,5 @@
-//! Formats the state of streams groups as single lines: `0:1,2 copies 1:0` means the active tasks 1 and 2 of
-//! subtopology 0, and a standby of task 0 of subtopology 1.
+//! Formats the state of streams groups as single lines: `0:1,2 copies 1:0` means the active tasks 1
+//! and 2 of subtopology 0, and a standby of task 0 of subtopology 1.
 
 use std::collections::BTreeMap;
 
@@ -27,21 +27,24 @@ pub fn response(response: &Result<Box<StreamsHeartbeatResponse>, HeartbeatError>
         .iter()
         .map(|topic| format!(" create {}:{}", topic.name, topic.partitions))
         .collect();
-    let endpoints = response.endpoints.as_ref().map_or_else(String::new, |endpoints| {
-        let endpoint = |one: &EndpointPartitions| {
-            let (active, standby) = (by_topic(&one.active), by_topic(&one.standby));
-            format!("{} {active}/{standby}", one.endpoint.port)
-        };
-        if endpoints.is_empty() {
-            String::new()
-        } else {
-            format!(
-                " endpoints {}: {}",
-                response.endpoint_epoch,
-                join(endpoints, endpoint)
-            )
-        }
-    });
+    let endpoints = response
+        .endpoints
+        .as_ref()
+        .map_or_else(String::new, |endpoints| {
+            let endpoint = |one: &EndpointPartitions| {
+                let (active, standby) = (by_topic(&one.active), by_topic(&one.standby));
+                format!("{} {active}/{standby}", one.endpoint.port)
+            };
+            if endpoints.is_empty() {
+                String::new()
+            } else {
+                format!(
+                    " endpoints {}: {}",
+                    response.endpoint_epoch,
+                    join(endpoints, endpoint)
+                )
+            }
+        });
     format!(
         "epoch {}{tasks}{status}{missing}{endpoints}",
         response.member_epoch
@@ -101,7 +104,9 @@ pub fn described((id, group): &(String, Result<DescribedStreamsGroup, String>)) 
 }
 
 fn offsets(label: &str, offsets: &BTreeMap<TaskId, i64>) -> String {
-    let one = |(task, offset): (&TaskId, &i64)| format!(" {}:{}@{offset}", task.subtopology, task.partition);
+    let one = |(task, offset): (&TaskId, &i64)| {
+        format!(" {}:{}@{offset}", task.subtopology, task.partition)
+    };
     if offsets.is_empty() {
         String::new()
     } else {
@@ -144,7 +149,11 @@ pub fn record(record: &Record) -> String {
             "+ streams {} = {} hash {} validated {} with {}",
             key.group,
             value.epoch,
-            if value.metadata_hash == 0 { "none" } else { "some" },
+            if value.metadata_hash == 0 {
+                "none"
+            } else {
+                "some"
+            },
             value.validated_topology_epoch,
             join(
                 value.last_assignment_configs.as_deref().unwrap_or_default(),
@@ -250,7 +259,8 @@ fn grouped(tasks: &Tasks) -> String {
 
 /// `0:1@3` means task 1 of subtopology 0, assigned in epoch 3.
 fn owned(owned: &OwnedTasks) -> String {
-    let one = |(task, epoch): (&TaskId, &i32)| format!("{}:{}@{epoch}", task.subtopology, task.partition);
+    let one =
+        |(task, epoch): (&TaskId, &i32)| format!("{}:{}@{epoch}", task.subtopology, task.partition);
     let active = owned.active.iter().map(one).collect::<Vec<_>>().join(" ");
     if owned.standby.is_empty() {
         active

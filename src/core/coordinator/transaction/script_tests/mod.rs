@@ -1,8 +1,8 @@
-//! Script tests of the transaction coordinator with `testdata/transaction*.txt`; see `crate::script_tests` for the
-//! format.
+//! Script tests of the transaction coordinator with `testdata/transaction*.txt`; see
+//! `crate::script_tests` for the format.
 //!
-//! `work:` lines show work that the state machine requests. Scripts respond with `markers`, and use `append` and `ids` to
-//! set the behavior of the log and of the controller.
+//! `work:` lines show work that the state machine requests. Scripts respond with `markers`, and use
+//! `append` and `ids` to set the behavior of the log and of the controller.
 
 mod print;
 mod random;

@@ -7,7 +7,8 @@ use crate::transaction::command::{Response, Work};
 use crate::transaction::shard::{StateRecord, TransactionShard};
 use crate::transaction::state::{Partitions, State, Transaction};
 
-/// Formats a record as `+ id = state producer:epoch partitions`, followed by fields that differ from the default.
+/// Formats a record as `+ id = state producer:epoch partitions`, followed by fields that differ
+/// from the default.
 pub fn record(record: &StateRecord) -> String {
     match &record.transaction {
         None => format!("- {}", record.transactional_id),
@@ -58,7 +59,9 @@ pub fn response(response: &Response) -> String {
             producer_id,
             producer_epoch,
         } => format!("is {producer_id}:{producer_epoch}"),
-        Response::Ended { producer_id: -1, .. } => "ended".to_owned(),
+        Response::Ended {
+            producer_id: -1, ..
+        } => "ended".to_owned(),
         Response::Ended {
             producer_id,
             producer_epoch,
@@ -108,7 +111,12 @@ pub fn work(work: &Work) -> String {
 }
 
 pub fn bytes(record: &Encoded) -> String {
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+    let hex = |bytes: &[u8]| {
+        bytes
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect::<String>()
+    };
     format!(
         "{} = {}",
         hex(&record.key),

@@ -1,4 +1,5 @@
-//! Random scripts: the transaction invariants hold for any behavior of producers, logs and partitions.
+//! Random scripts: the transaction invariants hold for any behavior of producers, logs and
+//! partitions.
 
 use std::collections::BTreeMap;
 
@@ -74,7 +75,9 @@ proptest! {
 
 /// Returns the state without the last producer epoch, which is kept in memory only.
 fn written_down(line: &str) -> String {
-    let words = line.split_whitespace().filter(|word| !word.starts_with("last="));
+    let words = line
+        .split_whitespace()
+        .filter(|word| !word.starts_with("last="));
     words.collect::<Vec<_>>().join(" ")
 }
 
@@ -89,12 +92,16 @@ fn come_to_rest(world: &mut ScriptedCoordinator) {
 }
 
 /// Checks that the markers of a producer epoch are either all commits or all aborts.
-fn check_marker(happened: &str, ends: &mut BTreeMap<(i64, i16), bool>) -> Result<(), TestCaseError> {
+fn check_marker(
+    happened: &str,
+    ends: &mut BTreeMap<(i64, i16), bool>,
+) -> Result<(), TestCaseError> {
     let words: Vec<&str> = happened.split_whitespace().collect();
     if let ["work:", end @ ("commit" | "abort"), _, "as", who, ..] = words[..] {
         let is_commit = end == "commit";
         let before = *ends.entry(parse(who)).or_insert(is_commit);
-        // With `transaction.version` 0, several transactions share an epoch, so the check only applies to version 2.
+        // With `transaction.version` 0, several transactions share an epoch, so the check only
+        // applies to version 2.
         if happened.contains("tv=2") {
             prop_assert_eq!(before, is_commit, "{}", happened);
         } else {

@@ -1,5 +1,5 @@
-//! Test environment for scripts: the state machine, its log, producers that remember their ids and epochs, and a
-//! worker.
+//! Test environment for scripts: the state machine, its log, producers that remember their ids and
+//! epochs, and a worker.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -111,8 +111,8 @@ impl Stage for ScriptedCoordinator {
 }
 
 impl ScriptedCoordinator {
-    /// Executes a line of a random script. Results of external work are only sent if the state machine has requested
-    /// the work.
+    /// Executes a line of a random script. Results of external work are only sent if the state
+    /// machine has requested the work.
     pub fn run_if_possible(&mut self, line: &str) -> Vec<String> {
         match line.strip_prefix("markers-of ") {
             Some(rest)
@@ -154,13 +154,18 @@ impl ScriptedCoordinator {
     }
 
     fn list(&mut self, args: &Args<'_>) -> Command {
-        let ids = args.list("pids").into_iter().map(|id| id.parse().expect("id"));
+        let ids = args
+            .list("pids")
+            .into_iter()
+            .map(|id| id.parse().expect("id"));
         let filters = ListTransactions {
             states: args.list("states").into_iter().map(str::to_owned).collect(),
             producer_ids: ids.collect(),
             duration_ms: args.number("longer", -1),
         };
-        let unknown = filters.unknown_states().map(|state| format!("no state: {state}"));
+        let unknown = filters
+            .unknown_states()
+            .map(|state| format!("no state: {state}"));
         self.happened.extend(unknown);
         Command::List(Arc::new(filters))
     }
@@ -169,7 +174,10 @@ impl ScriptedCoordinator {
         let known = self.producers.get(args.name());
         let expected = args.names.contains(&"again").then(|| {
             let known = known.expect("has begun before");
-            (args.number("pid", known.id), args.number("epoch", known.epoch))
+            (
+                args.number("pid", known.id),
+                args.number("epoch", known.epoch),
+            )
         });
         let id = known.map_or(args.name(), |known| &known.transactional_id);
         InitProducerId {
@@ -234,7 +242,11 @@ impl ScriptedCoordinator {
     fn put(&mut self, args: &Args<'_>) {
         self.producer(args);
         let producer = self.known(args);
-        let mut transaction = Transaction::new(producer.id, args.number("timeout", 60_000), self.now.wall_ms);
+        let mut transaction = Transaction::new(
+            producer.id,
+            args.number("timeout", 60_000),
+            self.now.wall_ms,
+        );
         transaction.previous_producer_id = producer.id;
         transaction.producer_epoch = producer.epoch;
         if args.get("state") == Some("Ongoing") {
@@ -246,7 +258,8 @@ impl ScriptedCoordinator {
             transaction: Some(transaction),
             value_version: 1,
         };
-        self.log.push(TransactionShard::encode(&record).expect("encodes"));
+        self.log
+            .push(TransactionShard::encode(&record).expect("encodes"));
         self.shard.replay(0, -1, record, self.now);
         self.shard.watch_timeout(&args.name().into(), self.now);
     }
@@ -274,7 +287,8 @@ impl ScriptedCoordinator {
         let error = args.get("error").map_or(ErrorCode::None, named_error);
         let named = &args.names[1..];
         let all = markers.partitions.iter();
-        let each = all.flat_map(|(topic, indexes)| indexes.iter().map(move |index| (topic.clone(), *index)));
+        let each = all
+            .flat_map(|(topic, indexes)| indexes.iter().map(move |index| (topic.clone(), *index)));
         let results = each.map(|(topic, index)| {
             let is_named = named.is_empty() || named.contains(&format!("{topic}-{index}").as_str());
             (topic, index, if is_named { error } else { ErrorCode::None })
@@ -320,10 +334,13 @@ impl ScriptedCoordinator {
             return;
         }
         match self.append {
-            Append::Commits => self.committed(outcome.records, outcome.delayed_responses, outcome.then),
-            Append::Holds => self
-                .held
-                .push((outcome.records, outcome.delayed_responses, outcome.then)),
+            Append::Commits => {
+                self.committed(outcome.records, outcome.delayed_responses, outcome.then)
+            }
+            Append::Holds => {
+                self.held
+                    .push((outcome.records, outcome.delayed_responses, outcome.then))
+            }
             Append::Fails(error) => {
                 let failed = outcome.delayed_responses.into_iter();
                 self.respond(
@@ -344,7 +361,8 @@ impl ScriptedCoordinator {
     ) {
         for record in records {
             self.happened.push(print::record(&record));
-            self.log.push(TransactionShard::encode(&record).expect("encodes"));
+            self.log
+                .push(TransactionShard::encode(&record).expect("encodes"));
             if matches!(then, AfterCommit::Replay) {
                 self.shard.replay(0, -1, record, self.now);
             }
@@ -389,7 +407,8 @@ impl ScriptedCoordinator {
         self.shard = TransactionShard::new(config, self.coordinator_epoch, self.version)
             .replicated(self.shard.is_replicated);
         for encoded in &self.log {
-            let record = TransactionShard::decode(&encoded.key, encoded.value.as_deref()).expect("decodes");
+            let record =
+                TransactionShard::decode(&encoded.key, encoded.value.as_deref()).expect("decodes");
             self.shard.replay(0, -1, record, self.now);
         }
         let outcome = self.shard.loaded(self.now);
@@ -406,7 +425,10 @@ impl ScriptedCoordinator {
 
     fn respond(&mut self, responses: Vec<(Token, Response)>) {
         for (token, response) in responses {
-            let (name, command) = self.waiting.remove(&token).expect("nobody is answered twice");
+            let (name, command) = self
+                .waiting
+                .remove(&token)
+                .expect("nobody is answered twice");
             match response {
                 Response::NeedsProducerId => self.again_with_fresh_id(&name, command),
                 Response::Work(work) => self.take(work),
@@ -435,7 +457,8 @@ impl ScriptedCoordinator {
             self.happened.push(format!("work: {}", print::work(&work)));
             match work {
                 Work::WriteMarkers(markers) => {
-                    self.markers.insert(markers.transactional_id.clone(), markers);
+                    self.markers
+                        .insert(markers.transactional_id.clone(), markers);
                 }
                 Work::FetchProducerId(id) => self.wants_ids.push(id),
             }

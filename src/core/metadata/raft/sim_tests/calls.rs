@@ -20,13 +20,19 @@ impl SimulatedQuorum {
         };
         let is_possible = response.error != ErrorCode::InconsistentVoterSet;
         assert!(is_possible, "two lead in epoch {}", response.epoch);
-        if let Request::Vote { epoch, pre_vote, .. } = call.request
+        if let Request::Vote {
+            epoch, pre_vote, ..
+        } = call.request
             && !pre_vote
             && response.vote_granted
         {
             self.checks.votes(self.nodes[to].key(), epoch, from.key);
         }
-        self.respond(to, from, Message::Response(call, Response::Partition(response)));
+        self.respond(
+            to,
+            from,
+            Message::Response(call, Response::Partition(response)),
+        );
     }
 
     /// Returns `None` if the replica crashes while it handles the request.
@@ -45,7 +51,9 @@ impl SimulatedQuorum {
             }
             Request::EndQuorumEpoch { epoch, preferred } => {
                 let claim = claim(*epoch);
-                self.act_with_result(to, |quorum, now| quorum.end_quorum_epoch(now, &claim, preferred))
+                self.act_with_result(to, |quorum, now| {
+                    quorum.end_quorum_epoch(now, &claim, preferred)
+                })
             }
             voter_change => {
                 let error = self.change(to, voter_change)?;
@@ -66,8 +74,9 @@ impl SimulatedQuorum {
         })
     }
 
-    /// Returns the leader's address for the request. Returns `None` if the sender has restarted since, because its
-    /// address may have changed, and for nodes with an old version, which send no address.
+    /// Returns the leader's address for the request. Returns `None` if the sender has restarted
+    /// since, because its address may have changed, and for nodes with an old version, which send
+    /// no address.
     fn address_of(&self, from: Sender) -> Option<Address> {
         let node = &self.nodes[from.index];
         let is_known = node.life == from.life && !self.old.contains(&from.index);

@@ -1,4 +1,5 @@
-//! External events of the simulation: client writes, voter changes by operators, and all kinds of failures.
+//! External events of the simulation: client writes, voter changes by operators, and all kinds of
+//! failures.
 
 use std::sync::Arc;
 
@@ -14,8 +15,8 @@ use crate::image::Voter;
 
 type Disruption = fn(&mut SimulatedQuorum);
 
-/// Possible events and their maximum weights. Each run chooses its own weights, so that some runs have constant power
-/// failures and others constant voter changes.
+/// Possible events and their maximum weights. Each run chooses its own weights, so that some runs
+/// have constant power failures and others constant voter changes.
 const DEEDS: [(u64, Disruption); 12] = [
     (40, SimulatedQuorum::write),
     (30, SimulatedQuorum::change_voters),
@@ -76,14 +77,16 @@ impl SimulatedQuorum {
         }
     }
 
-    /// Returns whether a majority of every known set of voters still has its disk and all its records.
+    /// Returns whether a majority of every known set of voters still has its disk and all its
+    /// records.
     pub fn can_elect(&self) -> bool {
         self.nodes
             .iter()
             .all(|node| self.has_majority(node.history().voters()))
     }
 
-    /// Returns whether all intact voters have empty logs, and must not start a new log without a damaged voter (decision 14).
+    /// Returns whether all intact voters have empty logs, and must not start a new log without a
+    /// damaged voter (decision 14).
     pub fn waits_for_damaged_voter(&self) -> bool {
         let is_damaged = |node: &Node| node.lost_end.is_some();
         let waits = |node: &Node| node.first_election_requires_all && node.log.is_empty();
@@ -180,7 +183,10 @@ impl SimulatedQuorum {
         if self.nodes[index].first.0 == 0 {
             return;
         }
-        let (before, first) = (self.nodes[index].directory_id, self.nodes[index].first.clone());
+        let (before, first) = (
+            self.nodes[index].directory_id,
+            self.nodes[index].first.clone(),
+        );
         self.nodes[index].directory_id = Default::default();
         let is_safe = self.can_elect();
         self.nodes[index].directory_id = before;
@@ -229,7 +235,10 @@ impl SimulatedQuorum {
         if history.kraft_version() == 0 {
             return self.upgrade(index);
         }
-        let (other, old) = (self.pick(self.nodes.len()), self.pick(history.voters().len()));
+        let (other, old) = (
+            self.pick(self.nodes.len()),
+            self.pick(history.voters().len()),
+        );
         let voter_change = if self.chance(500) {
             Request::RemoveRaftVoter {
                 voter: ReplicaKey::of(&history.voters()[old]),
@@ -247,8 +256,12 @@ impl SimulatedQuorum {
         let is_hasty = self.bug == Some(Bug::ChangesOverlap);
         let changed = self.act_with_result(index, |quorum, now| match voter_change {
             _ if is_hasty => (Ok(changed_anyhow(quorum, voter_change)), Vec::new()),
-            Request::AddRaftVoter { voter } => (quorum.add_voter(now, voter.clone()).map(Some), Vec::new()),
-            Request::RemoveRaftVoter { voter } => (quorum.remove_voter(*voter).map(Some), Vec::new()),
+            Request::AddRaftVoter { voter } => {
+                (quorum.add_voter(now, voter.clone()).map(Some), Vec::new())
+            }
+            Request::RemoveRaftVoter { voter } => {
+                (quorum.remove_voter(*voter).map(Some), Vec::new())
+            }
             Request::UpdateRaftVoter { epoch, voter } => match quorum.check_leader(*epoch) {
                 Ok(()) => updated(quorum, now, voter.clone()),
                 Err(error) => (Err(Problem::new(error, String::new())), Vec::new()),
@@ -264,8 +277,8 @@ impl SimulatedQuorum {
         if voters.is_empty() || !self.has_majority(&voters) {
             return Some(ErrorCode::InvalidRequest);
         }
-        // Do not remove the leader while some nodes do not support pre-votes: the removed leader might have to be
-        // elected again, but does not become a candidate in that case.
+        // Do not remove the leader while some nodes do not support pre-votes: the removed leader
+        // might have to be elected again, but does not become a candidate in that case.
         let removes_itself = !voters
             .iter()
             .any(|voter| ReplicaKey::of(voter).matches(&self.nodes[index].key()));
@@ -284,7 +297,10 @@ impl SimulatedQuorum {
         let upgraded = self.act_with_result(index, |quorum, _| (quorum.upgrade(), Vec::new()));
         if let Some(Ok(voters)) = upgraded {
             self.counts.upgrades += 1;
-            self.append_voters(index, vec![Body::KRaftVersion(1), Body::Voters(Arc::new(voters))]);
+            self.append_voters(
+                index,
+                vec![Body::KRaftVersion(1), Body::Voters(Arc::new(voters))],
+            );
         }
     }
 
@@ -316,7 +332,9 @@ fn changed_anyhow(quorum: &Quorum, voter_change: &Request) -> Option<Vec<Voter>>
             voters.retain(|known| known.id != voter.id);
             voters.push(voter.clone());
         }
-        Request::RemoveRaftVoter { voter } => voters.retain(|known| ReplicaKey::of(known) != *voter),
+        Request::RemoveRaftVoter { voter } => {
+            voters.retain(|known| ReplicaKey::of(known) != *voter)
+        }
         _ => {}
     }
     quorum.is_leader().then_some(voters)

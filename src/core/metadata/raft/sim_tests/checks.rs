@@ -23,13 +23,22 @@ pub struct Checks {
 }
 
 impl Checks {
-    /// Checks that an epoch has one leader, in one incarnation, and that it has all records committed in earlier
-    /// epochs. A delayed leader may lack records of later epochs; no node follows it.
+    /// Checks that an epoch has one leader, in one incarnation, and that it has all records
+    /// committed in earlier epochs. A delayed leader may lack records of later epochs; no node
+    /// follows it.
     pub fn leads(&mut self, node: &Node, epoch: i32) {
         let who = (node.id, node.life);
         let other = self.leaders.insert(epoch, who);
-        assert!(other.is_none(), "{who:?} and {other:?} lead in epoch {epoch}");
-        let end = self.ends.range(..epoch).map(|(_, end)| *end).max().unwrap_or(0);
+        assert!(
+            other.is_none(),
+            "{who:?} and {other:?} lead in epoch {epoch}"
+        );
+        let end = self
+            .ends
+            .range(..epoch)
+            .map(|(_, end)| *end)
+            .max()
+            .unwrap_or(0);
         assert!(
             node.log.get(..end) == self.committed.get(..end),
             "{who:?} leads and lacks something committed"
@@ -58,8 +67,8 @@ impl Checks {
         }
     }
 
-    /// Checks that the high watermark never decreases, on each node and globally, and that committed records never
-    /// change.
+    /// Checks that the high watermark never decreases, on each node and globally, and that
+    /// committed records never change.
     pub fn commits(&mut self, node: &Node, high_watermark: usize) {
         let before = node.high_watermark;
         assert!(
@@ -102,8 +111,8 @@ impl Checks {
         assert!(changed <= 1, "{changed} voters change at a time");
     }
 
-    /// Checks that a response does not name a leader that makes Apache Kafka's nodes terminate: the receiver itself, a
-    /// second leader in the same epoch, or one without an address.
+    /// Checks that a response does not name a leader that makes Apache Kafka's nodes terminate: the
+    /// receiver itself, a second leader in the same epoch, or one without an address.
     pub fn check_leader(&self, node: &Node, response: &PartitionResponse) {
         let Some(quorum) = &node.quorum else { return };
         let (epoch, leader_id) = quorum.leader();
@@ -134,7 +143,12 @@ impl Checks {
     pub fn knows_voters(&self, node: &Node) {
         if let Some(quorum) = &node.quorum {
             let (known, logged) = (quorum.voters(), node.history());
-            assert_eq!(known, logged.voters(), "{} is mistaken in the voters", node.id);
+            assert_eq!(
+                known,
+                logged.voters(),
+                "{} is mistaken in the voters",
+                node.id
+            );
         }
     }
 
@@ -148,7 +162,11 @@ impl Checks {
             let leaders: Vec<i32> = leaders.iter().map(|node| node.id).collect();
             panic!("{leaders:?} lead when all is well")
         };
-        assert_eq!(self.committed.len(), leader.log.len(), "the leader cannot commit");
+        assert_eq!(
+            self.committed.len(),
+            leader.log.len(),
+            "the leader cannot commit"
+        );
         for node in nodes {
             self.knows_voters(node);
             assert!(
@@ -169,7 +187,11 @@ impl Checks {
 
 /// Returns whether there is a leader and all other nodes have its log.
 pub fn is_settled(nodes: &[Node]) -> bool {
-    let leads = |node: &&Node| node.quorum.as_ref().is_some_and(|quorum| quorum.is_leader());
+    let leads = |node: &&Node| {
+        node.quorum
+            .as_ref()
+            .is_some_and(|quorum| quorum.is_leader())
+    };
     let leader = nodes.iter().find(leads);
     leader.is_some_and(|leader| {
         let end = leader.log.len();

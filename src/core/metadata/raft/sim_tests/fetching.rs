@@ -8,7 +8,8 @@ use super::Bug;
 use super::node::{Body, Fetching, REQUEST_TIMEOUT_MS, Record};
 use super::simulated_quorum::{Message, Sender, SimulatedQuorum};
 
-/// Fetch interval of a follower that is caught up. If the leader has new records, it responds immediately.
+/// Fetch interval of a follower that is caught up. If the leader has new records, it responds
+/// immediately.
 const IDLE_MS: i64 = 30;
 const RECORDS_PER_FETCH: usize = 8;
 
@@ -32,7 +33,10 @@ pub(super) enum Fetched {
 }
 
 pub fn fetches(quorum: &Quorum) -> bool {
-    matches!(quorum.state, State::Follower { .. } | State::Unattached { .. })
+    matches!(
+        quorum.state,
+        State::Follower { .. } | State::Unattached { .. }
+    )
 }
 
 impl SimulatedQuorum {
@@ -61,8 +65,8 @@ impl SimulatedQuorum {
             return;
         }
         let node = &mut self.nodes[index];
-        // Sync the log before the fetch, because the fetch acknowledges all records before its offset. Records that
-        // this node appended as a leader may not be synced yet.
+        // Sync the log before the fetch, because the fetch acknowledges all records before its
+        // offset. Records that this node appended as a leader may not be synced yet.
         if self.bug != Some(Bug::FollowerConfirmsUnsynced) {
             node.sync();
         }
@@ -101,12 +105,15 @@ impl SimulatedQuorum {
     fn give(&mut self, to: usize, fetch: &Fetch) -> Option<Fetched> {
         let node = &self.nodes[to];
         let committed = node.high_watermark;
-        // The beginning of the log may have been deleted, so that a replica far behind needs a snapshot.
+        // The beginning of the log may have been deleted, so that a replica far behind needs a
+        // snapshot.
         let cleaned = if fetch.offset == 0 { 300 } else { 30 };
         if fetch.offset < committed && self.chance(cleaned) {
             self.counts.snapshots += 1;
             let records = self.nodes[to].log[..committed].to_vec();
-            let is_there = self.act(to, |quorum, now| quorum.follower_fetched_snapshot(now, fetch.key));
+            let is_there = self.act(to, |quorum, now| {
+                quorum.follower_fetched_snapshot(now, fetch.key)
+            });
             return is_there.then_some(Fetched::Snapshot(records));
         }
         let node = &self.nodes[to];
@@ -132,12 +139,13 @@ impl SimulatedQuorum {
             Some(Bug::OldHighWatermarkSent) => Some(node.high_watermark as i64),
             _ => node.quorum.as_ref().and_then(Quorum::high_watermark),
         };
-        self.checks.check_high_watermark(fetch.epoch, high_watermark);
+        self.checks
+            .check_high_watermark(fetch.epoch, high_watermark);
         Some(Fetched::Records(records, high_watermark))
     }
 
-    /// Handles the acknowledgement of a follower, which may arrive late or never: in a real controller, one thread
-    /// reads the log and another updates the state machine.
+    /// Handles the acknowledgement of a follower, which may arrive late or never: in a real
+    /// controller, one thread reads the log and another updates the state machine.
     pub(super) fn confirm(&mut self, index: usize, confirmed: &Message) -> bool {
         let Message::Confirmed(epoch, key, offset) = *confirmed else {
             return true;
@@ -156,13 +164,18 @@ impl SimulatedQuorum {
         fetched: Fetched,
     ) {
         let node = &mut self.nodes[index];
-        if node.fetching.is_none_or(|fetching| fetching.number != number) {
+        if node
+            .fetching
+            .is_none_or(|fetching| fetching.number != number)
+        {
             return;
         }
         node.fetching = None;
         node.fetch_ms = self.ms + IDLE_MS;
         self.checks.check_leader(&self.nodes[index], response);
-        if self.act_with_result(index, |quorum, now| quorum.update_leader(now, response)) != Some(true) {
+        if self.act_with_result(index, |quorum, now| quorum.update_leader(now, response))
+            != Some(true)
+        {
             return;
         }
         let high_watermark = match fetched {

@@ -1,9 +1,11 @@
-//! Simulation of up to six controllers with random failures. Messages are lost, delayed, duplicated and reordered, the
-//! network is partitioned, and clocks differ. Nodes freeze, crash at any point and lose their unsynced records, or lose
-//! their disks. Their logs and quorum states are damaged. Voters are added and removed at the same time.
+//! Simulation of up to six controllers with random failures. Messages are lost, delayed, duplicated
+//! and reordered, the network is partitioned, and clocks differ. Nodes freeze, crash at any point
+//! and lose their unsynced records, or lose their disks. Their logs and quorum states are damaged.
+//! Voters are added and removed at the same time.
 //!
-//! The state machine is the real one; the environment is simulated and determined by a seed. The invariants are in
-//! [`checks`]. Deliberately planted bugs prove that the simulation finds them: see [`Bug`].
+//! The state machine is the real one; the environment is simulated and determined by a seed. The
+//! invariants are in [`checks`]. Deliberately planted bugs prove that the simulation finds them:
+//! see [`Bug`].
 
 mod calls;
 mod chaos;
@@ -33,8 +35,8 @@ enum Bug {
     /// The leader counts its own log before it is synced.
     LeaderCountsUnsynced,
     FollowerConfirmsUnsynced,
-    /// A new leader sends the high watermark that it knows from the previous one, which may have sent a higher one to
-    /// others.
+    /// A new leader sends the high watermark that it knows from the previous one, which may have
+    /// sent a higher one to others.
     OldHighWatermarkSent,
     /// Voters are changed before the previous change is committed.
     ChangesOverlap,

@@ -1,5 +1,5 @@
-//! A simulated replica: the real state machine, an in-memory log that loses unsynced records in a crash, and its own
-//! clock.
+//! A simulated replica: the real state machine, an in-memory log that loses unsynced records in a
+//! crash, and its own clock.
 
 use std::sync::Arc;
 
@@ -48,7 +48,8 @@ pub struct Node {
     pub is_restored: bool,
     /// `None` while the node is down.
     pub quorum: Option<Quorum>,
-    /// Incarnation of the node. Responses are delivered only to the incarnation that sent the request.
+    /// Incarnation of the node. Responses are delivered only to the incarnation that sent the
+    /// request.
     pub life: u64,
     pub log: Vec<Record>,
     /// Length of the log that certainly survives a crash.

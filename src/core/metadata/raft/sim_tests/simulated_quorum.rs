@@ -1,5 +1,5 @@
-//! Simulated environment of the replicas: a network that loses, delays, duplicates and reorders messages, clocks that
-//! differ, and power failures.
+//! Simulated environment of the replicas: a network that loses, delays, duplicates and reorders
+//! messages, clocks that differ, and power failures.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -18,8 +18,8 @@ pub(super) enum Message {
     Response(Call, Response),
     Fetch(Fetch),
     Fetched(u64, PartitionResponse, Fetched),
-    /// Acknowledgement that a leader processes later: epoch, replica, and the offset up to which the replica has the
-    /// log.
+    /// Acknowledgement that a leader processes later: epoch, replica, and the offset up to which
+    /// the replica has the log.
     Confirmed(i32, ReplicaKey, i64),
 }
 
@@ -105,7 +105,12 @@ impl SimulatedQuorum {
         let static_voter = |node: &Node| voter(node.id, Default::default(), node.port);
         let first: Vec<Voter> = match kraft_version {
             0 => world.nodes.iter().take(voters).map(static_voter).collect(),
-            _ => world.nodes.iter().take(voters).map(Node::as_voter).collect(),
+            _ => world
+                .nodes
+                .iter()
+                .take(voters)
+                .map(Node::as_voter)
+                .collect(),
         };
         for (index, node) in world.nodes.iter_mut().enumerate() {
             // Not with voters in the log, because they may lose a disk before the first election.
@@ -137,7 +142,8 @@ impl SimulatedQuorum {
         }
         node.port += u16::from(seed.is_multiple_of(8));
         let now = node.now(self.ms);
-        let (quorum, actions) = Quorum::start(node.settings(seed), node.saved.clone(), node.history(), now);
+        let (quorum, actions) =
+            Quorum::start(node.settings(seed), node.saved.clone(), node.history(), now);
         node.quorum = Some(quorum);
         if self.bug == Some(Bug::LossForgotten) {
             node.lost_end = None;
@@ -186,7 +192,10 @@ impl SimulatedQuorum {
             None => Some(node.fetch_ms),
         };
         let tick_ms = quorum.next_due_ms().map(|ms| node.world_ms(ms));
-        let due_ms = [fetch_ms, tick_ms, node.sync_ms].into_iter().flatten().min();
+        let due_ms = [fetch_ms, tick_ms, node.sync_ms]
+            .into_iter()
+            .flatten()
+            .min();
         due_ms.map(|ms| ms.max(node.frozen_until_ms))
     }
 
@@ -204,7 +213,10 @@ impl SimulatedQuorum {
             }
         }
         let node = &mut self.nodes[index];
-        if node.fetching.is_some_and(|fetching| fetching.until_ms <= self.ms) {
+        if node
+            .fetching
+            .is_some_and(|fetching| fetching.until_ms <= self.ms)
+        {
             node.fetching = None;
             node.asks_anyone = true;
         }
@@ -257,7 +269,10 @@ impl SimulatedQuorum {
                     self.counts.leaders += 1;
                     let mut bodies = vec![Body::LeaderChange(self.nodes[index].id)];
                     if let Some((kraft_version, voters)) = start.quorum {
-                        bodies.extend([Body::KRaftVersion(kraft_version), Body::Voters(voters.into())]);
+                        bodies.extend([
+                            Body::KRaftVersion(kraft_version),
+                            Body::Voters(voters.into()),
+                        ]);
                     }
                     actions.extend(self.append(index, start.epoch, bodies));
                 }
@@ -276,7 +291,8 @@ impl SimulatedQuorum {
         true
     }
 
-    /// Appends records, as the leader or from the leader, and passes the voters in them to the state machine.
+    /// Appends records, as the leader or from the leader, and passes the voters in them to the
+    /// state machine.
     pub fn append(&mut self, index: usize, epoch: i32, bodies: Vec<Body>) -> Vec<Action> {
         let sync_ms = self.ms + 1 + self.pick(20) as i64;
         let last = bodies.len() - 1;
@@ -310,7 +326,9 @@ impl SimulatedQuorum {
         for (offset, record) in (first..).zip(records) {
             match record.body {
                 Body::KRaftVersion(version) => quorum.kraft_version_appended(offset, version),
-                Body::Voters(voters) => actions.extend(quorum.voters_appended(now, offset, voters.to_vec())),
+                Body::Voters(voters) => {
+                    actions.extend(quorum.voters_appended(now, offset, voters.to_vec()))
+                }
                 _ => {}
             }
         }
@@ -361,7 +379,8 @@ impl SimulatedQuorum {
         let node = &self.nodes[to];
         if node.frozen_until_ms > self.ms {
             self.serial += 1;
-            self.letters.insert((node.frozen_until_ms, self.serial), letter);
+            self.letters
+                .insert((node.frozen_until_ms, self.serial), letter);
             return;
         }
         let is_there = node.quorum.is_some() && life.is_none_or(|life| life == node.life);
@@ -374,10 +393,14 @@ impl SimulatedQuorum {
                 if let Response::Partition(response) = &response {
                     self.checks.check_leader(&self.nodes[to], response);
                 }
-                self.act(to, |quorum, now| quorum.call_completed(now, &call, response));
+                self.act(to, |quorum, now| {
+                    quorum.call_completed(now, &call, response)
+                });
             }
             Message::Fetch(fetch) => self.serve(from, to, fetch),
-            Message::Fetched(number, response, fetched) => self.receive(to, number, &response, fetched),
+            Message::Fetched(number, response, fetched) => {
+                self.receive(to, number, &response, fetched)
+            }
             confirmed @ Message::Confirmed(..) => {
                 self.confirm(to, &confirmed);
             }

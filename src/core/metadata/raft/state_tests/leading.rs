@@ -52,7 +52,11 @@ fn the_high_watermark_needs_a_majority_and_a_record_of_the_epoch() {
         "an observer does not count"
     );
     assert_eq!(node.fetched_by(key(3), END + 4), Some(END + 4));
-    assert_eq!(node.fetched_by(key(3), END + 2), Some(END + 4), "never back");
+    assert_eq!(
+        node.fetched_by(key(3), END + 2),
+        Some(END + 4),
+        "never back"
+    );
     let new_disk = ReplicaKey { id: 2, ..key(8) };
     assert_eq!(
         node.fetched_by(new_disk, END + 6),
@@ -93,8 +97,8 @@ fn leaders_start_with_control_records() {
     assert_eq!(epoch_start.voters, [key(1), key(2), key(3)]);
     assert_eq!(epoch_start.granted_by, [key(1), key(3)]);
 
-    // The first leader of a cluster writes the voters from the formatting, and a leader with a new address writes its
-    // new entry.
+    // The first leader of a cluster writes the voters from the formatting, and a leader with a new
+    // address writes its new entry.
     let formatted = QuorumHistory::new(0, 1, voters(&[1]));
     let epoch_start = start(&Node::start_with(settings(), saved(None, None), formatted));
     assert_eq!(epoch_start.quorum, Some((1, voters(&[1]))));
@@ -109,7 +113,8 @@ fn leaders_start_with_control_records() {
 fn leaders_resign_without_a_majority() {
     let mut node = Node::leader();
     let begin = |node: &Node| {
-        let is_begin = |(_, request): &(i32, &Request)| matches!(request, Request::BeginQuorumEpoch { .. });
+        let is_begin =
+            |(_, request): &(i32, &Request)| matches!(request, Request::BeginQuorumEpoch { .. });
         let sent = node.sent();
         sent.iter()
             .filter(|call| is_begin(call))
@@ -124,8 +129,8 @@ fn leaders_resign_without_a_majority() {
     node.pass(1);
     assert_eq!(begin(&node), [3]);
 
-    // Node 2 has fetched recently. Together with the leader, it forms a majority of the three voters, so the leader
-    // does not resign yet.
+    // Node 2 has fetched recently. Together with the leader, it forms a majority of the three
+    // voters, so the leader does not resign yet.
     node.pass(FETCH_MS * 3 / 2 - 2);
     assert!(node.quorum.is_leader());
     node.pass(1);
@@ -200,7 +205,11 @@ fn voters_are_added_with_apache_kafkas_errors() {
         "it has never fetched"
     );
     node.fetched_by(key(4), 3);
-    assert_eq!(add(&mut node, voter(4)), ErrorCode::RequestTimedOut, "far behind");
+    assert_eq!(
+        add(&mut node, voter(4)),
+        ErrorCode::RequestTimedOut,
+        "far behind"
+    );
     node.fetched_by(key(4), END + 1);
     assert_eq!(add(&mut node, voter(4)), ErrorCode::None);
     assert_eq!(add(&mut node, voter(3)), ErrorCode::DuplicateVoter);
@@ -229,7 +238,10 @@ fn one_change_of_the_voters_at_a_time() {
     let added = node.quorum.add_voter(node.now, voter(4)).unwrap();
     node.appends(1);
     node.quorum.voters_appended(node.now, END + 1, added);
-    assert_eq!(code(node.quorum.remove_voter(key(3))), ErrorCode::RequestTimedOut);
+    assert_eq!(
+        code(node.quorum.remove_voter(key(3))),
+        ErrorCode::RequestTimedOut
+    );
     assert_eq!(
         code(node.quorum.update_voter(node.now, voter(2))),
         ErrorCode::RequestTimedOut
@@ -238,7 +250,10 @@ fn one_change_of_the_voters_at_a_time() {
     node.syncs();
     assert_eq!(node.fetched_by(key(2), END + 2), Some(END + 1));
     assert_eq!(node.fetched_by(key(4), END + 2), Some(END + 2));
-    assert_eq!(code(node.quorum.remove_voter(key(9))), ErrorCode::VoterNotFound);
+    assert_eq!(
+        code(node.quorum.remove_voter(key(9))),
+        ErrorCode::VoterNotFound
+    );
     assert_eq!(
         code(node.quorum.remove_voter(ReplicaKey { id: 3, ..key(9) })),
         ErrorCode::VoterNotFound
@@ -262,7 +277,8 @@ fn a_single_leader_remains_leader_when_a_voter_is_added() {
     lone.syncs();
     lone.pass(10 * FETCH_MS);
     lone.appends(1);
-    lone.quorum.voters_appended(lone.now, END + 1, voters(&[1, 2]));
+    lone.quorum
+        .voters_appended(lone.now, END + 1, voters(&[1, 2]));
     assert!(lone.quorum.is_leader());
     lone.pass(10 * FETCH_MS);
     assert!(!lone.quorum.is_leader(), "the other one never came");
@@ -275,7 +291,8 @@ fn a_leader_that_is_removed_leads_until_that_is_committed() {
     node.appends(1);
     node.quorum.voters_appended(node.now, END + 1, others);
     node.syncs();
-    // The leader no longer counts itself towards the majority, so both remaining voters must fetch the record.
+    // The leader no longer counts itself towards the majority, so both remaining voters must fetch
+    // the record.
     assert_eq!(node.fetched_by(key(2), END + 2), Some(END + 1));
     assert!(node.quorum.is_leader());
     node.fetched_by(key(3), END + 2);
@@ -295,7 +312,8 @@ fn a_leader_that_is_removed_leads_until_that_is_committed() {
 
 #[test]
 fn a_removed_leader_resigns_after_the_commit() {
-    // Node 2 lacks the record and needs the vote of node 1. Node 1 has a longer log and cannot vote for it.
+    // Node 2 lacks the record and needs the vote of node 1. Node 1 has a longer log and cannot vote
+    // for it.
     let mut history = QuorumHistory::new(1, 1, voters(&[1, 2]));
     history.add_voters(END - 1, voters(&[2]));
     let mut node = Node::start_with(settings(), saved(None, None), history);
@@ -304,12 +322,18 @@ fn a_removed_leader_resigns_after_the_commit() {
         panic!("{:?}", node.actions)
     };
     let call = call.clone();
-    node.quorum.call_completed(node.now, &call, Response::Unsupported);
-    assert_eq!(node.quorum.leader().0, EPOCH, "no new epoch without a trial");
+    node.quorum
+        .call_completed(node.now, &call, Response::Unsupported);
+    assert_eq!(
+        node.quorum.leader().0,
+        EPOCH,
+        "no new epoch without a trial"
+    );
     node.hears_vote(2, true);
     node.hears_vote(2, true);
     assert!(node.quorum.is_leader() && !node.quorum.is_voter());
-    let is_start = |action: &Action| matches!(action, Action::Lead(start) if start.quorum.is_none());
+    let is_start =
+        |action: &Action| matches!(action, Action::Lead(start) if start.quorum.is_none());
     assert!(node.actions.iter().any(is_start), "{:?}", node.actions);
 
     node.appends(1);
@@ -369,9 +393,9 @@ fn static_voters_are_written_after_all_have_sent_their_endpoints() {
             vote_granted: true,
             ..node.response(ErrorCode::None)
         };
-        node.actions = node
-            .quorum
-            .call_completed(node.now, &call.clone(), Response::Partition(response));
+        node.actions =
+            node.quorum
+                .call_completed(node.now, &call.clone(), Response::Partition(response));
     }
     node.appends(1);
     node.syncs();
@@ -410,7 +434,10 @@ fn followers_send_their_endpoints_to_the_leader() {
         )
     };
     let in_log = |ids: &[i32]| QuorumHistory::new(1, 1, voters(ids));
-    let update = |voter| Request::UpdateRaftVoter { epoch: EPOCH, voter };
+    let update = |voter| Request::UpdateRaftVoter {
+        epoch: EPOCH,
+        voter,
+    };
     assert_eq!(
         requests_of(settings(), in_log(&[1, 2, 3])).0,
         [],
@@ -424,7 +451,8 @@ fn followers_send_their_endpoints_to_the_leader() {
         [update(moved.me)]
     );
 
-    // With static voters, the leader keeps this node's data only in memory, so the data is sent once per leader epoch.
+    // With static voters, the leader keeps this node's data only in memory, so the data is sent
+    // once per leader epoch.
     let (requests, mut node) = requests_of(settings(), static_voters());
     assert_eq!(requests, [update(voter(1))]);
     let Some(Action::Send(call)) = node.actions.pop() else {
@@ -447,7 +475,10 @@ fn followers_send_their_endpoints_to_the_leader() {
     let remove = Request::RemoveRaftVoter {
         voter: ReplicaKey::of(&before[0]),
     };
-    assert_eq!(requests_of(joins, QuorumHistory::new(1, 1, before)).0, [remove]);
+    assert_eq!(
+        requests_of(joins, QuorumHistory::new(1, 1, before)).0,
+        [remove]
+    );
 }
 
 #[test]

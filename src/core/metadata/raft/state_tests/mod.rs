@@ -1,4 +1,5 @@
-//! Tests of each state, with the behaviour of Apache Kafka as the reference: responses, actions and timeouts.
+//! Tests of each state, with the behaviour of Apache Kafka as the reference: responses, actions and
+//! timeouts.
 
 mod addresses;
 mod leading;
@@ -10,8 +11,8 @@ mod voting;
 use ottla_base::{ErrorCode, Uuid};
 
 use super::{
-    Action, Call, LeaderAnnouncement, Now, PartitionResponse, PersistedState, Quorum, QuorumHistory,
-    ReplicaKey, Request, Response, Settings, VoteRequest,
+    Action, Call, LeaderAnnouncement, Now, PartitionResponse, PersistedState, Quorum,
+    QuorumHistory, ReplicaKey, Request, Response, Settings, VoteRequest,
 };
 use crate::image::Voter;
 
@@ -88,7 +89,11 @@ impl Node {
             last_epoch: EPOCH - 1,
         };
         let (quorum, actions) = Quorum::start(settings, Some(saved), history, now);
-        Self { quorum, now, actions }
+        Self {
+            quorum,
+            now,
+            actions,
+        }
     }
 
     fn unattached() -> Self {

@@ -60,7 +60,9 @@ fn disturb(node: &mut Node, random: &mut Random) {
         2 => quorum.begin_quorum_epoch(now, &any_claim(random)).1,
         3 => {
             let preferred = [key(id), key(1), key(id)];
-            quorum.end_quorum_epoch(now, &any_claim(random), &preferred).1
+            quorum
+                .end_quorum_epoch(now, &any_claim(random), &preferred)
+                .1
         }
         4 => quorum.update_leader(now, &any_response(random)).1,
         5 => quorum.follower_fetched(now, key(id), any(random, &OFFSETS)),
@@ -85,7 +87,12 @@ fn disturb(node: &mut Node, random: &mut Random) {
 
 #[test]
 fn no_number_stops_the_machine() {
-    let states = [Node::unattached, Node::follower, Node::leader, Node::resigned];
+    let states = [
+        Node::unattached,
+        Node::follower,
+        Node::leader,
+        Node::resigned,
+    ];
     for seed in 0..2000 {
         let mut random = Random::new(seed);
         let mut node = any(&mut random, &states)();
@@ -96,7 +103,8 @@ fn no_number_stops_the_machine() {
                 let ms = any(&mut random, &[1, ELECTION_MS, FETCH_MS, 1 << 40]);
                 node.pass(ms);
                 assert!(
-                    node.quorum.next_due_ms() > Some(node.now.ms) || node.quorum.next_due_ms().is_none(),
+                    node.quorum.next_due_ms() > Some(node.now.ms)
+                        || node.quorum.next_due_ms().is_none(),
                     "seed {seed}: it has more to do at once, for ever: {:?}",
                     node.quorum.state
                 );
@@ -106,7 +114,10 @@ fn no_number_stops_the_machine() {
                 "seed {seed}: back to an old epoch"
             );
             let high_watermark = node.quorum.high_watermark();
-            assert!(high_watermark <= Some(END), "seed {seed}: {high_watermark:?}");
+            assert!(
+                high_watermark <= Some(END),
+                "seed {seed}: {high_watermark:?}"
+            );
         }
     }
 }

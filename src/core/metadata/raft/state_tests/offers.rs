@@ -20,13 +20,18 @@ fn the_leadership_is_offered_only_to_a_majority_that_fetches() {
     assert_eq!(offer(&mut node, &[2, 3]), [2, 3]);
     node.pass(FETCH_MS + 1);
     assert_eq!(offer(&mut node, &[2]), []);
-    assert_eq!(offer(&mut Node::start(saved(None, None), voters(&[1])), &[]), []);
+    assert_eq!(
+        offer(&mut Node::start(saved(None, None), voters(&[1])), &[]),
+        []
+    );
 }
 
 #[test]
 fn a_voter_follows_the_leader_again_if_its_pre_vote_fails() {
     let mut node = Node::follower();
-    (_, node.actions) = node.quorum.end_quorum_epoch(node.now, &claim(EPOCH, 2), &[]);
+    (_, node.actions) = node
+        .quorum
+        .end_quorum_epoch(node.now, &claim(EPOCH, 2), &[]);
     assert_eq!(node.sent().len(), 2);
     node.hears_vote(2, false);
     node.hears_vote(3, false);
@@ -37,7 +42,8 @@ fn a_voter_follows_the_leader_again_if_its_pre_vote_fails() {
 #[test]
 fn voters_that_start_at_once_do_not_split_the_vote() {
     let mut node = Node::start(saved(Some(2), None), voters(&[0, 1, 2]));
-    node.quorum.end_quorum_epoch(node.now, &claim(EPOCH, 2), &[]);
+    node.quorum
+        .end_quorum_epoch(node.now, &claim(EPOCH, 2), &[]);
     let candidate = key(0);
     assert!(
         node.votes(VoteRequest {

@@ -36,7 +36,10 @@ fn a_short_log_votes_for_the_longest_one_when_it_knows_all_voters() {
     for may_give_up_lost in [true, false] {
         let mut node = short_voter(may_give_up_lost, &[1, 2, 3]);
         assert!(!grants(&mut node, 4, END), "node 4 is no voter");
-        assert!(!grants(&mut node, 3, END + 1), "voter 2 may have the records");
+        assert!(
+            !grants(&mut node, 3, END + 1),
+            "voter 2 may have the records"
+        );
 
         assert_eq!(grants(&mut node, 2, END + 2), may_give_up_lost);
         assert!(!grants(&mut node, 3, END + 1), "voter 2 has more records");
@@ -86,7 +89,10 @@ fn the_log_end_of_a_silent_voter_expires() {
     );
 
     node.pass(4 * ELECTION_MS + FETCH_MS);
-    assert!(grants(&mut node, 3, END + 2), "the request of voter 2 is recent");
+    assert!(
+        grants(&mut node, 3, END + 2),
+        "the request of voter 2 is recent"
+    );
 }
 
 #[test]
@@ -100,6 +106,10 @@ fn no_records_are_given_up_if_the_saved_state_names_an_unknown_voter() {
     ] {
         let mut node = short_voter_with(true, &[1, 2, 3], saved(leader_id, voted));
         assert!(!grants(&mut node, 3, END));
-        assert_eq!(grants(&mut node, 2, END), gives_up, "{leader_id:?} {voted:?}");
+        assert_eq!(
+            grants(&mut node, 2, END),
+            gives_up,
+            "{leader_id:?} {voted:?}"
+        );
     }
 }

@@ -81,7 +81,10 @@ fn each_state_votes_as_it_does_in_apache_kafka() {
 fn a_vote_is_saved_before_it_is_given() {
     let mut node = Node::unattached();
     node.votes(vote(EPOCH));
-    assert_eq!(node.actions.first(), Some(&Action::Save(saved(None, Some(3)))));
+    assert_eq!(
+        node.actions.first(),
+        Some(&Action::Save(saved(None, Some(3))))
+    );
     let other = VoteRequest {
         candidate: key(2),
         ..vote(EPOCH)
@@ -115,7 +118,11 @@ fn votes_are_refused_with_apache_kafkas_errors() {
         );
         response
     };
-    let response = is(EPOCH - 1, |r| r.last_epoch = 0, ErrorCode::FencedLeaderEpoch);
+    let response = is(
+        EPOCH - 1,
+        |r| r.last_epoch = 0,
+        ErrorCode::FencedLeaderEpoch,
+    );
     assert_eq!((response.epoch, response.leader_id), (EPOCH, Some(2)));
     assert_eq!(
         response.address.map(|address| address.host).as_deref(),
@@ -129,8 +136,13 @@ fn votes_are_refused_with_apache_kafkas_errors() {
     // Invalid requests are rejected in any epoch.
     is(EPOCH - 1, |r| r.end_offset = -1, ErrorCode::InvalidRequest);
 
-    // The node adopts the epoch of the candidate, although the request is addressed to another voter.
-    let response = is(EPOCH + 1, |r| r.voter = Some(key(2)), ErrorCode::InvalidVoterKey);
+    // The node adopts the epoch of the candidate, although the request is addressed to another
+    // voter.
+    let response = is(
+        EPOCH + 1,
+        |r| r.voter = Some(key(2)),
+        ErrorCode::InvalidVoterKey,
+    );
     assert_eq!((response.epoch, response.leader_id), (EPOCH + 1, None));
     let old_disk = |r: &mut VoteRequest| {
         r.voter = Some(ReplicaKey {
@@ -161,7 +173,11 @@ fn version_0_names_neither_voter_nor_directories() {
     };
     let mut node = Node::unattached();
     assert_eq!(node.votes(request), (ErrorCode::None, true));
-    assert_eq!(node.votes(request), (ErrorCode::None, true), "repeated request");
+    assert_eq!(
+        node.votes(request),
+        (ErrorCode::None, true),
+        "repeated request"
+    );
 }
 
 #[test]
@@ -176,10 +192,16 @@ fn nodes_follow_an_announced_leader() {
     assert_eq!(node.begins(claim(EPOCH, 2)), ErrorCode::None);
     assert_eq!(node.actions, [], "nothing new");
 
-    assert_eq!(node.begins(claim(EPOCH - 1, 3)), ErrorCode::FencedLeaderEpoch);
+    assert_eq!(
+        node.begins(claim(EPOCH - 1, 3)),
+        ErrorCode::FencedLeaderEpoch
+    );
     assert_eq!(node.begins(claim(EPOCH, -1)), ErrorCode::InvalidRequest);
     // A second leader in the same epoch: Apache Kafka's nodes terminate in this case.
-    assert_eq!(node.begins(claim(EPOCH, 3)), ErrorCode::InconsistentVoterSet);
+    assert_eq!(
+        node.begins(claim(EPOCH, 3)),
+        ErrorCode::InconsistentVoterSet
+    );
     assert_eq!(node.quorum.leader(), (EPOCH, Some(2)));
 
     let mistaken = LeaderAnnouncement {
@@ -226,10 +248,13 @@ fn the_preferred_successor_starts_its_election_first() {
     for (order, wait_ms) in cases {
         let mut node = settled();
         let preferred: Vec<ReplicaKey> = order.iter().copied().map(key).collect();
-        let (response, actions) = node
-            .quorum
-            .end_quorum_epoch(node.now, &claim(EPOCH, 2), &preferred);
-        assert_eq!((response.error, response.leader_id), (ErrorCode::None, Some(2)));
+        let (response, actions) =
+            node.quorum
+                .end_quorum_epoch(node.now, &claim(EPOCH, 2), &preferred);
+        assert_eq!(
+            (response.error, response.leader_id),
+            (ErrorCode::None, Some(2))
+        );
         node.actions = actions;
         if wait_ms > 0 {
             assert_eq!(node.sent(), [], "{order:?}");
@@ -257,14 +282,18 @@ fn the_preferred_successor_starts_its_election_first() {
 fn the_quorum_state_determines_the_state_after_a_restart() {
     let is = |saved: PersistedState, leader: (i32, Option<i32>), follows: bool| {
         let node = Node::start(saved, voters(&[1, 2, 3]));
-        let is_leader = matches!(node.quorum.fetch_from(), super::super::FetchFrom::Leader { .. });
+        let is_leader = matches!(
+            node.quorum.fetch_from(),
+            super::super::FetchFrom::Leader { .. }
+        );
         assert_eq!((node.quorum.leader(), is_leader), (leader, follows));
         node
     };
     is(saved(None, None), (EPOCH, None), false);
     is(saved(Some(2), None), (EPOCH, Some(2)), true);
     is(saved(Some(7), None), (EPOCH, Some(7)), false);
-    // If the log is ahead of the saved state, the epoch of the log is used, and its leader is unknown.
+    // If the log is ahead of the saved state, the epoch of the log is used, and its leader is
+    // unknown.
     let old = PersistedState {
         epoch: EPOCH - 2,
         ..saved(Some(2), None)
@@ -286,10 +315,17 @@ fn the_quorum_state_determines_the_state_after_a_restart() {
 
 #[test]
 fn a_lone_voter_leads_without_waiting() {
-    for saved in [saved(None, None), saved(Some(1), None), saved(None, Some(1))] {
+    for saved in [
+        saved(None, None),
+        saved(Some(1), None),
+        saved(None, Some(1)),
+    ] {
         let node = Node::start(saved, voters(&[1]));
         assert!(node.quorum.is_leader());
-        assert!(matches!(node.actions[..], [Action::Save(_), Action::Lead(_)]));
+        assert!(matches!(
+            node.actions[..],
+            [Action::Save(_), Action::Lead(_)]
+        ));
     }
 }
 
@@ -333,9 +369,19 @@ fn elections_start_with_a_pre_vote() {
     assert_eq!(node.actions.first(), Some(&Action::Save(candidate)));
     assert!(matches!(
         node.sent()[..],
-        [(2, Request::Vote { pre_vote: false, .. }), (3, _)]
+        [
+            (
+                2,
+                Request::Vote {
+                    pre_vote: false,
+                    ..
+                }
+            ),
+            (3, _)
+        ]
     ));
-    // The election is lost. The node waits for its election timeout, and starts a pre-vote in the same epoch.
+    // The election is lost. The node waits for its election timeout, and starts a pre-vote in the
+    // same epoch.
     node.hears_vote(2, false);
     node.hears_vote(3, false);
     assert_eq!(node.sent(), []);
@@ -358,14 +404,26 @@ fn voters_without_pre_vote_get_vote_requests() {
         panic!("no vote request")
     };
     let call = call.clone();
-    node.actions = node.quorum.call_completed(node.now, &call, Response::Unsupported);
+    node.actions = node
+        .quorum
+        .call_completed(node.now, &call, Response::Unsupported);
     assert!(matches!(
         node.sent()[..],
-        [(2, Request::Vote { pre_vote: false, .. }), (3, _)]
+        [
+            (
+                2,
+                Request::Vote {
+                    pre_vote: false,
+                    ..
+                }
+            ),
+            (3, _)
+        ]
     ));
     // A duplicate response has no effect, because the node is already a candidate.
     let epoch = node.quorum.leader().0;
-    node.quorum.call_completed(node.now, &call, Response::Unsupported);
+    node.quorum
+        .call_completed(node.now, &call, Response::Unsupported);
     assert_eq!(node.quorum.leader().0, epoch);
 }
 
@@ -398,7 +456,10 @@ fn responses_contain_the_leader() {
         (ErrorCode::None, EPOCH, Some(3)),
     ] {
         let response = from(&node, error, epoch, leader_id);
-        assert!(!node.quorum.update_leader(node.now, &response).0, "{error:?}");
+        assert!(
+            !node.quorum.update_leader(node.now, &response).0,
+            "{error:?}"
+        );
         assert_eq!(node.quorum.leader(), (EPOCH, Some(2)), "{error:?}");
     }
 }
@@ -470,7 +531,8 @@ fn a_leader_that_refuses_connections_is_replaced_without_a_timeout() {
         node.sent()[..],
         [(2, Request::Vote { pre_vote: true, .. }), (3, _)]
     ));
-    // Node 3 still receives responses from the leader. The next attempts follow at growing intervals.
+    // Node 3 still receives responses from the leader. The next attempts follow at growing
+    // intervals.
     node.hears_vote(2, false);
     node.hears_vote(3, false);
     node.actions = node.quorum.leader_refused(node.now);
@@ -493,7 +555,11 @@ fn a_pre_vote_is_repeated_when_a_voter_with_a_shorter_log_loses_the_leader_later
     };
     assert_eq!(node.votes(behind), (ErrorCode::None, false));
     node.hears_vote(3, true);
-    assert_eq!(node.quorum.leader(), (EPOCH + 1, None), "the election has begun");
+    assert_eq!(
+        node.quorum.leader(),
+        (EPOCH + 1, None),
+        "the election has begun"
+    );
 }
 
 #[test]
@@ -509,7 +575,11 @@ fn a_late_rejection_does_not_block_a_repeated_pre_vote() {
     // The responses to the first and to the repeated pre-vote.
     node.hears_vote(3, false);
     node.hears_vote(3, true);
-    assert_eq!(node.quorum.leader(), (EPOCH + 1, None), "the election has begun");
+    assert_eq!(
+        node.quorum.leader(),
+        (EPOCH + 1, None),
+        "the election has begun"
+    );
 }
 
 #[test]
@@ -544,7 +614,8 @@ fn pre_votes_without_response_are_followed_by_a_search_for_the_leader() {
 
 #[test]
 fn responses_never_name_the_receiver_or_an_unknown_leader() {
-    // Node 2 was the leader, has resigned, and now receives the response to an earlier vote request.
+    // Node 2 was the leader, has resigned, and now receives the response to an earlier vote
+    // request.
     let mut node = Node::follower();
     let late = VoteRequest {
         candidate: key(2),

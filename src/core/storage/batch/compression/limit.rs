@@ -7,13 +7,14 @@ use ottla_base::background;
 /// Background work may yield its core whenever this many bytes have been read.
 const YIELD_INTERVAL_BYTES: usize = 8 << 10;
 
-/// Reads up to `left` bytes of `inner`. If `inner` contains more, reading returns an error instead of the end of the
-/// stream.
+/// Reads up to `left` bytes of `inner`. If `inner` contains more, reading returns an error instead
+/// of the end of the stream.
 pub(super) struct Limited<R> {
     inner: R,
     left: usize,
     bytes_max: usize,
-    /// The lz4 decoder reports an end after each frame, and then continues. All readers must see the same records, so the first end is final.
+    /// The lz4 decoder reports an end after each frame, and then continues. All readers must see
+    /// the same records, so the first end is final.
     has_ended: bool,
 }
 

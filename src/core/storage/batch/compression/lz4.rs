@@ -1,5 +1,6 @@
-//! LZ4 frames. Kafka's clients only read independent blocks, so the encoder writes 64 KB blocks without checksums.
-//! Kafka's levels select a high-compression encoder that the library lacks; they are accepted without effect.
+//! LZ4 frames. Kafka's clients only read independent blocks, so the encoder writes 64 KB blocks
+//! without checksums. Kafka's levels select a high-compression encoder that the library lacks; they
+//! are accepted without effect.
 
 use std::io::{self, BufRead};
 
@@ -24,7 +25,8 @@ const LAST_LITERALS: usize = 5;
 /// Minimum distance of the start of a match from the maximum size of a block.
 const LAST_MATCH_BYTES: usize = 12;
 
-/// Rejects the frames that [`decoder`] accepts and the Java consumer cannot read. Like Kafka, it ignores the bytes after the end mark.
+/// Rejects the frames that [`decoder`] accepts and the Java consumer cannot read. Like Kafka, it
+/// ignores the bytes after the end mark.
 pub(crate) fn check_frame(blob: &[u8]) -> Result<(), &'static str> {
     let Some(&[flags, sizes, ..]) = blob.strip_prefix(&MAGIC) else {
         return Err("the records are not in the lz4 frame format");
@@ -44,7 +46,8 @@ pub(crate) fn check_frame(blob: &[u8]) -> Result<(), &'static str> {
         let size = u32::from_le_bytes(*size);
         let len = (size & !UNCOMPRESSED) as usize;
         if len == 0 {
-            // The decoder takes an end mark with the flag for an empty block, and does not read the checksum after it.
+            // The decoder takes an end mark with the flag for an empty block, and does not read the
+            // checksum after it.
             let lacks_checksum = flags & CONTENT_CHECKSUM_FLAG != 0 && rest.len() < CHECKSUM_BYTES;
             return if lacks_checksum {
                 Err("the lz4 frame has no content checksum")
@@ -64,7 +67,8 @@ pub(crate) fn check_frame(blob: &[u8]) -> Result<(), &'static str> {
     Err("the lz4 frame has no end mark")
 }
 
-/// Checks the rules for the end of a compressed block, which liblz4 and lz4-java enforce and [`decoder`] does not.
+/// Checks the rules for the end of a compressed block, which liblz4 and lz4-java enforce and
+/// [`decoder`] does not.
 ///
 /// A block is a series of sequences: a token, literals, and except in the last sequence a match.
 fn check_block(block: &[u8], bytes_max: usize) -> Option<()> {
@@ -94,7 +98,8 @@ fn check_block(block: &[u8], bytes_max: usize) -> Option<()> {
     }
 }
 
-/// Returns a length that starts in a token. If it has the maximum value there, it continues at `at`.
+/// Returns a length that starts in a token. If it has the maximum value there, it continues at
+/// `at`.
 #[inline]
 fn read_length(in_token: u8, block: &[u8], at: &mut usize) -> Option<usize> {
     let mut len = usize::from(in_token);
@@ -133,12 +138,13 @@ pub(super) fn encode(from: &mut dyn BufRead) -> io::Result<Vec<u8>> {
         .map_err(io::Error::other)
 }
 
-/// Corrects the header checksum of a frame. Clients before Kafka 0.10 included the magic number in it, and message sets
-/// of magic 0 still contain it.
+/// Corrects the header checksum of a frame. Clients before Kafka 0.10 included the magic number in
+/// it, and message sets of magic 0 still contain it.
 pub(crate) fn repair_descriptor(blob: &[u8]) -> Vec<u8> {
     let mut repaired = blob.to_vec();
     let end = descriptor_end(blob.get(MAGIC.len()).copied().unwrap_or_default());
-    if let (Some(descriptor), Some(checksum)) = (blob.get(MAGIC.len()..end), repaired.get_mut(end)) {
+    if let (Some(descriptor), Some(checksum)) = (blob.get(MAGIC.len()..end), repaired.get_mut(end))
+    {
         *checksum = (twox_hash::XxHash32::oneshot(0, descriptor) >> 8) as u8;
     }
     repaired
@@ -171,7 +177,8 @@ mod tests {
         }
     }
 
-    /// Returns whether a frame with blocks of up to 64 KiB passes the check. The decoder must accept it in any case.
+    /// Returns whether a frame with blocks of up to 64 KiB passes the check. The decoder must
+    /// accept it in any case.
     fn is_accepted(flags: u8, blocks: &[&[u8]], end: &[u8]) -> bool {
         let mut frame = repair_descriptor(&[&MAGIC[..], &[flags, 0x40, 0]].concat());
         for block in blocks {

@@ -1,8 +1,8 @@
-//! Compression codecs of record batches, as streams. Buffers are never allocated from sizes that the compressed data
-//! claims.
+//! Compression codecs of record batches, as streams. Buffers are never allocated from sizes that
+//! the compressed data claims.
 //!
-//! Any valid stream is accepted, whatever its level or flags. Output has the framing of Kafka's own clients. The
-//! decompressed size is limited.
+//! Any valid stream is accepted, whatever its level or flags. Output has the framing of Kafka's own
+//! clients. The decompressed size is limited.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -57,7 +57,11 @@ impl CompressionType {
 }
 
 /// Returns a reader of the decompressed data. Reading more than `bytes_max` is an error.
-pub(crate) fn decoder(codec: Codec, blob: &[u8], bytes_max: usize) -> io::Result<Box<dyn BufRead + '_>> {
+pub(crate) fn decoder(
+    codec: Codec,
+    blob: &[u8],
+    bytes_max: usize,
+) -> io::Result<Box<dyn BufRead + '_>> {
     Ok(match codec {
         Codec::None => Box::new(Limited::new(blob, bytes_max)),
         Codec::Gzip => Box::new(Limited::new(gzip::decoder(blob), bytes_max)),

@@ -1,5 +1,5 @@
-//! Snappy in the two formats used with Kafka: the block stream of snappy-java ("xerial"), which Kafka's clients write,
-//! and a single raw block, which some other clients write.
+//! Snappy in the two formats used with Kafka: the block stream of snappy-java ("xerial"), which
+//! Kafka's clients write, and a single raw block, which some other clients write.
 //!
 //! ```text
 //! xerial: 82 'SNAPPY' 00, i32 version = 1, i32 compatible = 1, then { i32 length, snappy block }
@@ -9,15 +9,15 @@
 use std::io::{self, BufRead, Read};
 
 const HEADER: &[u8; 16] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
-/// First four bytes of a snappy-java stream header, which may follow a block if streams are concatenated. No block has
-/// this length, because it would be negative as an `i32`.
+/// First four bytes of a snappy-java stream header, which may follow a block if streams are
+/// concatenated. No block has this length, because it would be negative as an `i32`.
 const HEADER_MARK: u32 = 0x8253_4e41;
 const MAGIC_BYTES: usize = 8;
 const HEADER_BYTES: usize = 16;
 /// Block size of snappy-java and Kafka's clients.
 const BLOCK_BYTES: usize = 32 << 10;
-/// Maximum expansion of a snappy block (64 bytes from 3). Blocks that claim a larger decompressed size are rejected
-/// before memory is allocated.
+/// Maximum expansion of a snappy block (64 bytes from 3). Blocks that claim a larger decompressed
+/// size are rejected before memory is allocated.
 const EXPANSION_MAX: usize = 22;
 
 pub(super) struct Decoder<'a> {
@@ -29,7 +29,8 @@ pub(super) struct Decoder<'a> {
 
 impl<'a> Decoder<'a> {
     pub fn new(blob: &'a [u8]) -> Self {
-        let is_framed = blob.len() >= HEADER_BYTES && blob.get(..MAGIC_BYTES) == HEADER.get(..MAGIC_BYTES);
+        let is_framed =
+            blob.len() >= HEADER_BYTES && blob.get(..MAGIC_BYTES) == HEADER.get(..MAGIC_BYTES);
         Self {
             rest: if is_framed {
                 blob.get(HEADER_BYTES..).unwrap_or_default()
@@ -88,7 +89,9 @@ impl BufRead for Decoder<'_> {
             };
             let len = snap::raw::decompress_len(block)?;
             if len > block.len().saturating_mul(EXPANSION_MAX) {
-                return Err(io::Error::other("a snappy block announces more than it can hold"));
+                return Err(io::Error::other(
+                    "a snappy block announces more than it can hold",
+                ));
             }
             self.block.resize(len, 0);
             let written = snap::raw::Decoder::new().decompress(block, &mut self.block)?;
@@ -152,7 +155,8 @@ mod tests {
 
     #[test]
     fn announced_sizes_allocate_no_memory() {
-        // A raw block that claims a decompressed size of 2^32 − 1 bytes, but contains only one byte.
+        // A raw block that claims a decompressed size of 2^32 − 1 bytes, but contains only one
+        // byte.
         assert!(all(&[0xff, 0xff, 0xff, 0xff, 0x0f, 0x00]).is_err());
     }
 
@@ -160,6 +164,9 @@ mod tests {
     fn lengths_beyond_the_end_are_errors() {
         let mut packed = encode(&mut b"three".as_slice()).unwrap();
         packed.pop();
-        assert_eq!(all(&packed).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+        assert_eq!(
+            all(&packed).unwrap_err().kind(),
+            io::ErrorKind::UnexpectedEof
+        );
     }
 }

@@ -7,12 +7,13 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 
 use ::zstd::stream::write::Encoder;
 use ::zstd::zstd_safe::{
-    CCtx, CParameter, DCtx, DParameter, InBuffer, MAGIC_SKIPPABLE_MASK, MAGIC_SKIPPABLE_START, MAGICNUMBER,
-    OutBuffer, find_frame_compressed_size, get_error_name,
+    CCtx, CParameter, DCtx, DParameter, InBuffer, MAGIC_SKIPPABLE_MASK, MAGIC_SKIPPABLE_START,
+    MAGICNUMBER, OutBuffer, find_frame_compressed_size, get_error_name,
 };
 
-/// Maximum window size as a power of two: 128 MiB, the default limit of zstd and Kafka. The operating system allocates
-/// the window's memory only as it is filled, so the limit of the decompressed size also limits memory use.
+/// Maximum window size as a power of two: 128 MiB, the default limit of zstd and Kafka. The
+/// operating system allocates the window's memory only as it is filled, so the limit of the
+/// decompressed size also limits memory use.
 const WINDOW_LOG_MAX: u32 = 27;
 const LEVEL_DEFAULT: i32 = 3;
 /// The largest block of the format.
@@ -44,7 +45,8 @@ pub(super) fn decoder(blob: &[u8]) -> io::Result<impl BufRead + '_> {
 }
 
 struct Decoder<'a> {
-    /// `None` after the last frame. Only then is it reused, so no state of an invalid batch remains.
+    /// `None` after the last frame. Only then is it reused, so no state of an invalid batch
+    /// remains.
     context: Option<DCtx<'static>>,
     input: InBuffer<'a>,
     output_bytes: usize,
@@ -64,7 +66,8 @@ impl Read for Decoder<'_> {
             }
             if is_frame_complete {
                 // Only the used part of the window occupies memory.
-                let is_small = self.output_bytes <= SHORT_BYTES_MAX && context.sizeof() <= KEPT_BYTES_MAX;
+                let is_small =
+                    self.output_bytes <= SHORT_BYTES_MAX && context.sizeof() <= KEPT_BYTES_MAX;
                 DECODER.set(self.context.take().filter(|_| is_small));
             } else if output.pos() == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
@@ -78,8 +81,8 @@ fn failed(code: usize) -> io::Error {
     io::Error::other(get_error_name(code))
 }
 
-/// Fails at a frame that is not in the format of RFC 8878. Many clients cannot read the earlier formats, but libzstd accepts them if
-/// any crate of the build enables its feature `legacy`.
+/// Fails at a frame that is not in the format of RFC 8878. Many clients cannot read the earlier
+/// formats, but libzstd accepts them if any crate of the build enables its feature `legacy`.
 pub fn reject_legacy_frames(mut blob: &[u8]) -> io::Result<()> {
     while let Some(magic) = blob.first_chunk().copied().map(u32::from_le_bytes) {
         if magic != MAGICNUMBER && magic & MAGIC_SKIPPABLE_MASK != MAGIC_SKIPPABLE_START {
@@ -101,7 +104,8 @@ pub(super) fn encode(level: Option<i32>, from: &mut dyn BufRead) -> io::Result<V
         .ok_or(io::ErrorKind::OutOfMemory)?;
     let mut encoder = Encoder::with_context(Vec::new(), &mut context);
     encoder.set_parameter(CParameter::CompressionLevel(level.unwrap_or(LEVEL_DEFAULT)))?;
-    // For a stream of unknown size, the encoder clears tables for megabytes, which takes longer than compressing a typical batch.
+    // For a stream of unknown size, the encoder clears tables for megabytes, which takes longer
+    // than compressing a typical batch.
     let mut start = Vec::with_capacity(SHORT_BYTES_MAX);
     if Read::take(&mut *from, SHORT_BYTES_MAX as u64).read_to_end(&mut start)? < SHORT_BYTES_MAX {
         encoder.set_pledged_src_size(Some(start.len() as u64))?;
@@ -146,7 +150,10 @@ mod tests {
         let skippable = [0x53, 0x2a, 0x4d, 0x18, 1, 0, 0, 0, 7];
         // Version 0.7: the header, an uncompressed block, and the end mark.
         let legacy = [0x27, 0xb5, 0x2f, 0xfd, 0, 0, 0x40, 0, 1, b'b', 0xc0, 0, 0];
-        assert_eq!(read(&[&current, &skippable, &current]).as_deref(), Some("aa"));
+        assert_eq!(
+            read(&[&current, &skippable, &current]).as_deref(),
+            Some("aa")
+        );
         assert_eq!((read(&[&legacy]), read(&[&current, &legacy])), (None, None));
     }
 }

@@ -1,5 +1,5 @@
-//! Tests of compaction. The last committed value of each key must be the same before and after, even if the compaction
-//! fails.
+//! Tests of compaction. The last committed value of each key must be the same before and after,
+//! even if the compaction fails.
 
 mod model;
 mod old_formats;
@@ -50,7 +50,8 @@ impl Bench {
     }
 
     fn put(&self, key: &str, value: Option<&str>) -> AppendInfo {
-        self.write(BatchOptions::default(), &[(key, value)]).unwrap()
+        self.write(BatchOptions::default(), &[(key, value)])
+            .unwrap()
     }
 
     fn write(&self, options: BatchOptions, records: &[(&str, Option<&str>)]) -> Appended {
@@ -63,9 +64,11 @@ impl Bench {
 
     fn clean(&self, now_ms: i64) -> Option<Cleaned> {
         let cleanable = Cleanable::of(&self.log, now_ms).unwrap();
-        cleanable
-            .is_due(&self.config)
-            .then(|| self.log.clean(&cleanable, &MEMORY, &|_| true, now_ms).unwrap())
+        cleanable.is_due(&self.config).then(|| {
+            self.log
+                .clean(&cleanable, &MEMORY, &|_| true, now_ms)
+                .unwrap()
+        })
     }
 
     /// Forces a new active segment, because the active segment is never compacted.
@@ -99,7 +102,9 @@ fn batches(log: &Log) -> Vec<(BatchHeader, Vec<Record>)> {
         let read = log
             .read(&ReadOptions::new(next, 1 << 20, ReadBound::LastStable))
             .unwrap();
-        let Some(slice) = read.slice else { return found };
+        let Some(slice) = read.slice else {
+            return found;
+        };
         let mut aborted = read.aborted.unwrap();
         let end = slice.position + slice.len as u64;
         let mut walk = BatchIter::batches(&slice.file, slice.position, end);
@@ -120,7 +125,8 @@ fn batches(log: &Log) -> Vec<(BatchHeader, Vec<Record>)> {
                     aborted.remove(at);
                 }
             }
-            let is_hidden = header.is_control() || (header.is_transactional() && aborted.iter().any(is_of));
+            let is_hidden =
+                header.is_control() || (header.is_transactional() && aborted.iter().any(is_of));
             let records = if is_hidden {
                 Vec::new()
             } else {
@@ -153,7 +159,8 @@ fn latest(log: &Log) -> Latest {
     table
 }
 
-/// Like `latest`, but without deleted keys, because compaction may already have removed their tombstones.
+/// Like `latest`, but without deleted keys, because compaction may already have removed their
+/// tombstones.
 fn alive(log: &Log) -> Latest {
     let mut table = latest(log);
     table.retain(|_, (_, value)| value.is_some());

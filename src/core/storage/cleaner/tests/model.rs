@@ -82,8 +82,10 @@ impl Model {
                     ("filler", Some(filler.as_str())),
                 ];
                 let info = self.bench.write(options, &records).unwrap();
-                self.table
-                    .insert("filler".to_owned(), (info.last_offset, Some(filler.clone())));
+                self.table.insert(
+                    "filler".to_owned(),
+                    (info.last_offset, Some(filler.clone())),
+                );
                 self.table.insert(key, (info.first_offset, value));
             }
             Step::Transaction {
@@ -120,10 +122,17 @@ impl Model {
         p.epoch += 1;
         p.sequence = 0;
         p.is_open = false;
-        let kind = if commits { EndTxn::Commit } else { EndTxn::Abort };
+        let kind = if commits {
+            EndTxn::Commit
+        } else {
+            EndTxn::Abort
+        };
         self.bench.end(kind, producer as i64 + 40, p.epoch);
         for (key, offset, value) in p.pending.drain(..) {
-            let is_newer = self.table.get(&key).is_none_or(|(known, _)| *known < offset);
+            let is_newer = self
+                .table
+                .get(&key)
+                .is_none_or(|(known, _)| *known < offset);
             if commits && is_newer {
                 self.table.insert(key, (offset, value));
             }

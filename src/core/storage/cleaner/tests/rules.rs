@@ -23,7 +23,10 @@ fn the_last_value_of_a_key_stays_where_it_was() {
     assert_eq!(bench.clean(1000), None, "nothing new, nothing to do");
     bench.roll();
     bench.clean(1000).unwrap();
-    assert!(bench.log.segments().len() < segments / 2, "small ones become one");
+    assert!(
+        bench.log.segments().len() < segments / 2,
+        "small ones become one"
+    );
     assert!(!bench.has_remnants());
 }
 
@@ -72,10 +75,16 @@ fn tombstones_are_removed_after_their_delete_horizon() {
     assert_eq!(latest(&bench.log)["a"], (2, None));
     bench.roll();
     bench.clean(5999).unwrap();
-    assert_eq!((count_of(&bench.log, "a"), count_of(&bench.log, "b")), (1, 1));
+    assert_eq!(
+        (count_of(&bench.log, "a"), count_of(&bench.log, "b")),
+        (1, 1)
+    );
     bench.roll();
     bench.clean(6000).unwrap();
-    assert_eq!((count_of(&bench.log, "a"), count_of(&bench.log, "b")), (0, 1));
+    assert_eq!(
+        (count_of(&bench.log, "a"), count_of(&bench.log, "b")),
+        (0, 1)
+    );
 }
 
 #[test]
@@ -145,7 +154,8 @@ fn aborted_records_and_later_their_markers_are_removed() {
 fn producer_state_survives_compaction() {
     for clean_shutdown in [true, false] {
         let mut bench = Bench::new(compacted());
-        let resend = |bench: &Bench, sequence| bench.write(idempotent(9, 3, sequence), &[("k", Some("v"))]);
+        let resend =
+            |bench: &Bench, sequence| bench.write(idempotent(9, 3, sequence), &[("k", Some("v"))]);
         for sequence in 0..4 {
             resend(&bench, sequence).unwrap();
         }
@@ -155,11 +165,17 @@ fn producer_state_survives_compaction() {
         let shells: Vec<_> = batches(&bench.log)
             .into_iter()
             .filter(|(header, _)| header.producer_id == 9)
-            .map(|(header, _)| (header.base_offset, header.record_count, header.last_sequence()))
+            .map(|(header, _)| {
+                (
+                    header.base_offset,
+                    header.record_count,
+                    header.last_sequence(),
+                )
+            })
             .collect();
         assert_eq!(shells, [(3, 0, 3)]);
-        // Remove the producer snapshots, so that the last sequence of the producer can only be restored from the empty
-        // batch.
+        // Remove the producer snapshots, so that the last sequence of the producer can only be
+        // restored from the empty batch.
         for path in files(bench.dir.path(), ".snapshot") {
             std::fs::remove_file(path).unwrap();
         }
@@ -252,7 +268,8 @@ fn memory_for_a_few_keys_cleans_piece_by_piece() {
     let mut outcome = Ok(());
     for _ in 0..9 {
         let cleanable = Cleanable::of(&bench.log, 1000).unwrap();
-        outcome = outcome.and_then(|()| bench.log.clean(&cleanable, &one, &|_| true, 1000).map(drop));
+        outcome =
+            outcome.and_then(|()| bench.log.clean(&cleanable, &one, &|_| true, 1000).map(drop));
     }
     assert!(
         matches!(outcome, Err(CleanError::BufferTooSmall(0))),
@@ -279,7 +296,11 @@ fn a_reader_of_the_old_segments_is_not_disturbed() {
             )
             .unwrap()
             .unwrap();
-        assert_eq!(found.first_offset(), segment.base_offset(), "segment {index}");
+        assert_eq!(
+            found.first_offset(),
+            segment.base_offset(),
+            "segment {index}"
+        );
     }
 }
 
@@ -289,21 +310,31 @@ fn unreadable_logs_are_marked_uncleanable() {
     for _ in 0..30 {
         bench.put("k", Some("0123456789"));
     }
-    change_file(&bench.file(&format!("{:020}.log", 0)), |bytes| bytes[70] ^= 1);
+    change_file(&bench.file(&format!("{:020}.log", 0)), |bytes| {
+        bytes[70] ^= 1
+    });
     bench.log.flush().unwrap();
-    let mut expected = [files(bench.dir.path(), ""), vec![bench.file("damaged-segments")]].concat();
+    let mut expected = [
+        files(bench.dir.path(), ""),
+        vec![bench.file("damaged-segments")],
+    ]
+    .concat();
     expected.sort();
     let cleanable = Cleanable::of(&bench.log, 1000).unwrap();
     let failed = bench.log.clean(&cleanable, &MEMORY, &|_| true, 1000);
     assert!(
-        matches!(failed, Err(CleanError::Storage(StorageError::Corrupt { .. }))),
+        matches!(
+            failed,
+            Err(CleanError::Storage(StorageError::Corrupt { .. }))
+        ),
         "{failed:?}"
     );
     assert_eq!(files(bench.dir.path(), ""), expected);
     assert_eq!(bench.log.first_damaged_offset(), Some(0));
 }
 
-/// Offset gaps from earlier compactions are not treated as damage after the topic is no longer compacted.
+/// Offset gaps from earlier compactions are not treated as damage after the topic is no longer
+/// compacted.
 #[test]
 fn holes_of_a_former_compaction_are_no_damage() {
     let mut bench = Bench::new(compacted());
@@ -336,7 +367,12 @@ fn a_segment_with_a_damaged_offset_is_not_compacted() {
     bytes[7] ^= 2;
     std::fs::write(&path, &bytes).unwrap();
     let cleanable = Cleanable::of(&bench.log, 5000).unwrap();
-    assert!(bench.log.clean(&cleanable, &MEMORY, &|_| true, 5000).is_err());
+    assert!(
+        bench
+            .log
+            .clean(&cleanable, &MEMORY, &|_| true, 5000)
+            .is_err()
+    );
     assert_eq!(bench.log.damaged_ranges().len(), 1);
     assert_eq!(std::fs::read(&path).unwrap(), bytes);
 }
@@ -360,7 +396,8 @@ fn an_empty_batch_remains_only_at_the_high_watermark() {
             .map(|header| (header.base_offset, header.record_count))
             .collect()
     };
-    // The first compaction sets the delete horizon of the tombstone, and the second removes the tombstone.
+    // The first compaction sets the delete horizon of the tombstone, and the second removes the
+    // tombstone.
     for now_ms in [1000, 5000] {
         let all = Cleanable {
             first_dirty: 0,
@@ -378,7 +415,10 @@ fn an_empty_batch_remains_only_at_the_high_watermark() {
     bench.log.clean(&all, &MEMORY, &|_| true, 5000).unwrap();
     for clean_shutdown in [false, true, false] {
         assert_eq!(counts(&bench.log), [(2, 1)]);
-        assert_eq!((bench.log.log_start_offset(), bench.log.log_end_offset()), (0, 3));
+        assert_eq!(
+            (bench.log.log_start_offset(), bench.log.log_end_offset()),
+            (0, 3)
+        );
         assert!(bench.log.damaged_ranges().is_empty());
         bench.reopen(clean_shutdown);
     }

@@ -1,5 +1,5 @@
-//! Every disk operation of a compaction fails once. The log must have the same content when it is opened again, and
-//! compaction must succeed.
+//! Every disk operation of a compaction fails once. The log must have the same content when it is
+//! opened again, and compaction must succeed.
 
 use std::io;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -16,12 +16,21 @@ fn fill(bench: &Bench) {
                 .write(BatchOptions::default(), &[(&key, Some(&value))])
                 .unwrap();
         }
-        bench.write(transactional(7, n, 0), &[("t", Some("?"))]).unwrap();
-        let kind = if n % 2 == 0 { EndTxn::Abort } else { EndTxn::Commit };
+        bench
+            .write(transactional(7, n, 0), &[("t", Some("?"))])
+            .unwrap();
+        let kind = if n % 2 == 0 {
+            EndTxn::Abort
+        } else {
+            EndTxn::Commit
+        };
         bench.end(kind, 7, n + 1);
         let gone = format!("gone{n}");
         bench
-            .write(BatchOptions::default(), &[(&gone, Some("x")), (&gone, None)])
+            .write(
+                BatchOptions::default(),
+                &[(&gone, Some("x")), (&gone, None)],
+            )
             .unwrap();
     }
 }
@@ -48,7 +57,8 @@ fn a_crash_at_any_moment_of_a_cleaning_loses_nothing() {
         let is_done = !faults.has_failed();
         assert_eq!(outcome.is_ok(), is_done, "fault {n}: {outcome:?}");
         drop(log);
-        // Compacted segments are synced before they replace others, so recovery may start at the old recovery point.
+        // Compacted segments are synced before they replace others, so recovery may start at the
+        // old recovery point.
         bench.restart(Checkpointed {
             high_watermark: end,
             ..synced_to(recovery_point)
@@ -72,7 +82,10 @@ fn a_crash_at_any_moment_of_a_cleaning_loses_nothing() {
             "fault {n}"
         );
         if is_done {
-            assert!(n > 40, "the cleaning is too short to say anything: {n} changes");
+            assert!(
+                n > 40,
+                "the cleaning is too short to say anything: {n} changes"
+            );
             return;
         }
     }
@@ -86,7 +99,8 @@ fn interrupt(action: impl Fn()) -> impl Fn(u64) -> bool {
     }
 }
 
-/// An unclean leader election can truncate the log inside a segment that is being compacted. The log then grows again.
+/// An unclean leader election can truncate the log inside a segment that is being compacted. The
+/// log then grows again.
 #[test]
 fn truncation_during_a_compaction_is_permanent() {
     for moment in 0.. {
@@ -130,14 +144,18 @@ fn a_failed_compaction_leaves_no_files() {
         fill(&bench);
         let (before, cleanable) = (alive(&bench.log), Cleanable::of(&bench.log, 5000).unwrap());
         full.allow(n);
-        bench.log.clean(&cleanable, &MEMORY, &|_| true, 5000).unwrap_err();
+        bench
+            .log
+            .clean(&cleanable, &MEMORY, &|_| true, 5000)
+            .unwrap_err();
         assert!(!bench.has_remnants(), "after {n} writes");
         assert_eq!(alive(&bench.log), before);
     }
 }
 
-/// The file descriptor limit is reached when the compacted segments replace the old ones. The next start must not use
-/// the output of this failed compaction, because the log may have newer segments by then.
+/// The file descriptor limit is reached when the compacted segments replace the old ones. The next
+/// start must not use the output of this failed compaction, because the log may have newer segments
+/// by then.
 #[test]
 fn unused_replacements_are_deleted() {
     let bench = Bench::new(compacted());
@@ -148,18 +166,23 @@ fn unused_replacements_are_deleted() {
         bench.log.release();
         let _ = std::fs::remove_file(&index);
     };
-    let outcome = bench.log.clean(&cleanable, &MEMORY, &interrupt(hide_index), 5000);
+    let outcome = bench
+        .log
+        .clean(&cleanable, &MEMORY, &interrupt(hide_index), 5000);
     assert!(outcome.is_err());
     assert!(!bench.has_remnants());
 }
 
-/// Closes the log when the replacement is ready, and then lets `operations` disk operations succeed.
+/// Closes the log when the replacement is ready, and then lets `operations` disk operations
+/// succeed.
 fn close_before_swap(log: Arc<OnceLock<Weak<Log>>>, operations: i64) -> Arc<dyn Faults> {
     let after_close = FailFrom::crash_after(operations);
     faults(move |op, path| {
         match log.get().and_then(Weak::upgrade) {
             Some(log) if log.is_closed() => return after_close.before(op, path),
-            Some(log) if op == DiskOp::SyncDir && !files(path, ".swap").is_empty() => log.close_for_appends(),
+            Some(log) if op == DiskOp::SyncDir && !files(path, ".swap").is_empty() => {
+                log.close_for_appends()
+            }
             _ => {}
         }
         Ok(())
@@ -178,7 +201,10 @@ fn a_crash_while_a_replacement_is_cancelled_keeps_the_old_indexes() {
         let before = indexes();
         log.set(Arc::downgrade(&bench.log)).unwrap();
         let cleanable = Cleanable::of(&bench.log, 5000).unwrap();
-        bench.log.clean(&cleanable, &MEMORY, &|_| true, 5000).unwrap_err();
+        bench
+            .log
+            .clean(&cleanable, &MEMORY, &|_| true, 5000)
+            .unwrap_err();
         open(
             bench.dir.path(),
             &bench.config,
@@ -213,7 +239,11 @@ fn a_second_crash_does_not_complete_a_cancelled_replacement() {
         let disk = crate::disk::Disk::with_faults(bench.dir.path(), FailFrom::crash_after(n));
         drop(crate::tests::try_open(disk, &bench.config, known));
         open(bench.dir.path(), &bench.config, known);
-        assert_eq!(std::fs::read(file("txnindex")).unwrap(), before, "fault {n}");
+        assert_eq!(
+            std::fs::read(file("txnindex")).unwrap(),
+            before,
+            "fault {n}"
+        );
         assert!(!leftovers.iter().any(|path| path.exists()), "fault {n}");
     }
 }
@@ -246,7 +276,10 @@ fn truncated_or_closed_logs_are_not_replaced() {
         let outcome = bench
             .log
             .clean(&cleanable, &MEMORY, &interrupt(|| action(&bench.log)), 5000);
-        assert!(matches!(outcome, Err(CleanError::Aborted)), "{what}: {outcome:?}");
+        assert!(
+            matches!(outcome, Err(CleanError::Aborted)),
+            "{what}: {outcome:?}"
+        );
         let before = latest(&bench.log);
         bench.reopen(false);
         assert_eq!(latest(&bench.log), before, "{what}");

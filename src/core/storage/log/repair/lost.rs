@@ -24,10 +24,11 @@ struct LostMarker {
 }
 
 impl Rewrite<'_> {
-    /// Replaces lost records by a marker for each open transaction that may have ended there, and by batches without records.
+    /// Replaces lost records by a marker for each open transaction that may have ended there, and
+    /// by batches without records.
     ///
-    /// Returns whether aborted records stay hidden. That is uncertain if the range has too few offsets for the markers, or if a
-    /// transaction may start in the damage of an earlier segment.
+    /// Returns whether aborted records stay hidden. That is uncertain if the range has too few
+    /// offsets for the markers, or if a transaction may start in the damage of an earlier segment.
     pub fn append_lost(&mut self, offsets: Range<i64>) -> Result<bool> {
         let log = self.log;
         let markers = self.markers_for(&offsets)?;
@@ -39,12 +40,15 @@ impl Rewrite<'_> {
                 .iter()
                 .any(ProducerSummary::is_transactional);
 
-        // A known abort keeps its offset, so that the producer state and the later transaction indexes stay valid.
+        // A known abort keeps its offset, so that the producer state and the later transaction
+        // indexes stay valid.
         let mut placed: BTreeMap<i64, &LostMarker> = markers
             .iter()
             .filter_map(|marker| Some((marker.offset?, marker)))
             .collect();
-        let free = offsets.clone().filter(|offset| !placed.contains_key(offset));
+        let free = offsets
+            .clone()
+            .filter(|offset| !placed.contains_key(offset));
         let others: Vec<_> = free
             .zip(markers.iter().filter(|marker| marker.offset.is_none()))
             .collect();
@@ -71,19 +75,26 @@ impl Rewrite<'_> {
         }
         self.append_empty(next_offset..offsets.end)?;
 
-        // These batches can be larger than the lost ones. `finish` would then rebuild the producer state, which loses the
-        // outcomes of the transactions in other damaged segments.
+        // These batches can be larger than the lost ones. `finish` would then rebuild the producer
+        // state, which loses the outcomes of the transactions in other damaged segments.
         self.size_bytes = size_bytes;
 
         Ok(has_room && !may_miss_transactions)
     }
 
-    /// Returns the markers for [`Self::append_lost`]. If a transaction continues after the range, its marker splits it into two.
-    /// An unknown outcome becomes an abort, because the next marker of the producer could commit aborted records.
+    /// Returns the markers for [`Self::append_lost`]. If a transaction continues after the range,
+    /// its marker splits it into two. An unknown outcome becomes an abort, because the next marker
+    /// of the producer could commit aborted records.
     fn markers_for(&self, offsets: &Range<i64>) -> Result<Vec<LostMarker>> {
         let segments = self.log.segments();
         let first = index_of(&segments, offsets.start);
-        let aborted = match aborted_txns(&segments, first, offsets.start, offsets.start, Blocking::Allowed) {
+        let aborted = match aborted_txns(
+            &segments,
+            first,
+            offsets.start,
+            offsets.start,
+            Blocking::Allowed,
+        ) {
             // The index is lost with the records, so no outcome is known.
             Err(StorageError::WrongTxnIndex) => None,
             aborted => Some(aborted?),
@@ -91,8 +102,10 @@ impl Rewrite<'_> {
         let knows_outcomes = aborted.is_some() && !self.log.has_skipped_damage();
         let aborted = aborted.unwrap_or_default();
 
-        // If each batch is synced, a power failure removes no acknowledged marker, so the coordinator sends it again.
-        let is_unacknowledged = self.log.config().flush_messages == 1 && self.log.was_unsynced(offsets.start);
+        // If each batch is synced, a power failure removes no acknowledged marker, so the
+        // coordinator sends it again.
+        let is_unacknowledged =
+            self.log.config().flush_messages == 1 && self.log.was_unsynced(offsets.start);
         let committed_later = if knows_outcomes || is_unacknowledged {
             HashSet::new()
         } else {
@@ -111,8 +124,13 @@ impl Rewrite<'_> {
                 .get(entry.producer_id)
                 .and_then(|now| now.txn_first_offset);
             let has_ended = knows_outcomes && current.is_none_or(|first| first >= offsets.start);
-            let (kind, offset) = match aborted.iter().find(|txn| txn.producer_id == entry.producer_id) {
-                Some(txn) if offsets.contains(&txn.last_offset) => (EndTxn::Abort, Some(txn.last_offset)),
+            let (kind, offset) = match aborted
+                .iter()
+                .find(|txn| txn.producer_id == entry.producer_id)
+            {
+                Some(txn) if offsets.contains(&txn.last_offset) => {
+                    (EndTxn::Abort, Some(txn.last_offset))
+                }
                 None if has_ended => (EndTxn::Commit, None),
                 _ if knows_outcomes || is_unacknowledged => continue,
                 _ if committed_later.contains(&entry.producer_id) => continue,
@@ -132,17 +150,20 @@ impl Rewrite<'_> {
         Ok(markers)
     }
 
-    /// Returns the producers whose open transaction provably spans the lost `offsets` and is committed.
+    /// Returns the producers whose open transaction provably spans the lost `offsets` and is
+    /// committed.
     ///
-    /// The proof is a later batch with the epoch of the transaction, followed by a commit marker with the next epoch. Only
-    /// transaction version 2 writes that, and it has one transaction for each epoch (KIP-890). The marker alone proves nothing:
-    /// an older producer may have aborted, raised its epoch and started another transaction in the lost range.
+    /// The proof is a later batch with the epoch of the transaction, followed by a commit marker
+    /// with the next epoch. Only transaction version 2 writes that, and it has one transaction for
+    /// each epoch (KIP-890). The marker alone proves nothing: an older producer may have aborted,
+    /// raised its epoch and started another transaction in the lost range.
     fn committed_after(&self, offsets: &Range<i64>) -> Result<HashSet<i64>> {
         let open = self
             .producers
             .entries()
             .filter(|entry| entry.txn_first_offset.is_some());
-        let mut epochs: HashMap<i64, i16> = open.map(|entry| (entry.producer_id, entry.epoch)).collect();
+        let mut epochs: HashMap<i64, i16> =
+            open.map(|entry| (entry.producer_id, entry.epoch)).collect();
         let mut continued = HashSet::new();
         let mut committed = HashSet::new();
         let mut next_offset = offsets.end;
@@ -157,7 +178,8 @@ impl Rewrite<'_> {
             let position = passed.map(|range| range.end).max().unwrap_or(0);
             let file = segment.open_log()?;
             let failed = |error| segment.walk_failed(error);
-            let mut walk = BatchIter::headers(&file, position, size).skipping_damage(damaged_ranges);
+            let mut walk =
+                BatchIter::headers(&file, position, size).skipping_damage(damaged_ranges);
 
             while let Some(positioned) = walk.next_header().transpose().map_err(failed)? {
                 if epochs.is_empty() {
@@ -183,8 +205,11 @@ impl Rewrite<'_> {
 
                 epochs.remove(&header.producer_id);
                 let has_next_epoch = epoch.checked_add(1) == Some(header.producer_epoch);
-                if header.is_control() && has_next_epoch && continued.contains(&header.producer_id) {
-                    let bytes = walk.front(&positioned, header.size_bytes()).map_err(failed)?;
+                if header.is_control() && has_next_epoch && continued.contains(&header.producer_id)
+                {
+                    let bytes = walk
+                        .front(&positioned, header.size_bytes())
+                        .map_err(failed)?;
                     let marker = Marker::of(&header, bytes).ok().flatten();
                     if marker.is_some_and(|marker| marker.kind == EndTxn::Commit) {
                         committed.insert(header.producer_id);

@@ -1,6 +1,7 @@
-//! Rewrites damaged segments. The caller passes the batches in offset order, from this log or from other replicas
-//! (`replica/repair`). The new segments get new indexes, and replace the old ones [atomically](super::segment_swap).
-//! The quarantine keeps the old files, unless the new ones have a copy of each byte.
+//! Rewrites damaged segments. The caller passes the batches in offset order, from this log or from
+//! other replicas (`replica/repair`). The new segments get new indexes, and replace the old ones
+//! [atomically](super::segment_swap). The quarantine keeps the old files, unless the new ones have
+//! a copy of each byte.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -61,11 +62,16 @@ pub struct Rewrite<'a> {
 }
 
 impl Log {
-    /// Starts to rewrite the segments that contain `offsets`. Rolls the active segment if it is one of them. Blocks.
+    /// Starts to rewrite the segments that contain `offsets`. Rolls the active segment if it is one
+    /// of them. Blocks.
     ///
-    /// Fails with [`CleanError::Aborted`] while the log is being compacted, and if it does not contain the offsets.
+    /// Fails with [`CleanError::Aborted`] while the log is being compacted, and if it does not
+    /// contain the offsets.
     pub fn rewrite(&self, offsets: Range<i64>, now_ms: i64) -> Result<Rewrite<'_>> {
-        let claim = self.cleaning.claim_for_repair().ok_or(CleanError::Aborted)?;
+        let claim = self
+            .cleaning
+            .claim_for_repair()
+            .ok_or(CleanError::Aborted)?;
         self.replace_missing_files()?;
         let mut writer = self.lock_writer();
         if self.is_closed() {
@@ -80,7 +86,8 @@ impl Log {
             index_of(&segments, offsets.start),
             index_of(&segments, offsets.end - 1),
         );
-        let (Some(old @ [oldest, ..]), Some(next)) = (segments.get(first..=last), segments.get(last + 1))
+        let (Some(old @ [oldest, ..]), Some(next)) =
+            (segments.get(first..=last), segments.get(last + 1))
         else {
             return Err(CleanError::Aborted);
         };
@@ -129,8 +136,9 @@ impl Log {
         })
     }
 
-    /// Marks the segment that contains `offsets.start` for a repair, although it is readable. The repair rebuilds its indexes,
-    /// and takes `offsets` from another replica. An empty range takes all batches from this log.
+    /// Marks the segment that contains `offsets.start` for a repair, although it is readable. The
+    /// repair rebuilds its indexes, and takes `offsets` from another replica. An empty range takes
+    /// all batches from this log.
     pub fn request_rewrite(&self, offsets: Range<i64>) {
         let segments = self.segments.load();
         if let Some(segment) = segments.get(index_of(&segments, offsets.start)) {
@@ -139,12 +147,20 @@ impl Log {
         }
     }
 
-    /// Returns the offsets of the segments that are damaged or marked by [`Log::request_rewrite`], with the requested offsets.
+    /// Returns the offsets of the segments that are damaged or marked by [`Log::request_rewrite`],
+    /// with the requested offsets.
     pub fn segments_to_repair(&self) -> Vec<(Range<i64>, Option<Range<i64>>)> {
         let (segments, damaged_ranges) = (self.segments.load(), self.damaged_ranges.load());
         let damaged = segments.iter().filter_map(|segment| {
-            let (base, requested) = (segment.base_offset(), segment.integrity().requested_rewrite());
-            if requested.is_none() && damaged_ranges.iter().all(|range| range.segment_base != base) {
+            let (base, requested) = (
+                segment.base_offset(),
+                segment.integrity().requested_rewrite(),
+            );
+            if requested.is_none()
+                && damaged_ranges
+                    .iter()
+                    .all(|range| range.segment_base != base)
+            {
                 return None;
             }
             Some((base..self.extent_of(segment)?.1, requested))
@@ -152,7 +168,8 @@ impl Log {
         damaged.filter(|(offsets, _)| !offsets.is_empty()).collect()
     }
 
-    /// Returns the leader epoch of the batch at `offset` according to the leader epoch cache, or −1.
+    /// Returns the leader epoch of the batch at `offset` according to the leader epoch cache, or
+    /// −1.
     pub fn expected_epoch(&self, offset: i64) -> i32 {
         self.epoch_of(offset.max(self.local_start_offset()))
             .unwrap_or(header::NO_LEADER_EPOCH)
@@ -183,8 +200,9 @@ impl Rewrite<'_> {
         &self.damaged_ranges
     }
 
-    /// Appends the batches of the log that start in `offsets`, which must not be damaged. With `is_single_batch`, only the first
-    /// one. Returns the offset from which to continue. Does not use the indexes, which may be damaged as well.
+    /// Appends the batches of the log that start in `offsets`, which must not be damaged. With
+    /// `is_single_batch`, only the first one. Returns the offset from which to continue. Does not
+    /// use the indexes, which may be damaged as well.
     pub fn copy(&mut self, offsets: Range<i64>, is_single_batch: bool) -> Result<i64> {
         // A truncated segment ends before `offsets`, so the caller would make no progress.
         if self.log.truncations() != self.truncations {
@@ -197,17 +215,23 @@ impl Rewrite<'_> {
             .clone();
         let (size, end_offset) = self.log.extent_of(&segment).ok_or(CleanError::Aborted)?;
         let (base, file) = (segment.base_offset(), segment.open_log()?);
-        let (position, mut expected) = self.copied.filter(|(_, next)| *next > base).unwrap_or((0, base));
+        let (position, mut expected) = self
+            .copied
+            .filter(|(_, next)| *next > base)
+            .unwrap_or((0, base));
         let damaged_ranges = self
             .damaged_ranges
             .iter()
             .filter(|range| range.segment_base == base);
-        let mut walk =
-            BatchIter::batches(&file, position, size).skipping_damage(damaged_ranges.copied().collect());
+        let mut walk = BatchIter::batches(&file, position, size)
+            .skipping_damage(damaged_ranges.copied().collect());
         while let Some(next) = walk.next_complete() {
             let (positioned, bytes) = next.map_err(|error| segment.walk_failed(error))?;
             if positioned.first_offset() < expected || positioned.batch.next_offset() > end_offset {
-                return Err(out_of_order(&segment.log().path(), positioned.first_offset()));
+                return Err(out_of_order(
+                    &segment.log().path(),
+                    positioned.first_offset(),
+                ));
             }
             if positioned.first_offset() >= offsets.end {
                 break;
@@ -225,7 +249,8 @@ impl Rewrite<'_> {
         Ok(end_offset.min(offsets.end).max(self.next_offset))
     }
 
-    /// Appends a batch with a valid checksum. Fails if it does not follow the previous one or exceeds the old segments.
+    /// Appends a batch with a valid checksum. Fails if it does not follow the previous one or
+    /// exceeds the old segments.
     pub fn append(&mut self, batch: &AnyBatch, bytes: &[u8]) -> Result<()> {
         let first_offset = match batch {
             AnyBatch::Current(header) => header.base_offset,
@@ -252,14 +277,18 @@ impl Rewrite<'_> {
         let (epoch, start_offset) = (header.leader_epoch, header.base_offset);
         self.has_unknown_epoch |= self.log.expected_epoch(start_offset) != epoch;
         if self.epochs.last().is_none_or(|last| last.epoch != epoch) {
-            self.epochs.push(EpochStart { epoch, start_offset });
+            self.epochs.push(EpochStart {
+                epoch,
+                start_offset,
+            });
         }
 
         let Some(txn) = apply_batch(&mut self.producers, header, bytes) else {
             return Ok(());
         };
-        let has_marker =
-            |range: &DamagedRange| (range.first_offset..range.next_offset).contains(&txn.last_offset);
+        let has_marker = |range: &DamagedRange| {
+            (range.first_offset..range.next_offset).contains(&txn.last_offset)
+        };
         if self.damaged_ranges.iter().any(has_marker) {
             self.restored_aborts.push(txn);
         }
@@ -268,7 +297,8 @@ impl Rewrite<'_> {
 
     /// Fills `offsets` with batches without records, which consumers and followers pass.
     ///
-    /// Each leader epoch gets its own batch. A follower would truncate a batch that exceeds the end of its epoch.
+    /// Each leader epoch gets its own batch. A follower would truncate a batch that exceeds the end
+    /// of its epoch.
     pub fn append_empty(&mut self, offsets: Range<i64>) -> Result<()> {
         let log = self.log;
         let mut offset = offsets.start;
@@ -278,7 +308,9 @@ impl Rewrite<'_> {
                 leader_epoch: log.expected_epoch(offset),
                 ..BatchOptions::default()
             };
-            let epoch_end = log.end_offset_for_epoch(options.leader_epoch).map(|(_, end)| end);
+            let epoch_end = log
+                .end_offset_for_epoch(options.leader_epoch)
+                .map(|(_, end)| end);
             let end = epoch_end
                 .filter(|end| (offset + 1..offsets.end).contains(end))
                 .unwrap_or(offsets.end);
@@ -289,8 +321,9 @@ impl Rewrite<'_> {
         Ok(())
     }
 
-    /// Returns whether a damaged range has received an abort marker that the old indexes lack. A later transaction of its producer
-    /// must then start after that marker, because consumers stop skipping there.
+    /// Returns whether a damaged range has received an abort marker that the old indexes lack. A
+    /// later transaction of its producer must then start after that marker, because consumers stop
+    /// skipping there.
     fn has_new_abort(&self) -> bool {
         let old: HashSet<_> = self
             .old
@@ -312,7 +345,10 @@ impl Rewrite<'_> {
     /// Starts a new segment for each old one that starts at or before `offset`.
     fn open_segments(&mut self, offset: i64) -> Result<()> {
         loop {
-            let next = self.bases.last().map_or(0, |base| index_of(&self.old, *base) + 1);
+            let next = self
+                .bases
+                .last()
+                .map_or(0, |base| index_of(&self.old, *base) + 1);
             match self.old.get(next).map(|old| old.base_offset()) {
                 Some(base) if base <= offset => self.open_segment(base)?,
                 _ => return Ok(()),
@@ -338,14 +374,15 @@ impl Rewrite<'_> {
         }
     }
 
-    /// Replaces the old segments and returns their number. `is_compacted_differently` is set if the batches may be compacted differently than those of the
-    /// old segments. Fails with [`CleanError::Aborted`] if the log was truncated or has lost one of them.
+    /// Replaces the old segments and returns their number. `is_compacted_differently` is set if the
+    /// batches may be compacted differently than those of the old segments. Fails with
+    /// [`CleanError::Aborted`] if the log was truncated or has lost one of them.
     pub fn finish(mut self, is_compacted_differently: bool) -> Result<usize> {
         self.open_segments(i64::MAX)?;
         self.finish_segment()?;
         let log = self.log;
-        // Replace the segments last. After a crash, the damage is then still there, and the whole repair is repeated.
-        // The producer state also lacks the batches that fill an offset gap.
+        // Replace the segments last. After a crash, the damage is then still there, and the whole
+        // repair is repeated. The producer state also lacks the batches that fill an offset gap.
         let old_bytes: u64 = self.old.iter().map(|segment| segment.size_bytes()).sum();
         let has_skipped_damage = log.has_skipped_damage()
             || self.has_new_abort()
@@ -358,7 +395,8 @@ impl Rewrite<'_> {
             log.change_epochs(|epochs| epochs.correct(self.offsets(), &self.epochs))?;
         }
         if is_compacted_differently {
-            // The cleaner must see all records again. Otherwise, it could remove a tombstone and keep an older record of its key.
+            // The cleaner must see all records again. Otherwise, it could remove a tombstone and
+            // keep an older record of its key.
             log.cleaning.truncated(self.offsets.start);
             log.lower_checkpoints(&*self.lock_unchanged()?)?;
         }
@@ -386,11 +424,18 @@ impl Rewrite<'_> {
         Ok(writer)
     }
 
-    /// Rebuilds the transaction indexes of the later segments. With `replaces_state`, also their snapshots and the producer
-    /// state of the log. Appends wait only for the last batches.
-    fn replay_later_segments(&mut self, replaces_state: bool, is_compacted_differently: bool) -> Result<()> {
-        let (log, mut producers, mut base) =
-            (self.log, std::mem::take(&mut self.producers), self.offsets.end);
+    /// Rebuilds the transaction indexes of the later segments. With `replaces_state`, also their
+    /// snapshots and the producer state of the log. Appends wait only for the last batches.
+    fn replay_later_segments(
+        &mut self,
+        replaces_state: bool,
+        is_compacted_differently: bool,
+    ) -> Result<()> {
+        let (log, mut producers, mut base) = (
+            self.log,
+            std::mem::take(&mut self.producers),
+            self.offsets.end,
+        );
         // The replay reads only headers, so a damaged one would replace a correct index entry.
         for later in log
             .segments()
@@ -425,7 +470,8 @@ impl Rewrite<'_> {
             let mut writer = self.lock_unchanged()?;
             replay_from(position, &mut producers)?;
             if replaces_state {
-                // The new state lacks the markers in the damaged ranges, so a later abort could include committed records.
+                // The new state lacks the markers in the damaged ranges, so a later abort could
+                // include committed records.
                 let mut damaged_ranges = log.damaged_ranges().to_vec();
                 for range in damaged_ranges
                     .iter_mut()
@@ -459,19 +505,26 @@ impl Rewrite<'_> {
         }
     }
 
-    /// Replaces the producer state of the log, and removes the snapshots that [`Self::replay_later_segments`] has not replaced.
+    /// Replaces the producer state of the log, and removes the snapshots that
+    /// [`Self::replay_later_segments`] has not replaced.
     fn replace_producers(&self, writer: &mut Writer, producers: ProducerState) -> Result<()> {
         let (log, segments) = (self.log, self.log.segments());
         for offset in offsets_of(&log.dir, FileKind::Snapshot)?.range(self.offsets.start + 1..) {
-            if *offset < self.offsets.end || segments.iter().all(|segment| segment.base_offset() != *offset) {
-                log.disk().remove(&log.dir.file(FileKind::Snapshot, *offset))?;
+            if *offset < self.offsets.end
+                || segments
+                    .iter()
+                    .all(|segment| segment.base_offset() != *offset)
+            {
+                log.disk()
+                    .remove(&log.dir.file(FileKind::Snapshot, *offset))?;
             }
         }
         let has_other_damage = log
             .damaged_ranges()
             .iter()
             .any(|range| !self.offsets.contains(&range.segment_base));
-        log.has_skipped_damage.store(has_other_damage, Ordering::Release);
+        log.has_skipped_damage
+            .store(has_other_damage, Ordering::Release);
         writer.snapshot_offset = writer.snapshot_offset.min(log.end.load().segment_base);
         writer.producers = producers;
         log.settle(writer);
@@ -481,7 +534,8 @@ impl Rewrite<'_> {
 
 impl Drop for Rewrite<'_> {
     fn drop(&mut self) {
-        // Startup discards all `.swap` files after the first `.cleaned` one, so that is removed last.
+        // Startup discards all `.swap` files after the first `.cleaned` one, so that is removed
+        // last.
         for base in self.bases.iter().rev() {
             Output::discard(self.log, *base);
         }
@@ -489,5 +543,9 @@ impl Drop for Rewrite<'_> {
 }
 
 fn out_of_order(path: &std::path::Path, offset: i64) -> CleanError {
-    StorageError::corrupt(path, format!("the batch at offset {offset} is out of order")).into()
+    StorageError::corrupt(
+        path,
+        format!("the batch at offset {offset} is out of order"),
+    )
+    .into()
 }

@@ -15,7 +15,9 @@ const FILES: [(&str, Close); 4] = [
     ("log", |segment| segment.log().close()),
     ("offset index", |segment| segment.offset_index().release()),
     ("time index", |segment| segment.time_index().release()),
-    ("transaction index", |segment| segment.txn_index().file().close()),
+    ("transaction index", |segment| {
+        segment.txn_index().file().close()
+    }),
 ];
 
 /// Look-ups, and the files that they need.
@@ -46,14 +48,18 @@ fn read(log: &Log, bound: ReadBound, blocking: Blocking) -> Result<String, Stora
     match log.read(&options) {
         Ok(read) => {
             let slice = read.slice.map(|slice| (slice.position, slice.len));
-            Ok(format!("{} {slice:?} {:?}", read.first_offset, read.aborted))
+            Ok(format!(
+                "{} {slice:?} {:?}",
+                read.first_offset, read.aborted
+            ))
         }
         Err(ReadError::Storage(error)) => Err(error),
         Err(error) => panic!("{error}"),
     }
 }
 
-/// Returns a log with several segments and an aborted transaction. The latest timestamp is in the middle.
+/// Returns a log with several segments and an aborted transaction. The latest timestamp is in the
+/// middle.
 fn several_segments() -> Bench {
     let bench = Bench::new(small());
     data(&bench, 1, 0, 0, &["a0"], true).unwrap();
@@ -81,7 +87,11 @@ fn lookups_without_blocking_fail_until_the_files_are_open() {
             assert_eq!(look_up(log, Blocking::Allowed).unwrap(), expected);
         };
         for (name, close) in FILES {
-            bench.log.segments().iter().for_each(|segment| close(segment));
+            bench
+                .log
+                .segments()
+                .iter()
+                .for_each(|segment| close(segment));
             if needed.contains(&name) {
                 assert_would_block(&bench.log, name);
             }
@@ -121,6 +131,9 @@ fn batches_are_only_decompressed_if_blocking_is_allowed() {
     let batch = built(options, 5, &["a", "b"]);
     produce(&bench.log, batch, 0).unwrap();
     let find = |blocking| bench.log.offset_for_timestamp(5, blocking);
-    assert!(matches!(find(Blocking::Forbidden), Err(StorageError::WouldBlock)));
+    assert!(matches!(
+        find(Blocking::Forbidden),
+        Err(StorageError::WouldBlock)
+    ));
     assert_eq!(find(Blocking::Allowed).unwrap().unwrap().offset, 0);
 }

@@ -105,13 +105,17 @@ fn merged_segments_that_have_returned_hide_no_record() {
 #[test]
 fn an_overlap_is_found_after_a_clean_shutdown() {
     for is_compacted in [false, true] {
-        let [merged, old] = [directory(&[(0, &[0, 3]), (4, &[4])]), directory(&[(2, &[2])])];
+        let [merged, old] = [
+            directory(&[(0, &[0, 3]), (4, &[4])]),
+            directory(&[(2, &[2])]),
+        ];
         for dir in [&merged, &old] {
             open(dir.path(), &config(is_compacted), Checkpointed::NOTHING)
                 .close()
                 .unwrap();
         }
-        for name in [FileKind::Log, FileKind::OffsetIndex, FileKind::TimeIndex].map(|kind| kind.file_name(2))
+        for name in [FileKind::Log, FileKind::OffsetIndex, FileKind::TimeIndex]
+            .map(|kind| kind.file_name(2))
         {
             fs::copy(old.path().join(&name), merged.path().join(&name)).unwrap();
         }
@@ -146,7 +150,10 @@ fn one_batch_with_a_raised_offset_does_not_cover_the_next_segment() {
         bytes[at] = 3;
     });
     let log = open(dir.path(), &config(true), Checkpointed::NOTHING);
-    assert_eq!((damaged_offsets(&log), quarantined(&log)), (vec![(1, 2)], vec![]));
+    assert_eq!(
+        (damaged_offsets(&log), quarantined(&log)),
+        (vec![(1, 2)], vec![])
+    );
 }
 
 #[test]
@@ -188,10 +195,16 @@ fn recovery_keeps_a_copy_of_the_valid_batches_that_it_removes() {
         log_start: 9,
         ..synced_to(9)
     };
-    for (records, known) in [(&[0, 1 << 40], Checkpointed::NOTHING), (&[0, 1], above_the_log)] {
+    for (records, known) in [
+        (&[0, 1 << 40], Checkpointed::NOTHING),
+        (&[0, 1], above_the_log),
+    ] {
         let dir = directory(&[(0, records)]);
         let log = open(dir.path(), &config(false), known);
-        assert_eq!(quarantined(&log), [("recovery".to_owned(), segment(records, 0))]);
+        assert_eq!(
+            quarantined(&log),
+            [("recovery".to_owned(), segment(records, 0))]
+        );
     }
 }
 
@@ -238,7 +251,11 @@ fn the_quarantine_is_limited_by_size_and_age_and_yields_on_a_full_disk() {
         for base in 0..count {
             let path = bench.file(&format!("{base}.file"));
             fs::write(&path, segment(&[0], 0)).unwrap();
-            bench.log.quarantine().copy(Reason::Repair, path, 0).unwrap();
+            bench
+                .log
+                .quarantine()
+                .copy(Reason::Repair, path, 0)
+                .unwrap();
         }
     };
     let limits = QuarantineLimits {
@@ -249,7 +266,8 @@ fn the_quarantine_is_limited_by_size_and_age_and_yields_on_a_full_disk() {
     let all = disk.quarantined_files();
     disk.limit_quarantine(limits, all[0].added_ms).unwrap();
     assert_eq!(disk.quarantined_files()[..], all[1..]);
-    disk.limit_quarantine(limits, all[2].added_ms + 60_001).unwrap();
+    disk.limit_quarantine(limits, all[2].added_ms + 60_001)
+        .unwrap();
     assert!(!bench.file(DIR_NAME).exists());
 
     add(1);
@@ -304,7 +322,10 @@ fn a_gap_between_the_segments_of_a_tiered_log_is_skipped_only_if_remote_storage_
         } else {
             assert_eq!((read(2).unwrap(), log.suspected_gaps()), (6, Some(2..=2)));
         }
-        assert_eq!((log.log_start_offset(), damaged_offsets(&log)), (0, Vec::new()));
+        assert_eq!(
+            (log.log_start_offset(), damaged_offsets(&log)),
+            (0, Vec::new())
+        );
     }
 }
 
@@ -336,7 +357,9 @@ fn an_append_does_not_hide_that_the_active_segment_is_missing() {
     bench.log.release();
     remove_segment(&bench, 0);
     assert!(produce(&bench.log, batch_of(0, &["second"]), 0).is_err());
-    assert!(bench.log.replace_missing_files().unwrap() && bench.log.missing_segment() == Some(0..1));
+    assert!(
+        bench.log.replace_missing_files().unwrap() && bench.log.missing_segment() == Some(0..1)
+    );
 }
 
 #[test]
@@ -363,7 +386,9 @@ fn removed_indexes_hide_no_records() {
 #[test]
 fn a_torn_tail_without_a_valid_batch_is_not_kept() {
     let (mut bench, bases) = written();
-    mutate(&bench, *bases.last().unwrap(), |bytes| bytes.extend([0; 100]));
+    mutate(&bench, *bases.last().unwrap(), |bytes| {
+        bytes.extend([0; 100])
+    });
     bench.restart(Checkpointed::NOTHING);
     assert_eq!(quarantined(&bench.log), []);
 }
@@ -394,7 +419,12 @@ fn directory_with_epochs(segments: &[(&[i64], i32)]) -> tempfile::TempDir {
 #[test]
 fn all_segments_of_a_truncation_that_have_returned_are_removed() {
     for crash_after in 0.. {
-        let dir = directory_with_epochs(&[(&[0, 1, 2, 3], 5), (&[2, 3, 4, 5], 3), (&[4], 5), (&[6, 7], 3)]);
+        let dir = directory_with_epochs(&[
+            (&[0, 1, 2, 3], 5),
+            (&[2, 3, 4, 5], 3),
+            (&[4], 5),
+            (&[6, 7], 3),
+        ]);
         let faults = FailFrom::crash_after(crash_after);
         let disk = Disk::with_faults(dir.path(), faults.clone());
         drop(try_open(disk, &config(false), Checkpointed::NOTHING));
@@ -435,7 +465,9 @@ fn a_damaged_header_in_a_covered_segment_hides_no_later_batch() {
 fn overlapping_segments_are_loaded_on_a_full_disk() {
     let dir = directory(&[(0, &[0, 1, 2, 3]), (2, &[2, 3, 4, 5]), (6, &[6])]);
     let faults = faults(|op, path| match op {
-        DiskOp::Write if path.to_string_lossy().contains(".log") => Err(nix::errno::Errno::ENOSPC.into()),
+        DiskOp::Write if path.to_string_lossy().contains(".log") => {
+            Err(nix::errno::Errno::ENOSPC.into())
+        }
         _ => Ok(()),
     });
     let log = try_open(
@@ -462,9 +494,19 @@ fn startup_examines_only_a_changed_list_of_segments() {
         segments_hash: log.segments_hash(),
         ..synced_to(6)
     };
-    assert_eq!(open(dir.path(), &config(false), known).suspected_gaps(), None);
-    fs::write(dir.path().join(FileKind::Log.file_name(1)), segment(&[1], 0)).unwrap();
-    assert_eq!(quarantined(&open(dir.path(), &config(false), known)).len(), 1);
+    assert_eq!(
+        open(dir.path(), &config(false), known).suspected_gaps(),
+        None
+    );
+    fs::write(
+        dir.path().join(FileKind::Log.file_name(1)),
+        segment(&[1], 0),
+    )
+    .unwrap();
+    assert_eq!(
+        quarantined(&open(dir.path(), &config(false), known)).len(),
+        1
+    );
 }
 
 #[test]
@@ -488,7 +530,9 @@ fn fill_quarantine(bench: &Bench, partitions: &[i32]) {
             disk: bench.log.disk(),
             partition: &TopicPartition::new("t", *partition),
         };
-        quarantine.link(Reason::Repair, [bench.file("file")]).unwrap();
+        quarantine
+            .link(Reason::Repair, [bench.file("file")])
+            .unwrap();
     }
 }
 

@@ -1,4 +1,5 @@
-//! Tests that damage never becomes an ordinary offset gap, a shorter log, or a committed transaction.
+//! Tests that damage never becomes an ordinary offset gap, a shorter log, or a committed
+//! transaction.
 
 use super::damage::{mutate, read_up_to_damage, written};
 use super::integrity::{batch_bytes, damaged_offsets, restart_with_damage};
@@ -24,7 +25,8 @@ fn with_offsets(config: LogConfig, offsets: impl IntoIterator<Item = i64>) -> Be
     bench
 }
 
-/// Copies a log as a follower does. Returns the offsets of the copy, and whether a read has reported damage.
+/// Copies a log as a follower does. Returns the offsets of the copy, and whether a read has
+/// reported damage.
 fn copy(log: &Log, max_bytes: usize) -> (Vec<i64>, bool) {
     let copy = Bench::new(LogConfig::default());
     let is_damaged = loop {
@@ -78,7 +80,8 @@ fn a_misplaced_copy_does_not_hide_the_last_batch() {
 fn a_copy_stops_at_damage_in_any_field_of_any_batch() {
     // The bytes of the base offset, the length, the magic byte, the checksum and a record.
     for byte in [0, 6, 7, 8, 11, 16, 18, 70] {
-        // The first, a middle and the last batch of a completed segment, and the last batch of the log.
+        // The first, a middle and the last batch of a completed segment, and the last batch of the
+        // log.
         for (segment, index) in [(1, 0), (1, 2), (1, 5), (4, 5)] {
             for (restarts, max_bytes) in [(false, 1), (false, 1000), (true, 200)] {
                 let (mut bench, bases) = written();
@@ -148,7 +151,9 @@ fn offset_gaps_of_a_formerly_compacted_topic_are_copied() {
 #[test]
 fn a_follower_appends_nothing_of_a_response_whose_offsets_are_out_of_order() {
     let bench = Bench::new(small());
-    let response = [0, 9, 2].map(|offset| replicated(offset, 0, &["a"])).concat();
+    let response = [0, 9, 2]
+        .map(|offset| replicated(offset, 0, &["a"]))
+        .concat();
     let appended = bench.log.append_as_follower(&response, 0, 0);
     assert!(matches!(appended, Err(AppendError::Malformed(_))));
     assert_eq!(bench.log.log_end_offset(), 0);
@@ -165,7 +170,9 @@ fn a_consumer_finds_a_header_that_is_damaged_while_the_process_runs() {
 fn a_damaged_last_batch_keeps_its_offsets_after_a_clean_shutdown() {
     let (mut bench, bases) = written();
     let last = *bases.last().unwrap();
-    restart_with_damage(&mut bench, last, "log", |bytes| bytes.truncate(bytes.len() - 10));
+    restart_with_damage(&mut bench, last, "log", |bytes| {
+        bytes.truncate(bytes.len() - 10)
+    });
     assert_eq!(bench.append(99, &["new"]).first_offset, 60);
     for restart in [Bench::restart_cleanly, Bench::restart_after_kill] {
         restart(&mut bench);
@@ -226,7 +233,8 @@ fn a_search_by_timestamp_does_not_skip_a_damaged_batch() {
     assert_eq!([1, 2, 3].map(offset_at), [2, 4, 6]);
 }
 
-/// Returns a log with a plain record, an aborted and a committed transaction, and the position of the abort marker.
+/// Returns a log with a plain record, an aborted and a committed transaction, and the position of
+/// the abort marker.
 fn with_transactions() -> (Bench, usize) {
     let bench = Bench::new(LogConfig::default());
     bench.append(1, &["plain"]);

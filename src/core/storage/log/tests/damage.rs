@@ -12,7 +12,12 @@ pub(super) fn written() -> (Bench, Vec<i64>) {
     for i in 0..30 {
         bench.append(i, &["0123456789", "b"]);
     }
-    let bases = bench.log.segments().iter().map(|s| s.base_offset()).collect();
+    let bases = bench
+        .log
+        .segments()
+        .iter()
+        .map(|s| s.base_offset())
+        .collect();
     (bench, bases)
 }
 
@@ -43,12 +48,19 @@ fn a_flipped_bit_costs_its_batch_and_no_other() {
     mutate(&bench, middle, |bytes| bytes[size + 70] ^= 1);
     bench.restart(Checkpointed::NOTHING);
     let range = bench.log.damaged_ranges()[0];
-    assert_eq!((range.first_offset, range.next_offset), (middle + 2, middle + 4));
+    assert_eq!(
+        (range.first_offset, range.next_offset),
+        (middle + 2, middle + 4)
+    );
     assert_eq!(bench.log.log_end_offset(), 60);
     assert_eq!(read_up_to_damage(&bench.log, 0), middle + 2);
     for lost in [middle + 2, middle + 3] {
-        let read = bench.log.read(&ReadOptions::new(lost, 100, ReadBound::LogEnd));
-        assert!(matches!(read, Err(ReadError::Corrupt { next_offset, .. }) if next_offset == middle + 4));
+        let read = bench
+            .log
+            .read(&ReadOptions::new(lost, 100, ReadBound::LogEnd));
+        assert!(
+            matches!(read, Err(ReadError::Corrupt { next_offset, .. }) if next_offset == middle + 4)
+        );
     }
     let behind = read_from(&bench.log, middle + 4, 500, ReadBound::LogEnd);
     assert_eq!(behind.len() as i64, 60 - (middle + 4));
@@ -60,7 +72,10 @@ fn later_segments_survive_a_lost_end_of_an_earlier_one() {
     mutate(&bench, bases[1], |bytes| bytes.truncate(bytes.len() - 10));
     bench.restart(Checkpointed::NOTHING);
     let range = bench.log.damaged_ranges()[0];
-    assert_eq!((range.first_offset, range.next_offset), (bases[2] - 2, bases[2]));
+    assert_eq!(
+        (range.first_offset, range.next_offset),
+        (bases[2] - 2, bases[2])
+    );
     assert_eq!(
         read_from(&bench.log, bases[2], 500, ReadBound::LogEnd).len() as i64,
         60 - bases[2]
@@ -81,7 +96,8 @@ fn later_segments_without_a_batch_go_with_the_tail() {
     assert_eq!(bench.append(99, &["x"]).first_offset, last - 2);
 }
 
-/// A crash lost the last batches of a segment, at a batch boundary, and left the next segment empty.
+/// A crash lost the last batches of a segment, at a batch boundary, and left the next segment
+/// empty.
 #[test]
 fn empty_segments_after_a_lost_end_are_removed() {
     let (mut bench, bases) = written();
@@ -125,9 +141,11 @@ fn lost_indexes_are_built_again_as_they_were() {
     assert_eq!(read_all(&bench), before);
 }
 
-/// Returns the offset index and the time index of the first segment, each `None` if the file does not exist.
+/// Returns the offset index and the time index of the first segment, each `None` if the file does
+/// not exist.
 fn indexes_at_zero(bench: &Bench) -> [Option<Vec<u8>>; 2] {
-    ["index", "timeindex"].map(|suffix| std::fs::read(bench.file(&format!("{:020}.{suffix}", 0))).ok())
+    ["index", "timeindex"]
+        .map(|suffix| std::fs::read(bench.file(&format!("{:020}.{suffix}", 0))).ok())
 }
 
 #[test]
@@ -158,8 +176,8 @@ fn indexes_are_complete_when_a_killed_broker_had_written_nothing_and_writes_noth
 #[test]
 fn invalid_indexes_are_rebuilt_after_a_clean_stop() {
     let lies: [fn(&mut Vec<u8>); 4] = [
-        // Invalid index entries: a position beyond the end of the log, a position inside a batch, a nonexistent offset,
-        // and the zeros of a preallocated file.
+        // Invalid index entries: a position beyond the end of the log, a position inside a batch, a
+        // nonexistent offset, and the zeros of a preallocated file.
         |index| index.iter_mut().rev().take(4).for_each(|byte| *byte = 0x7f),
         |index| *index.last_mut().unwrap() += 1,
         |index| {
@@ -191,7 +209,10 @@ fn invalid_indexes_are_rebuilt_after_a_clean_stop() {
         });
         let path = bench.file(&format!("{active:020}.index"));
         assert_eq!(bench.log.log_end_offset(), end);
-        assert_eq!(read_from(&bench.log, 0, 500, ReadBound::LogEnd).len() as i64, end);
+        assert_eq!(
+            read_from(&bench.log, 0, 500, ReadBound::LogEnd).len() as i64,
+            end
+        );
         assert_eq!(std::fs::read(&path).unwrap(), good);
     }
 }
@@ -245,16 +266,21 @@ pub(super) fn read_up_to_damage(log: &Log, mut offset: i64) -> i64 {
 fn complete_files_are_not_rewritten_after_a_kill() {
     let (mut bench, bases) = written();
     assert!(bases.len() > 3);
-    // The first recovery writes the index entries that were only in memory. Later recoveries must not change any file.
+    // The first recovery writes the index entries that were only in memory. Later recoveries must
+    // not change any file.
     bench.restart(Checkpointed::NOTHING);
     let files = || {
-        let entries = std::fs::read_dir(bench.dir.path()).unwrap().map(Result::unwrap);
+        let entries = std::fs::read_dir(bench.dir.path())
+            .unwrap()
+            .map(Result::unwrap);
         let seen = |entry: std::fs::DirEntry| {
             let metadata = entry.metadata().unwrap();
             let changed = (metadata.ino(), metadata.ctime(), metadata.ctime_nsec());
             (entry.file_name(), changed)
         };
-        entries.map(seen).collect::<std::collections::BTreeMap<_, _>>()
+        entries
+            .map(seen)
+            .collect::<std::collections::BTreeMap<_, _>>()
     };
     let before = files();
     assert!(before.len() > 2 * bases.len());

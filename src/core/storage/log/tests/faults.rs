@@ -1,5 +1,5 @@
-//! Each disk operation fails once, and the log is reopened: all acknowledged records must exist, and each
-//! unacknowledged batch must be complete or absent.
+//! Each disk operation fails once, and the log is reopened: all acknowledged records must exist,
+//! and each unacknowledged batch must be complete or absent.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -7,8 +7,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use super::*;
 use crate::disk::DiskOp;
 
-/// Appends to a log and flushes it while disk operations may fail. Adds the attempted values to `tried` and the
-/// acknowledged ones to `acked`.
+/// Appends to a log and flushes it while disk operations may fail. Adds the attempted values to
+/// `tried` and the acknowledged ones to `acked`.
 fn live(log: &Log, acked: &mut Vec<String>, tried: &mut Vec<String>) {
     for i in 0..40 {
         let values = [format!("{i}.a"), format!("{i}.b")];
@@ -89,7 +89,10 @@ fn a_disk_that_stays_full() {
 #[test]
 fn a_panic_during_an_append_takes_the_directory_offline() {
     let panic_in_second_append = faults(|op, path| {
-        assert!(op != DiskOp::Write || path.metadata()?.len() == 0, "on purpose");
+        assert!(
+            op != DiskOp::Write || path.metadata()?.len() == 0,
+            "on purpose"
+        );
         Ok(())
     });
     let bench = Bench::with_faults(small(), panic_in_second_append);

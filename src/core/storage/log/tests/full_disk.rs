@@ -6,12 +6,18 @@ use super::*;
 use crate::AppendError;
 use crate::disk::DiskOp;
 
-/// A log with many segments and leader epochs on a disk that is now full. Names and empty files can still be created.
+/// A log with many segments and leader epochs on a disk that is now full. Names and empty files can
+/// still be created.
 fn filled() -> (Bench, Arc<Exhausted>) {
     let disk = Arc::new(Exhausted::default());
     let bench = Bench::with_faults(small(), disk.clone());
     for n in 0..40 {
-        produce(&bench.log, batch_of(n, &["0123456789", "b"]), (n / 7) as i32).unwrap();
+        produce(
+            &bench.log,
+            batch_of(n, &["0123456789", "b"]),
+            (n / 7) as i32,
+        )
+        .unwrap();
     }
     bench.log.raise_high_watermark(80);
     bench.log.flush().unwrap();
@@ -23,7 +29,8 @@ fn filled() -> (Bench, Arc<Exhausted>) {
 fn retention_frees_space_on_a_full_disk() {
     let (Bench { log, dir, .. }, disk) = filled();
     let retention_ms = small().retention_ms;
-    // At the first time, only the older segments exceed the retention time; at the second, all of them do.
+    // At the first time, only the older segments exceed the retention time; at the second, all of
+    // them do.
     for (now_ms, kept_from) in [(20 + retention_ms, 20), (1000 + retention_ms, 80)] {
         log.apply_retention(now_ms).unwrap();
         let (start, segments) = (log.log_start_offset(), log.segments());
@@ -37,7 +44,8 @@ fn retention_frees_space_on_a_full_disk() {
     assert_eq!(appended.first_offset, 80);
     drop(log);
     let log = open(dir.path(), &Arc::new(small()), Checkpointed::NOTHING);
-    // Retention could not write the leader epochs, so the repair must confirm that the records were deleted.
+    // Retention could not write the leader epochs, so the repair must confirm that the records were
+    // deleted.
     log.skip_missing_start(log.missing_start().unwrap().end, 0)
         .unwrap();
     assert_eq!((log.log_start_offset(), log.log_end_offset()), (80, 81));
@@ -54,7 +62,13 @@ fn retention_frees_space_on_a_full_disk() {
 fn batches_behind_a_failed_write_get_a_storage_error_instead_of_a_sequence_error() {
     let disk = Arc::new(Exhausted::default());
     let bench = Bench::with_faults(small(), disk.clone());
-    let append = |sequence, now_ms| produce(&bench.log, built(idempotent(1, 0, sequence), now_ms, &["a"]), 0);
+    let append = |sequence, now_ms| {
+        produce(
+            &bench.log,
+            built(idempotent(1, 0, sequence), now_ms, &["a"]),
+            0,
+        )
+    };
     // The producer is unknown at first.
     for sequence in [0, 1] {
         disk.set(DiskOp::Write, Errno::ENOSPC);
@@ -64,7 +78,10 @@ fn batches_behind_a_failed_write_get_a_storage_error_instead_of_a_sequence_error
             append(sequence + 1, 30_000),
             Err(AppendError::AfterFailedWrite)
         ));
-        assert_eq!(append(sequence, 2).unwrap().first_offset, i64::from(sequence));
+        assert_eq!(
+            append(sequence, 2).unwrap().first_offset,
+            i64::from(sequence)
+        );
     }
     assert!(matches!(
         append(7, 60_000),
@@ -80,7 +97,8 @@ fn records_can_be_deleted() {
     assert!(log.apply_retention(0).unwrap() > 3);
 }
 
-/// The next fetch acknowledges the appended batches, so the follower must know that they need a sync.
+/// The next fetch acknowledges the appended batches, so the follower must know that they need a
+/// sync.
 #[test]
 fn a_follower_reports_the_batches_that_it_appended_before_the_disk_was_full() {
     let disk = FailFrom::new(std::io::ErrorKind::StorageFull, false);

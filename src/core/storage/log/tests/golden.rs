@@ -1,6 +1,7 @@
-//! Compares this log with a partition written by Apache Kafka 4.3.1 (tests/golden/storage/kafka-4.3.1-log): four
-//! segments, all codecs, idempotent and transactional producers, committed, aborted and open transactions. For the same
-//! records, this log must write identical files, except for the order of producers in snapshots.
+//! Compares this log with a partition written by Apache Kafka 4.3.1
+//! (tests/golden/storage/kafka-4.3.1-log): four segments, all codecs, idempotent and transactional
+//! producers, committed, aborted and open transactions. For the same records, this log must write
+//! identical files, except for the order of producers in snapshots.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -35,7 +36,8 @@ pub(super) fn copy(wanted: impl Fn(&str) -> bool) -> tempfile::TempDir {
     dir
 }
 
-/// Compares all files with those of Kafka, except `partition.metadata`, which the log does not write.
+/// Compares all files with those of Kafka, except `partition.metadata`, which the log does not
+/// write.
 fn assert_is_kafkas(dir: &Path) {
     let mut expected = files(&golden());
     expected.remove("partition.metadata");
@@ -52,8 +54,8 @@ fn assert_is_kafkas(dir: &Path) {
     }
 }
 
-/// Returns the producers of a snapshot, sorted by id. Ottla writes them in this order, Kafka in the order of a Java
-/// hash map.
+/// Returns the producers of a snapshot, sorted by id. Ottla writes them in this order, Kafka in the
+/// order of a Java hash map.
 fn producers(snapshot: &[u8]) -> Vec<ProducerEntry> {
     let mut entries = crate::producer_state::decode_snapshot(snapshot).unwrap();
     entries.sort_unstable_by_key(|entry| entry.producer_id);

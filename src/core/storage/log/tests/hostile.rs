@@ -1,5 +1,6 @@
-//! Tests with corrupted files: flipped bits, truncated, extended and missing files. Opening the log must succeed or
-//! return an error, all batches that are read must have valid checksums, and nothing may panic.
+//! Tests with corrupted files: flipped bits, truncated, extended and missing files. Opening the log
+//! must succeed or return an error, all batches that are read must have valid checksums, and
+//! nothing may panic.
 
 use std::os::unix::fs::FileExt;
 

@@ -1,5 +1,6 @@
-//! Rebuilds the indexes of segments below the recovery point, and fails during or after the rebuild. The next start trusts
-//! these segments, so it must find either the complete indexes or the reason to rebuild them again.
+//! Rebuilds the indexes of segments below the recovery point, and fails during or after the
+//! rebuild. The next start trusts these segments, so it must find either the complete indexes or
+//! the reason to rebuild them again.
 
 use super::power::Twin;
 use super::txn_faults::{data, end, in_the_indexes, live, open_with};
@@ -103,14 +104,16 @@ fn a_power_failure_after_a_rebuild_loses_no_index_entry() {
             disk.before(DiskOp::Sync, &path).unwrap();
         }
         let _log = open_with(dir.path(), disk.clone(), known).unwrap();
-        // A journal commit makes names and truncations durable, but not the data that was written since.
+        // A journal commit makes names and truncations durable, but not the data that was written
+        // since.
         disk.before(DiskOp::SyncDir, dir.path()).unwrap();
         let remains = disk.remains(dir.path(), 0);
         assert_eq!(reopened(remains.path(), known), expected, "{cause}");
     }
 }
 
-/// The entry of a truncated abort would hide the committed records that the producer wrote in its place.
+/// The entry of a truncated abort would hide the committed records that the producer wrote in its
+/// place.
 #[test]
 fn a_truncated_abort_does_not_return_after_a_power_failure() {
     let (dir, disk) = (tempfile::tempdir().unwrap(), Arc::new(Twin::default()));
@@ -126,10 +129,14 @@ fn a_truncated_abort_does_not_return_after_a_power_failure() {
         recovery_point: log.log_end_offset(),
         ..Checkpointed::NOTHING
     };
-    assert_eq!(reopened(disk.remains(dir.path(), 0).path(), known).aborts, []);
+    assert_eq!(
+        reopened(disk.remains(dir.path(), 0).path(), known).aborts,
+        []
+    );
 }
 
-/// The last segment is recovered after a crash even if it was synced. A clean shutdown then finds nothing to sync.
+/// The last segment is recovered after a crash even if it was synced. A clean shutdown then finds
+/// nothing to sync.
 #[test]
 fn a_rebuild_of_a_synced_last_segment_survives_a_power_failure_after_a_clean_shutdown() {
     let (dir, disk) = (tempfile::tempdir().unwrap(), Arc::new(Twin::default()));
@@ -146,5 +153,8 @@ fn a_rebuild_of_a_synced_last_segment_survives_a_power_failure_after_a_clean_shu
         .unwrap();
     disk.before(DiskOp::SyncDir, dir.path()).unwrap();
     known.clean_shutdown = true;
-    assert_eq!(reopened(disk.remains(dir.path(), 0).path(), known), expected);
+    assert_eq!(
+        reopened(disk.remains(dir.path(), 0).path(), known),
+        expected
+    );
 }

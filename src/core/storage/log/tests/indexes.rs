@@ -6,8 +6,8 @@ use crate::StorageError;
 const OFFSETS: &str = "00000000000000000000.index";
 const TIMES: &str = "00000000000000000000.timeindex";
 
-/// Returns an empty log that keeps all batches in one segment and adds index entries for all batches except the first
-/// two.
+/// Returns an empty log that keeps all batches in one segment and adds index entries for all
+/// batches except the first two.
 fn gathering() -> Bench {
     Bench::new(LogConfig {
         segment_bytes: 1 << 20,
@@ -41,8 +41,13 @@ fn a_log_that_is_idle_has_its_entries_in_its_files() {
     let expected = entries();
     assert!(expected.iter().all(|bytes| *bytes > 0));
     bench.log.release();
-    assert_eq!(files(&bench), [vec![], vec![]], "a release waits for no disk");
-    // The segment was used since the last check for inactive segments, so the first call keeps its files open.
+    assert_eq!(
+        files(&bench),
+        [vec![], vec![]],
+        "a release waits for no disk"
+    );
+    // The segment was used since the last check for inactive segments, so the first call keeps its
+    // files open.
     bench.log.close_unused_files().unwrap();
     assert_eq!(files(&bench), [vec![], vec![]]);
     bench.log.close_unused_files().unwrap();
@@ -96,15 +101,17 @@ fn look_up<T>(look_up: impl Fn(Blocking) -> Result<T, ReadError>) -> T {
     }
 }
 
-/// Look-ups by offset and timestamp must return the same as a scan of all records. Tested with any order of timestamps,
-/// with and without index entries, with small and large batches, with blocking and non-blocking reads, and before and
-/// after a restart.
+/// Look-ups by offset and timestamp must return the same as a scan of all records. Tested with any
+/// order of timestamps, with and without index entries, with small and large batches, with blocking
+/// and non-blocking reads, and before and after a restart.
 #[test]
 fn times_in_any_order_are_found_as_a_walk_finds_them() {
     for seed in 0..12u64 {
         let mut state = seed;
         let mut below = |bound: u64| {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            state = state
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1);
             (state >> 33) % bound
         };
         let mut bench = Bench::new(LogConfig {
@@ -135,9 +142,14 @@ fn times_in_any_order_are_found_as_a_walk_finds_them() {
         for _ in 0..2 {
             for wanted in 990..=(now + 1).cast_signed() {
                 let expected = times.iter().position(|time| *time >= wanted);
-                let found = look_up(|blocking| Ok(bench.log.offset_for_timestamp(wanted, blocking)?));
+                let found =
+                    look_up(|blocking| Ok(bench.log.offset_for_timestamp(wanted, blocking)?));
                 let actual = found.map(|found| (found.offset as usize, found.timestamp));
-                assert_eq!(actual, expected.map(|at| (at, times[at])), "{seed} {wanted}");
+                assert_eq!(
+                    actual,
+                    expected.map(|at| (at, times[at])),
+                    "{seed} {wanted}"
+                );
             }
             for (offset, base) in bases.iter().enumerate() {
                 let found = look_up(|blocking| {
@@ -162,10 +174,16 @@ fn damage_to_an_open_segment_skips_no_records() {
     bench.log.close_unused_files().unwrap();
     bench.log.close_unused_files().unwrap();
     let overwrite = |name, position, byte| {
-        let file = std::fs::OpenOptions::new().write(true).open(bench.file(name));
+        let file = std::fs::OpenOptions::new()
+            .write(true)
+            .open(bench.file(name));
         file.unwrap().write_all_at(&[byte], position).unwrap();
     };
-    let read = |offset| bench.log.read(&ReadOptions::new(offset, 1, ReadBound::LogEnd));
+    let read = |offset| {
+        bench
+            .log
+            .read(&ReadOptions::new(offset, 1, ReadBound::LogEnd))
+    };
     // The first two entries point to the offsets 2 and 3.
     overwrite(OFFSETS, 3, 1);
     overwrite(OFFSETS, 11, 1);

@@ -69,7 +69,9 @@ fn the_lost_end_of_a_segment_is_an_error_until_it_is_truncated() {
 #[test]
 fn the_lost_end_before_the_last_segment_is_known_after_a_clean_restart() {
     let (mut bench, bases) = written();
-    let [.., before, last] = bases[..] else { panic!() };
+    let [.., before, last] = bases[..] else {
+        panic!()
+    };
     restart_with_damage(&mut bench, before, "log", |bytes| {
         bytes.truncate(bytes.len() - 10)
     });
@@ -91,7 +93,11 @@ fn a_damaged_offset_in_the_last_batch_does_not_move_the_log_end() {
 
 #[test]
 fn damaged_offset_index_entries_hide_no_records() {
-    let changes: [fn(&mut Vec<u8>); 3] = [|index| index[3] = 1, |index| index[7] += 1, |index| index[5] = 1];
+    let changes: [fn(&mut Vec<u8>); 3] = [
+        |index| index[3] = 1,
+        |index| index[7] += 1,
+        |index| index[5] = 1,
+    ];
     for change in changes {
         let (mut bench, bases) = written();
         let path = bench.file(&format!("{:020}.index", bases[1]));
@@ -117,7 +123,12 @@ fn indexes_that_are_truncated_while_they_are_mapped_are_rebuilt() {
         let (bench, bases) = written();
         let look_up = || {
             let records = read_from(&bench.log, bases[2] - 1, 100, ReadBound::LastStable);
-            let by_time = (0..30).map(|ms| bench.log.offset_for_timestamp(ms, Blocking::Allowed).unwrap());
+            let by_time = (0..30).map(|ms| {
+                bench
+                    .log
+                    .offset_for_timestamp(ms, Blocking::Allowed)
+                    .unwrap()
+            });
             (records, by_time.collect::<Vec<_>>())
         };
         let intact = look_up();
@@ -138,7 +149,9 @@ fn a_damaged_time_index_does_not_expire_its_segment() {
         for second in 1..=20 {
             bench.append(second * 1000, &["0123456789", "b"]);
         }
-        let newest_ms = bench.log.segments()[0].newest_ms(Blocking::Allowed).unwrap();
+        let newest_ms = bench.log.segments()[0]
+            .newest_ms(Blocking::Allowed)
+            .unwrap();
         restart_with_damage(&mut bench, 0, "timeindex", change);
         assert_eq!(bench.log.apply_retention(newest_ms + 100).unwrap(), 0);
         assert_eq!(bench.log.apply_retention(newest_ms + 101).unwrap(), 1);
@@ -251,7 +264,8 @@ fn a_damaged_segment_keeps_its_index_and_is_marked_until_it_is_repaired() {
 fn only_unchecked_batches_need_a_blocking_thread() {
     let bench = restarted_single_segment();
     bench.append(30, &["new"]);
-    let check = |offset, max_bytes, blocking| bench.log.check_before_read(offset, max_bytes, blocking);
+    let check =
+        |offset, max_bytes, blocking| bench.log.check_before_read(offset, max_bytes, blocking);
     check(30, 300, Blocking::Allowed).unwrap();
     for (offset, max_bytes) in [(30, 300), (32, 100), (60, 1000)] {
         check(offset, max_bytes, Blocking::Forbidden).unwrap();
@@ -274,7 +288,9 @@ fn the_number_of_checked_ranges_is_limited() {
     let segments = bench.log.segments();
     let integrity = segments[0].integrity();
     let ranges = (1..200).map(|index| index * 10..index * 10 + 5);
-    ranges.clone().for_each(|range| integrity.add_checked(range));
+    ranges
+        .clone()
+        .for_each(|range| integrity.add_checked(range));
     assert_eq!(
         ranges
             .clone()

@@ -1,11 +1,13 @@
-//! Tests of damage near the end of the active segment after a crash, where no later batch confirms an offset.
+//! Tests of damage near the end of the active segment after a crash, where no later batch confirms
+//! an offset.
 
 use super::damage::mutate;
 use super::integrity::{batch_bytes, damaged_offsets, legacy_message};
 use super::*;
 use crate::batch::{BatchHeader, HEADER_BYTES};
 
-/// Returns the damaged offsets and the log end offset after the recovery of a segment with these bytes.
+/// Returns the damaged offsets and the log end offset after the recovery of a segment with these
+/// bytes.
 fn recover(bytes: &[u8]) -> (Vec<(i64, i64)>, i64) {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join(format!("{:020}.log", 0)), bytes).unwrap();
@@ -35,7 +37,11 @@ fn the_last_batch_survives_damage_in_any_byte_of_the_previous_one() {
             let mut damaged = pair(2);
             damaged[byte] ^= mask;
             let bytes = [pair(0), damaged, pair(4)].concat();
-            assert_eq!(recover(&bytes), (vec![(2, 4)], 6), "byte {byte}, mask {mask}");
+            assert_eq!(
+                recover(&bytes),
+                (vec![(2, 4)], 6),
+                "byte {byte}, mask {mask}"
+            );
         }
     }
 }
@@ -73,7 +79,8 @@ fn a_misplaced_copy_hides_no_intact_batch() {
 
 #[test]
 fn a_lowered_offset_does_not_hide_the_batches_after_an_offset_gap() {
-    // The batch with offset 6 should have offset 14. The batches before it could be a misplaced copy.
+    // The batch with offset 6 should have offset 14. The batches before it could be a misplaced
+    // copy.
     assert_eq!(
         recover(&[0, 8, 10, 12, 6, 16, 18].map(pair).concat()),
         (vec![(2, 8), (14, 16)], 20)
@@ -148,7 +155,16 @@ fn a_lowered_offset_does_not_hide_the_batches_after_damage() {
     let mut damaged = pair(2);
     damaged[70] ^= 1;
     // The second batch with offset 4 should have offset 8.
-    let bytes = [pair(0), damaged, pair(4), pair(6), pair(4), pair(10), pair(12)].concat();
+    let bytes = [
+        pair(0),
+        damaged,
+        pair(4),
+        pair(6),
+        pair(4),
+        pair(10),
+        pair(12),
+    ]
+    .concat();
     assert_eq!(recover(&bytes), (vec![(2, 4), (8, 10)], 14));
 }
 
@@ -157,7 +173,15 @@ fn batches_in_a_torn_tail_do_not_hide_the_batches_after_damage() {
     let mut torn = containing(8, &[pair(4), pair(6), pair(8)].concat());
     torn.truncate(torn.len() - 2);
     for preallocated in [&[][..], &[1; 4096]] {
-        let bytes = [&pair(0)[..], &[0; 100], &pair(4), &pair(6), &torn, preallocated].concat();
+        let bytes = [
+            &pair(0)[..],
+            &[0; 100],
+            &pair(4),
+            &pair(6),
+            &torn,
+            preallocated,
+        ]
+        .concat();
         assert_eq!(recover(&bytes), (vec![(2, 4)], 8));
     }
 }
@@ -277,7 +301,10 @@ fn legacy_messages_survive_damage_in_an_earlier_one() {
 #[test]
 fn a_compressed_legacy_message_set_can_be_the_last_batch() {
     let mut last = legacy_set(3..6);
-    assert_eq!(recover(&[legacy_set(0..3), last.clone()].concat()), (vec![], 6));
+    assert_eq!(
+        recover(&[legacy_set(0..3), last.clone()].concat()),
+        (vec![], 6)
+    );
     last[6] ^= 1;
     assert_eq!(recover(&[legacy_set(0..3), last].concat()), (vec![], 3));
 }

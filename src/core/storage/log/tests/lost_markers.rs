@@ -1,5 +1,5 @@
-//! Drops holes from generated transaction histories. No aborted record becomes visible and no transaction stays open, neither in
-//! the repaired log nor in a follower that copies its batches.
+//! Drops holes from generated transaction histories. No aborted record becomes visible and no
+//! transaction stays open, neither in the repaired log nor in a follower that copies its batches.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -106,7 +106,8 @@ impl History {
         self.bench.append(1000, &["last"]);
     }
 
-    /// Zeroes up to `len` batches of a segment, unless they are fewer than the open transactions. Returns their offsets.
+    /// Zeroes up to `len` batches of a segment, unless they are fewer than the open transactions.
+    /// Returns their offsets.
     fn punch(&self, start: usize, len: usize) -> Option<Range<i64>> {
         let base = self.batches[start].0;
         let following = self.batches[start..].iter().take(len);
@@ -122,7 +123,8 @@ impl History {
         Some(hole)
     }
 
-    /// Restarts, and drops the holes. If they `were_synced`, the indexes and the snapshot have the outcome of each transaction.
+    /// Restarts, and drops the holes. If they `were_synced`, the indexes and the snapshot have the
+    /// outcome of each transaction.
     fn repair(&mut self, were_synced: bool) {
         self.were_synced = were_synced;
         if were_synced {
@@ -147,7 +149,8 @@ impl History {
         let leader = &self.bench.log;
         let follower = Bench::new(LogConfig::default());
         while follower.log.log_end_offset() < leader.log_end_offset() {
-            let options = ReadOptions::new(follower.log.log_end_offset(), 10_000, ReadBound::LogEnd);
+            let options =
+                ReadOptions::new(follower.log.log_end_offset(), 10_000, ReadBound::LogEnd);
             let bytes = bytes_of(&leader.read(&options).unwrap().slice.unwrap());
             follower.log.append_as_follower(&bytes, 0, 1000).unwrap();
         }
@@ -156,10 +159,17 @@ impl History {
             let visible = consume(log);
             for txn in &self.ended {
                 let is_lost = |at: &i64| holes.iter().any(|hole| hole.contains(at));
-                let is_affected =
-                    holes.iter().any(|hole| txn.is_open_at(hole.start)) || txn.records.iter().any(is_lost);
-                let is_complete = txn.records.iter().all(|at| is_lost(at) || visible.contains(at));
-                let count = txn.records.iter().filter(|at| visible.contains(*at)).count();
+                let is_affected = holes.iter().any(|hole| txn.is_open_at(hole.start))
+                    || txn.records.iter().any(is_lost);
+                let is_complete = txn
+                    .records
+                    .iter()
+                    .all(|at| is_lost(at) || visible.contains(at));
+                let count = txn
+                    .records
+                    .iter()
+                    .filter(|at| visible.contains(*at))
+                    .count();
                 match txn.kind {
                     EndTxn::Abort => assert_eq!(count, 0, "aborted: {:?}", txn.records),
                     EndTxn::Commit => assert!(
@@ -179,8 +189,9 @@ impl Transaction {
     }
 }
 
-/// Returns the offsets that a `read_committed` consumer receives. Like the Java client, it skips the batches of a producer from the
-/// first offset of an aborted transaction up to the next abort marker.
+/// Returns the offsets that a `read_committed` consumer receives. Like the Java client, it skips
+/// the batches of a producer from the first offset of an aborted transaction up to the next abort
+/// marker.
 fn consume(log: &Log) -> BTreeSet<i64> {
     let end = log.log_end_offset();
     log.raise_high_watermark(end);
@@ -204,7 +215,10 @@ fn consume(log: &Log) -> BTreeSet<i64> {
             let marker = Marker::of(&header, current).unwrap();
             if marker.is_some_and(|marker| marker.kind == EndTxn::Abort) {
                 skipped.remove(&header.producer_id);
-            } else if marker.is_none() && header.record_count > 0 && !skipped.contains(&header.producer_id) {
+            } else if marker.is_none()
+                && header.record_count > 0
+                && !skipped.contains(&header.producer_id)
+            {
                 visible.insert(header.base_offset);
             }
             offset = header.next_offset();
@@ -290,7 +304,8 @@ fn a_commit_marker_with_the_next_epoch_alone_does_not_commit_the_records_before_
     history.check(&[hole]);
 }
 
-/// The first marker moves if the aborts are written in a row, and the two markers are larger than the lost batches.
+/// The first marker moves if the aborts are written in a row, and the two markers are larger than
+/// the lost batches.
 #[test]
 fn dropping_synced_damage_keeps_the_outcomes_for_the_next_segment() {
     let mut history = History::new(600);
@@ -329,7 +344,9 @@ fn a_restored_abort_marker_does_not_expose_the_next_transaction() {
 
 #[test]
 fn a_hole_with_too_few_offsets_for_its_markers_is_reported() {
-    for (flush_messages, len, hides_aborted) in [(i64::MAX, 1, false), (i64::MAX, 2, true), (1, 1, true)] {
+    for (flush_messages, len, hides_aborted) in
+        [(i64::MAX, 1, false), (i64::MAX, 2, true), (1, 1, true)]
+    {
         let mut history = History::new(10_000);
         for id in [1, 2, 1, 2] {
             history.write(id);
@@ -348,6 +365,9 @@ fn a_hole_with_too_few_offsets_for_its_markers_is_reported() {
         let mut rewrite = bench.log.rewrite(0..1, 0).unwrap();
         rewrite.copy(0..2, false).unwrap();
 
-        assert_eq!(rewrite.append_lost(2..2 + len as i64).unwrap(), hides_aborted);
+        assert_eq!(
+            rewrite.append_lost(2..2 + len as i64).unwrap(),
+            hides_aborted
+        );
     }
 }

@@ -53,7 +53,11 @@ fn small() -> LogConfig {
 fn read_from(log: &Log, offset: i64, max_bytes: usize, bound: ReadBound) -> Vec<(i64, String)> {
     let mut next = offset;
     let mut found = Vec::new();
-    while let Some(slice) = log.read(&ReadOptions::new(next, max_bytes, bound)).unwrap().slice {
+    while let Some(slice) = log
+        .read(&ReadOptions::new(next, max_bytes, bound))
+        .unwrap()
+        .slice
+    {
         let bytes = bytes_of(&slice);
         let before = next;
         for record in records_in(&bytes) {
@@ -117,7 +121,10 @@ fn readers_stop_at_their_bound() {
         bench.log.raise_high_watermark(watermark);
         let seen = read_from(&bench.log, 0, 10_000, ReadBound::HighWatermark);
         assert_eq!(seen.len() as i64, watermark);
-        assert_eq!(read_from(&bench.log, 0, 10_000, ReadBound::LogEnd).len(), 20);
+        assert_eq!(
+            read_from(&bench.log, 0, 10_000, ReadBound::LogEnd).len(),
+            20
+        );
     }
     assert_eq!(bench.log.raise_high_watermark(1000), 20);
     assert_eq!(bench.log.raise_high_watermark(3), 20);
@@ -152,7 +159,10 @@ fn times_are_found_to_the_record() {
     }
     for _ in 0..2 {
         for wanted in 0..1200 {
-            let found = bench.log.offset_for_timestamp(wanted, Blocking::Allowed).unwrap();
+            let found = bench
+                .log
+                .offset_for_timestamp(wanted, Blocking::Allowed)
+                .unwrap();
             let expected = (wanted <= 1190).then_some((wanted + 9) / 10);
             assert_eq!(found.map(|f| f.offset), expected, "{wanted}");
             assert!(found.is_none_or(|f| f.leader_epoch == 3 && f.timestamp == f.offset * 10));
@@ -174,10 +184,16 @@ fn times_are_found_to_the_record() {
 fn an_empty_log_has_no_times() {
     let bench = Bench::new(small());
     assert_eq!(
-        bench.log.offset_for_timestamp(0, Blocking::Allowed).unwrap(),
+        bench
+            .log
+            .offset_for_timestamp(0, Blocking::Allowed)
+            .unwrap(),
         None
     );
-    assert_eq!(bench.log.max_timestamp_offset(Blocking::Allowed).unwrap(), None);
+    assert_eq!(
+        bench.log.max_timestamp_offset(Blocking::Allowed).unwrap(),
+        None
+    );
 }
 
 #[test]
@@ -189,7 +205,12 @@ fn segments_roll_by_record_timestamps() {
     for timestamp in [1000, 1100, 1101, 1150] {
         bench.append(timestamp, &["x"]);
     }
-    let bases: Vec<i64> = bench.log.segments().iter().map(|s| s.base_offset()).collect();
+    let bases: Vec<i64> = bench
+        .log
+        .segments()
+        .iter()
+        .map(|s| s.base_offset())
+        .collect();
     assert_eq!(bases, [0, 2]);
     assert!(bench.file("00000000000000000002.snapshot").exists());
     assert_eq!(
@@ -221,9 +242,12 @@ fn preallocated_space_is_released() {
     bench.append(2000, &["y"]);
     let (len_after, taken) = on_disk("00000000000000000000.log");
     assert!(len_after == len && taken < 1 << 20, "{len_after} {taken}");
-    assert_eq!(on_disk("00000000000000000001.log").1 >= 4 << 20, preallocates);
-    // Disabling preallocation affects the next segment. The active segment releases its preallocated space when the log
-    // rolls.
+    assert_eq!(
+        on_disk("00000000000000000001.log").1 >= 4 << 20,
+        preallocates
+    );
+    // Disabling preallocation affects the next segment. The active segment releases its
+    // preallocated space when the log rolls.
     bench.log.set_config(Arc::new(LogConfig {
         preallocate: false,
         ..(*bench.log.config()).clone()
@@ -254,7 +278,10 @@ fn old_segments_go_by_time_and_never_past_the_watermark() {
     assert!(bench.file("00000000000000000000.log.deleted").exists());
     // Finally, the last segment is removed as well and replaced by an empty one.
     assert!(bench.log.apply_retention(1_000_000).unwrap() > 0);
-    assert_eq!((bench.log.log_start_offset(), bench.log.size_bytes()), (30, 0));
+    assert_eq!(
+        (bench.log.log_start_offset(), bench.log.size_bytes()),
+        (30, 0)
+    );
     assert_eq!(bench.log.apply_retention(2_000_000).unwrap(), 0);
     assert_eq!(bench.append(5_000_000, &["x"]).first_offset, 30);
 }
@@ -327,7 +354,10 @@ fn followers_append_the_leaders_batches() {
     );
     follower.log.truncate_fully_and_start_at(500).unwrap();
     assert_eq!(
-        (follower.log.log_start_offset(), follower.log.log_end_offset()),
+        (
+            follower.log.log_start_offset(),
+            follower.log.log_end_offset()
+        ),
         (500, 500)
     );
     assert_eq!(follower.append(0, &["x"]).first_offset, 500);
@@ -373,16 +403,21 @@ fn leader_epochs_follow_the_batches() {
     // A leader epoch without records is removed when the replica follows the next leader.
     bench.log.assign_epoch(6, 4);
     bench.log.truncate_to(4).unwrap();
-    assert_eq!((bench.log.latest_epoch(), bench.log.truncations()), (Some(4), 0));
+    assert_eq!(
+        (bench.log.latest_epoch(), bench.log.truncations()),
+        (Some(4), 0)
+    );
 }
 
-/// The replica was the leader of epoch 5 without records. The next leader has further records of epoch 4.
+/// The replica was the leader of epoch 5 without records. The next leader has further records of
+/// epoch 4.
 #[test]
 fn an_epoch_that_startup_has_removed_does_not_return() {
     let (dir, config) = (tempfile::tempdir().unwrap(), Arc::new(small()));
     let reopen = || open(dir.path(), &config, Checkpointed::NOTHING);
     let log = reopen();
-    log.append_as_follower(&replicated(0, 4, &["a"]), 4, 0).unwrap();
+    log.append_as_follower(&replicated(0, 4, &["a"]), 4, 0)
+        .unwrap();
     log.assign_epoch(5, 1);
     log.close().unwrap();
     reopen()
@@ -419,8 +454,8 @@ fn the_last_batch_is_found_without_the_index_and_only_where_it_is() {
     };
     assert_eq!((found(4, &end), found(5, &end)), (Some(4), Some(4)));
     assert_eq!((found(3, &end), found(6, &end)), (None, None));
-    // Outdated positions of the last batch, which a reader may have if the log was truncated and appended to in the
-    // meantime.
+    // Outdated positions of the last batch, which a reader may have if the log was truncated and
+    // appended to in the meantime.
     for (offset, position) in [
         (3, end.last.position),
         (4, end.last.position - 1),

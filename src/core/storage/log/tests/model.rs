@@ -1,5 +1,5 @@
-//! Applies random operations to a log and to the model: append, roll, retention, truncation, restart, kill. Compares
-//! both after each operation.
+//! Applies random operations to a log and to the model: append, roll, retention, truncation,
+//! restart, kill. Compares both after each operation.
 
 use super::*;
 use proptest::prelude::*;
@@ -42,7 +42,11 @@ struct Model {
 impl Model {
     /// Removes whole batches, as the log does, even if `offset` is inside a batch.
     fn truncate(&mut self, offset: i64) {
-        let cut = self.batches.iter().find(|(_, last)| *last >= offset).copied();
+        let cut = self
+            .batches
+            .iter()
+            .find(|(_, last)| *last >= offset)
+            .copied();
         self.next = cut.map_or(offset, |(first, _)| first.min(offset));
         self.batches.retain(|(_, last)| *last < offset);
         self.records.retain(|(o, _)| *o < self.next);

@@ -4,7 +4,8 @@ use super::integrity::legacy_message;
 use super::last_batches::legacy_set;
 use super::*;
 
-/// Returns the offsets 0 to 99: single messages of 26 bytes, alternating with compressed sets of nine.
+/// Returns the offsets 0 to 99: single messages of 26 bytes, alternating with compressed sets of
+/// nine.
 fn messages() -> Vec<Vec<u8>> {
     let tens = (0..100).step_by(10);
     tens.flat_map(|first| [legacy_message(first), legacy_set(first + 1..first + 10)])
@@ -17,14 +18,19 @@ fn follower() -> Bench {
         index_interval_bytes: 50,
         ..LogConfig::default()
     });
-    bench.log.append_as_follower(&messages().concat(), 3, 0).unwrap();
+    bench
+        .log
+        .append_as_follower(&messages().concat(), 3, 0)
+        .unwrap();
     bench
 }
 
 fn stored(bench: &Bench) -> Vec<u8> {
     let segments = bench.log.segments();
     let files = segments.iter().map(|segment| segment.log().path());
-    files.flat_map(|path| std::fs::read(path).unwrap()).collect()
+    files
+        .flat_map(|path| std::fs::read(path).unwrap())
+        .collect()
 }
 
 /// Checks that a read of each offset starts with the message that contains it.
@@ -35,7 +41,9 @@ fn assert_readable(bench: &Bench) {
         (100, None)
     );
     for offset in 0..100 {
-        let read = bench.log.read(&ReadOptions::new(offset, 1, ReadBound::LogEnd));
+        let read = bench
+            .log
+            .read(&ReadOptions::new(offset, 1, ReadBound::LogEnd));
         let last = if offset % 10 == 0 {
             offset
         } else {
@@ -81,7 +89,10 @@ fn a_partial_message_at_the_end_of_a_response_is_ignored() {
     let bytes = [0, 1].map(legacy_message).concat();
     for length in 0..=bytes.len() {
         let bench = Bench::new(LogConfig::default());
-        bench.log.append_as_follower(&bytes[..length], 0, 0).unwrap();
+        bench
+            .log
+            .append_as_follower(&bytes[..length], 0, 0)
+            .unwrap();
         assert_eq!(bench.log.log_end_offset(), length as i64 / 26);
     }
 }
@@ -125,7 +136,13 @@ fn an_empty_log_does_not_start_inside_a_set() {
         .log
         .append_as_follower(&legacy_set(1..10), 0, 0)
         .unwrap_err();
-    assert!(matches!(error, AppendError::NotAtLogEnd { found: 1, log_end: 5 }));
+    assert!(matches!(
+        error,
+        AppendError::NotAtLogEnd {
+            found: 1,
+            log_end: 5
+        }
+    ));
 }
 
 #[test]

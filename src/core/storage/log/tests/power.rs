@@ -1,7 +1,8 @@
 //! Tests of power failures: only synced data survives.
 //!
-//! A simulated disk tracks the state that a power failure would leave: the content of each file and the file names in
-//! the directory, each as of the last sync. All records that a flush has reported as durable must survive.
+//! A simulated disk tracks the state that a power failure would leave: the content of each file and
+//! the file names in the directory, each as of the last sync. All records that a flush has reported
+//! as durable must survive.
 
 use std::collections::HashMap;
 use std::io;
@@ -46,7 +47,8 @@ impl Faults for Twin {
 }
 
 impl Twin {
-    /// Returns a copy of the directory as after a power failure, with `kept`/256 of the unsynced data of each file.
+    /// Returns a copy of the directory as after a power failure, with `kept`/256 of the unsynced
+    /// data of each file.
     pub(super) fn remains(&self, live: &Path, kept: usize) -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
         let files = self.files.lock();
@@ -106,8 +108,8 @@ proptest! {
         let known = synced_to(if knows_recovery_point { promised } else { 0 });
         let after = open(remains.path(), &Arc::new(small()), known);
         prop_assert!(after.log_end_offset() >= promised, "{} of {promised}", after.log_end_offset());
-        // The end of a completed segment may be lost although the next segment exists, because only a flush makes
-        // records durable. No flushed record may be lost.
+        // The end of a completed segment may be lost although the next segment exists, because only
+        // a flush makes records durable. No flushed record may be lost.
         prop_assert!(after.damaged_ranges().iter().all(|range| range.first_offset >= promised));
         let until = after.damaged_ranges().first().map_or(after.log_end_offset(), |range| range.first_offset);
         let expected = read_from(&log, 0, 400, ReadBound::LogEnd);
@@ -143,8 +145,9 @@ fn recovery_does_not_trust_a_segment_that_rolls_right_after_a_truncation() {
     assert_eq!(bench.log.recovery_checkpoint(), 2);
 }
 
-/// If each record is synced when it is written, only the indexes still need a sync when a segment is completed. After a
-/// power failure, look-ups by timestamp return the same as before, even with an older recovery point.
+/// If each record is synced when it is written, only the indexes still need a sync when a segment
+/// is completed. After a power failure, look-ups by timestamp return the same as before, even with
+/// an older recovery point.
 #[test]
 fn indexes_survive_a_power_failure_or_are_rebuilt() {
     const RECORDS: i64 = 30;
@@ -155,8 +158,8 @@ fn indexes_survive_a_power_failure_or_are_rebuilt() {
         let mut checkpoints = Vec::new();
         for n in 0..RECORDS {
             produce(&log, batch_of(n, &["0123456789"]), 0).unwrap();
-            // Simulate a power failure before the record is synced. If the record started a new segment, the name of
-            // its file may already be on disk.
+            // Simulate a power failure before the record is synced. If the record started a new
+            // segment, the name of its file may already be on disk.
             twin.before(DiskOp::SyncDir, dir.path()).unwrap();
             check_times(&log, &|| twin.remains(dir.path(), kept), &checkpoints, 0..n);
             log.flush().unwrap();
@@ -164,10 +167,16 @@ fn indexes_survive_a_power_failure_or_are_rebuilt() {
                 log.flush_rolled().unwrap();
             }
             checkpoints.push(log.recovery_checkpoint());
-            check_times(&log, &|| twin.remains(dir.path(), kept), &checkpoints, 0..n + 1);
+            check_times(
+                &log,
+                &|| twin.remains(dir.path(), kept),
+                &checkpoints,
+                0..n + 1,
+            );
         }
         assert!(log.segments().len() > 3);
-        // `flush_rolled` also syncs the indexes of completed segments, so recovery does not read these segments again.
+        // `flush_rolled` also syncs the indexes of completed segments, so recovery does not read
+        // these segments again.
         log.flush_rolled().unwrap();
         assert_eq!(log.recovery_checkpoint(), log.recovery_point() - 1);
         log.close().unwrap();
@@ -175,7 +184,8 @@ fn indexes_survive_a_power_failure_or_are_rebuilt() {
     }
 }
 
-/// Checks that the log finds these timestamps after a power failure, with either of the last two recovery points.
+/// Checks that the log finds these timestamps after a power failure, with either of the last two
+/// recovery points.
 fn check_times(
     log: &Log,
     remains: &dyn Fn() -> tempfile::TempDir,
@@ -201,8 +211,8 @@ fn check_times(
     }
 }
 
-/// An append may roll the log during a flush. The flush must not report records of the new segment as durable, because
-/// it did not sync that file.
+/// An append may roll the log during a flush. The flush must not report records of the new segment
+/// as durable, because it did not sync that file.
 #[test]
 fn concurrent_rolls_do_not_extend_a_flush() {
     for _ in 0..20 {

@@ -1,4 +1,5 @@
-//! Tests of the replacement of segments. The simulation in `replica/repair` covers the choice of batches.
+//! Tests of the replacement of segments. The simulation in `replica/repair` covers the choice of
+//! batches.
 
 use std::io;
 
@@ -33,7 +34,10 @@ pub(super) fn drop_damage(log: &Log, offsets: std::ops::Range<i64>) -> Result<us
 
 #[test]
 fn a_failure_or_a_crash_replaces_all_segments_or_none() {
-    for (kind, only_once) in [(io::ErrorKind::Other, false), (io::ErrorKind::StorageFull, true)] {
+    for (kind, only_once) in [
+        (io::ErrorKind::Other, false),
+        (io::ErrorKind::StorageFull, true),
+    ] {
         for operations in 0.. {
             let (bench, bases) = written();
             bench.log.close().unwrap();
@@ -124,7 +128,10 @@ fn batches_are_checked_again_although_their_segment_is_in_use() {
             bench.log.close_unused_files().unwrap();
         }
         mutate(&bench, bases[segment], |bytes| bytes[70] ^= 1);
-        assert_eq!(super::damage::read_up_to_damage(&bench.log, 0), bases[segment]);
+        assert_eq!(
+            super::damage::read_up_to_damage(&bench.log, 0),
+            bases[segment]
+        );
     }
 }
 
@@ -136,7 +143,11 @@ fn the_records_of_a_missing_log_file_are_damaged() {
         std::fs::remove_file(bench.file(&FileKind::Log.file_name(bases[segment]))).unwrap();
         // An earlier replacement of the segment has left its old files.
         for kind in FileKind::ALL {
-            std::fs::write(bench.file(&(kind.file_name(bases[segment]) + ".deleted")), []).unwrap();
+            std::fs::write(
+                bench.file(&(kind.file_name(bases[segment]) + ".deleted")),
+                [],
+            )
+            .unwrap();
         }
         for _ in 0..2 {
             bench.restart_cleanly();
@@ -155,7 +166,8 @@ fn indexes_of_deleted_or_merged_segments_are_not_damage() {
     let (mut bench, bases) = written();
     bench.log.delete_records_before(bases[1]).unwrap();
     bench.log.close().unwrap();
-    let [first, second, third] = [0, 1, 2].map(|at| bench.file(&FileKind::Log.file_name(bases[at])));
+    let [first, second, third] =
+        [0, 1, 2].map(|at| bench.file(&FileKind::Log.file_name(bases[at])));
     std::fs::rename(&first, first.with_extension("log.deleted")).unwrap();
     let merged = [&second, &third]
         .map(|path| std::fs::read(path).unwrap())
@@ -167,7 +179,11 @@ fn indexes_of_deleted_or_merged_segments_are_not_damage() {
         (damaged_offsets(&bench.log), bench.log.log_start_offset()),
         (vec![], bases[1])
     );
-    assert!(!bench.file(&FileKind::TimeIndex.file_name(bases[2])).exists());
+    assert!(
+        !bench
+            .file(&FileKind::TimeIndex.file_name(bases[2]))
+            .exists()
+    );
 }
 
 #[test]
@@ -195,7 +211,10 @@ fn a_read_for_a_follower_requests_the_repair_of_a_wrong_leader_epoch() {
     options.verify = true;
     bench.log.read(&options).unwrap();
     let (segment, requested) = bench.log.segments_to_repair().pop().unwrap();
-    assert_eq!((segment.start, requested.unwrap().start), (bases[1], bases[1]));
+    assert_eq!(
+        (segment.start, requested.unwrap().start),
+        (bases[1], bases[1])
+    );
 }
 
 #[test]
@@ -280,10 +299,18 @@ fn a_repair_keeps_the_producers_whose_batches_are_deleted() {
     bench.log.record_skipped_damage();
     drop_damage(&bench.log, start..start + 1).unwrap();
 
-    assert!(data(&bench, 7, 0, 0, &["deleted"], false).unwrap().duplicate);
+    assert!(
+        data(&bench, 7, 0, 0, &["deleted"], false)
+            .unwrap()
+            .duplicate
+    );
 
     // The repair has also replaced the snapshots.
     bench.log.flush().unwrap();
     bench.restart_after_kill();
-    assert!(data(&bench, 7, 0, 0, &["deleted"], false).unwrap().duplicate);
+    assert!(
+        data(&bench, 7, 0, 0, &["deleted"], false)
+            .unwrap()
+            .duplicate
+    );
 }

@@ -1,5 +1,5 @@
-//! Tests of concurrent readers and a writer: readers take no lock, but must get complete batches in offset order and
-//! only up to their `ReadBound`.
+//! Tests of concurrent readers and a writer: readers take no lock, but must get complete batches in
+//! offset order and only up to their `ReadBound`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -29,7 +29,9 @@ fn read_on(log: &Log, stop: &AtomicBool, bound: ReadBound) -> u32 {
             }
             assert!(bound == ReadBound::LogEnd || next <= log.high_watermark());
         }
-        let _ = log.offset_for_timestamp(next / 2, Blocking::Allowed).unwrap();
+        let _ = log
+            .offset_for_timestamp(next / 2, Blocking::Allowed)
+            .unwrap();
         rounds += 1;
     }
     rounds
@@ -44,10 +46,14 @@ fn readers_and_a_writer_do_not_disturb_each_other() {
     });
     let (log, stop) = (&bench.log, &AtomicBool::new(false));
     let rounds = std::thread::scope(|scope| {
-        let readers: Vec<_> = [ReadBound::HighWatermark, ReadBound::LogEnd, ReadBound::LastStable]
-            .map(|bound| scope.spawn(move || read_on(log, stop, bound)))
-            .into_iter()
-            .collect();
+        let readers: Vec<_> = [
+            ReadBound::HighWatermark,
+            ReadBound::LogEnd,
+            ReadBound::LastStable,
+        ]
+        .map(|bound| scope.spawn(move || read_on(log, stop, bound)))
+        .into_iter()
+        .collect();
         for i in 0..6000i64 {
             let end = log.log_end_offset();
             let values = [end.to_string(), (end + 1).to_string()];
@@ -99,7 +105,10 @@ fn the_last_stable_offset_is_never_inside_an_open_transaction() {
     let observe = || {
         while !stop.load(Ordering::Relaxed) {
             let stable = bench.log.last_stable_offset();
-            assert!(stable % 2 == 0 || stable < bench.log.high_watermark(), "{stable}");
+            assert!(
+                stable % 2 == 0 || stable < bench.log.high_watermark(),
+                "{stable}"
+            );
         }
     };
     let write = || {

@@ -72,7 +72,10 @@ fn local_retention_deletes_only_copied_segments() {
     assert_eq!(log.apply_retention(2000).unwrap(), 0);
     log.set_tiered_end(second + 1, log.truncations());
     assert_eq!(log.apply_retention(2000).unwrap(), 1);
-    assert_eq!((log.log_start_offset(), log.local_start_offset()), (0, second));
+    assert_eq!(
+        (log.log_start_offset(), log.local_start_offset()),
+        (0, second)
+    );
     let read = |offset| log.read(&ReadOptions::new(offset, 100, ReadBound::LogEnd));
     assert!(matches!(read(second - 1), Err(ReadError::Tiered)));
     log.delete_records_before(1).unwrap();
@@ -136,7 +139,11 @@ fn a_truncation_into_remote_records_restarts_at_the_log_start() {
     delete_all_local_records(&log);
     log.truncate_to(15).unwrap();
     assert_eq!(
-        (log.log_start_offset(), log.log_end_offset(), log.tiered_end()),
+        (
+            log.log_start_offset(),
+            log.log_end_offset(),
+            log.tiered_end()
+        ),
         (0, 0, 0)
     );
 }

@@ -25,11 +25,18 @@ pub(super) fn data(
     let guard = bench.log.start_verification(&start, 1000)?;
     let origin = guard.map_or(AppendOrigin::Client, AppendOrigin::VerifiedClient);
     let batch = built(transactional(id, epoch, sequence), 1000, values);
-    committed(&bench.log, bench.log.append_as_leader(batch, 0, origin, 1000))
+    committed(
+        &bench.log,
+        bench.log.append_as_leader(batch, 0, origin, 1000),
+    )
 }
 
 pub(super) fn end(bench: &Bench, producer_id: i64, epoch: i16, kind: EndTxn) {
-    committed(&bench.log, end_txn(&bench.log, producer_id, epoch, kind, 1000)).unwrap();
+    committed(
+        &bench.log,
+        end_txn(&bench.log, producer_id, epoch, kind, 1000),
+    )
+    .unwrap();
 }
 
 #[test]
@@ -47,7 +54,11 @@ fn duplicate_batches_are_written_once_even_after_a_restart() {
     ));
     for restart in [Bench::restart_cleanly, Bench::restart_after_kill] {
         restart(&mut bench);
-        assert!(data(&bench, 7, 0, 19, &["0123456789"], false).unwrap().duplicate);
+        assert!(
+            data(&bench, 7, 0, 19, &["0123456789"], false)
+                .unwrap()
+                .duplicate
+        );
         assert!(data(&bench, 7, 0, 25, &["x"], false).is_err());
     }
     assert!(!data(&bench, 7, 0, 20, &["x"], false).unwrap().duplicate);
@@ -118,7 +129,8 @@ fn an_abort_in_a_later_segment_is_found_and_rebuilt() {
     let last = bench.log.segments().last().unwrap().base_offset();
     let index = bench.file(&format!("{last:020}.txnindex"));
     let before = std::fs::read(&index).unwrap();
-    // Without producer snapshots and transaction indexes, recovery must read all segments, not only the last one.
+    // Without producer snapshots and transaction indexes, recovery must read all segments, not only
+    // the last one.
     bench.log.flush().unwrap();
     for base in bench.log.segments().iter().map(|s| s.base_offset()) {
         let _ = std::fs::remove_file(bench.file(&format!("{base:020}.snapshot")));
@@ -197,8 +209,8 @@ fn transactions_remain_open_after_delete_records() {
     }
     bench.log.delete_records_before(10).unwrap();
     bench.log.apply_retention(2000).unwrap();
-    // The open transaction starts below the log start offset, so the last stable offset stays at the log start offset
-    // until the transaction ends.
+    // The open transaction starts below the log start offset, so the last stable offset stays at
+    // the log start offset until the transaction ends.
     assert_eq!(bench.log.last_stable_offset(), 10);
     bench.restart_cleanly();
     bench.log.raise_high_watermark(22);
@@ -238,7 +250,11 @@ fn a_retry_is_recognized_after_its_batch_is_deleted() {
 
             restart(&mut bench);
 
-            assert!(data(&bench, 7, 0, 0, &["deleted"], false).unwrap().duplicate);
+            assert!(
+                data(&bench, 7, 0, 0, &["deleted"], false)
+                    .unwrap()
+                    .duplicate
+            );
             assert!(data(&bench, 9, 0, 0, &["active"], false).unwrap().duplicate);
 
             // The open transaction has no records left.

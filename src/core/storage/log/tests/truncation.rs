@@ -6,7 +6,8 @@ use std::io;
 use super::damage::{mutate, written};
 use super::*;
 
-/// Returns a log with a damaged range, either inside a segment or between two segments, and that range.
+/// Returns a log with a damaged range, either inside a segment or between two segments, and that
+/// range.
 fn damaged(between_segments: bool) -> (Bench, DamagedRange) {
     let (mut bench, bases) = written();
     mutate(&bench, bases[2], |bytes| {
@@ -47,13 +48,17 @@ fn damage_is_forgotten_with_the_records_around_it() {
             }
             let found = read_from(&bench.log, 0, 300, ReadBound::HighWatermark);
             let offsets: Vec<i64> = found.iter().map(|(offset, _)| *offset).collect();
-            assert_eq!(offsets, (0..end + 60).collect::<Vec<_>>(), "{range:?} {wanted}");
+            assert_eq!(
+                offsets,
+                (0..end + 60).collect::<Vec<_>>(),
+                "{range:?} {wanted}"
+            );
         }
     }
 }
 
-/// Simulates a follower whose leader changes repeatedly: appends batches and truncates. Returns the last value accepted
-/// at each offset.
+/// Simulates a follower whose leader changes repeatedly: appends batches and truncates. Returns the
+/// last value accepted at each offset.
 fn follow(log: &Log) -> BTreeMap<i64, String> {
     let mut taken = BTreeMap::new();
     for (epoch, cut_to) in [(0, 17), (1, 8), (2, 21), (3, 3), (4, 60)] {

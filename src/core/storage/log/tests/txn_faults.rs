@@ -1,6 +1,6 @@
-//! Kills the process between any two disk operations of a transaction: data, marker, transaction index, roll, producer
-//! snapshot. After recovery, the last stable offset, the aborted transactions and the next sequence of each producer
-//! must match the batches in the log.
+//! Kills the process between any two disk operations of a transaction: data, marker, transaction
+//! index, roll, producer snapshot. After recovery, the last stable offset, the aborted transactions
+//! and the next sequence of each producer must match the batches in the log.
 
 use super::*;
 use crate::batch::control::EndTxn;
@@ -16,7 +16,11 @@ fn config() -> Arc<LogConfig> {
     })
 }
 
-pub(super) fn open_with(dir: &Path, faults: Arc<dyn Faults>, known: Checkpointed) -> Result<Arc<Log>> {
+pub(super) fn open_with(
+    dir: &Path,
+    faults: Arc<dyn Faults>,
+    known: Checkpointed,
+) -> Result<Arc<Log>> {
     try_open(Disk::with_faults(dir, faults), &config(), known)
 }
 
@@ -29,8 +33,8 @@ pub(super) fn end(log: &Log, producer_id: i64, epoch: i16, kind: EndTxn) -> Appe
     end_txn(log, producer_id, epoch, kind, 1000)
 }
 
-/// Writes transactions until the disk fails: in each round one per producer, which end in a different order than they
-/// began, and a longer one that spans several rounds.
+/// Writes transactions until the disk fails: in each round one per producer, which end in a
+/// different order than they began, and a longer one that spans several rounds.
 pub(super) fn live(log: &Log) -> Result<(), AppendError> {
     for round in 0..5i16 {
         for producer_id in 0..4i64 {
@@ -103,11 +107,16 @@ fn check(dir: &Path, clean: bool, n: i64) {
     log.raise_high_watermark(end);
     let (mut expected, aborted) = state_from_batches(&log);
     expected.on_high_watermark(end);
-    assert_eq!(log.active_producers(), summaries(&expected), "after {n} changes");
+    assert_eq!(
+        log.active_producers(),
+        summaries(&expected),
+        "after {n} changes"
+    );
     assert_eq!(in_the_indexes(&log), aborted, "after {n} changes");
     let stable = expected.first_unstable_offset().unwrap_or(end);
     assert_eq!(log.last_stable_offset(), stable, "after {n} changes");
-    // When all open transactions are completed, the last stable offset must reach the log end offset.
+    // When all open transactions are completed, the last stable offset must reach the log end
+    // offset.
     let open: Vec<ProducerEntry> = expected.entries().cloned().collect();
     for entry in open.iter().filter(|entry| entry.txn_first_offset.is_some()) {
         self::end(&log, entry.producer_id, entry.epoch + 1, EndTxn::Abort).unwrap();
@@ -126,7 +135,10 @@ fn transactions_survive_a_crash_at_any_disk_operation() {
         let dir = tempfile::tempdir().unwrap();
         let log = open_with(dir.path(), FailFrom::crash_after(n), Checkpointed::NOTHING);
         if log.is_ok_and(|log| live(&log).is_ok()) {
-            assert!(n > 90, "the life of the log is too short to say anything: {n}");
+            assert!(
+                n > 90,
+                "the life of the log is too short to say anything: {n}"
+            );
             // After a clean shutdown, the log is opened without recovery.
             return check(dir.path(), true, n);
         }

@@ -286,8 +286,8 @@ fn a_hole_that_grows_into_synced_records_is_not_unsynced() {
     assert!(!bench.log.was_unsynced(1));
 }
 
-/// Returns a log with three batches of one record, after a start with checkpoints that are ahead of it. `change` receives the
-/// segment and the position of its last batch.
+/// Returns a log with three batches of one record, after a start with checkpoints that are ahead of
+/// it. `change` receives the segment and the position of its last batch.
 fn restored_copy(change: impl Fn(&mut Vec<u8>, usize)) -> Bench {
     let mut bench = Bench::new(LogConfig::default());
     for _ in 0..3 {

@@ -1,6 +1,6 @@
-//! Regression tests for transactions in a partition: delayed or duplicate requests and fenced producers must neither
-//! open a transaction that is never completed nor write records twice. Each case is based on a known bug in Kafka or
-//! Redpanda.
+//! Regression tests for transactions in a partition: delayed or duplicate requests and fenced
+//! producers must neither open a transaction that is never completed nor write records twice. Each
+//! case is based on a known bug in Kafka or Redpanda.
 
 use super::*;
 use crate::batch::control::{self, EndTxn};
@@ -8,7 +8,8 @@ use crate::producer_state::{ProducerError, TransactionStart, VerificationGuard};
 
 const PRODUCER: i64 = 7;
 
-/// A producer with `transaction.version` 2, which raises its epoch with every transaction, or with an older version.
+/// A producer with `transaction.version` 2, which raises its epoch with every transaction, or with
+/// an older version.
 struct Producer {
     bench: Bench,
     raises_epoch: bool,
@@ -17,14 +18,21 @@ struct Producer {
 impl Producer {
     fn new(raises_epoch: bool) -> Self {
         let bench = Bench::new(small());
-        Self { bench, raises_epoch }
+        Self {
+            bench,
+            raises_epoch,
+        }
     }
 
     fn verify(&self, epoch: i16, sequence: i32) -> Option<VerificationGuard> {
         self.try_verify(epoch, sequence).unwrap()
     }
 
-    fn try_verify(&self, epoch: i16, sequence: i32) -> Result<Option<VerificationGuard>, AppendError> {
+    fn try_verify(
+        &self,
+        epoch: i16,
+        sequence: i32,
+    ) -> Result<Option<VerificationGuard>, AppendError> {
         let start = TransactionStart {
             producer_id: PRODUCER,
             producer_epoch: epoch,
@@ -41,7 +49,8 @@ impl Producer {
     }
 
     fn end(&self, epoch: i16, coordinator_epoch: i32) -> Appended {
-        let bytes = control::end_txn_marker(EndTxn::Abort, PRODUCER, epoch, coordinator_epoch, 1000);
+        let bytes =
+            control::end_txn_marker(EndTxn::Abort, PRODUCER, epoch, coordinator_epoch, 1000);
         let origin = AppendOrigin::TxnMarker {
             transaction_version: if self.raises_epoch { 2 } else { 1 },
         };
@@ -63,12 +72,14 @@ impl Producer {
 fn is_unverified(result: &Appended) -> bool {
     matches!(
         result,
-        Err(AppendError::InvalidTxnState(ProducerError::Unverified { .. }))
+        Err(AppendError::InvalidTxnState(
+            ProducerError::Unverified { .. }
+        ))
     )
 }
 
-/// KIP-890, part 1: the batch was sent before the abort and arrives after it. Without verification, it would open a
-/// transaction that is never completed and would block `read_committed` consumers.
+/// KIP-890, part 1: the batch was sent before the abort and arrives after it. Without verification,
+/// it would open a transaction that is never completed and would block `read_committed` consumers.
 #[test]
 fn kip_890_a_batch_that_is_late_by_one_transaction_opens_none() {
     let producer = Producer::new(false);
@@ -78,8 +89,8 @@ fn kip_890_a_batch_that_is_late_by_one_transaction_opens_none() {
     assert!(producer.is_stable());
 }
 
-/// The coordinator confirmed an open transaction, but the marker that ended it was written before the response arrived.
-/// The guard is therefore invalid.
+/// The coordinator confirmed an open transaction, but the marker that ended it was written before
+/// the response arrived. The guard is therefore invalid.
 #[test]
 fn kip_890_a_response_that_was_overtaken_by_the_marker_proves_nothing() {
     let producer = Producer::new(false);
@@ -96,8 +107,8 @@ fn kip_890_a_response_that_was_overtaken_by_the_marker_proves_nothing() {
     assert!(producer.is_stable());
 }
 
-/// KIP-890, part 2: the marker raises the producer epoch, so that delayed requests of the completed transaction are
-/// fenced.
+/// KIP-890, part 2: the marker raises the producer epoch, so that delayed requests of the completed
+/// transaction are fenced.
 #[test]
 fn kip_890_markers_fence_delayed_batches() {
     let producer = Producer::new(true);
@@ -112,9 +123,9 @@ fn kip_890_markers_fence_delayed_batches() {
     producer.send(1, 0, producer.verify(1, 0)).unwrap();
 }
 
-/// A client may start the next transaction as soon as the coordinator has decided to commit or abort the previous one,
-/// before its marker arrives. This marker already has the epoch of the next transaction and must not invalidate the
-/// guard of that transaction.
+/// A client may start the next transaction as soon as the coordinator has decided to commit or
+/// abort the previous one, before its marker arrives. This marker already has the epoch of the next
+/// transaction and must not invalidate the guard of that transaction.
 #[test]
 fn kip_890_the_next_transaction_may_be_verified_before_the_marker_of_the_one_before() {
     let producer = Producer::new(true);
@@ -142,7 +153,8 @@ fn delayed_markers_do_not_end_later_transactions() {
     assert!(producer.is_stable());
 }
 
-/// KAFKA-19999: the same marker is written again, because the response was lost or the coordinator restarted.
+/// KAFKA-19999: the same marker is written again, because the response was lost or the coordinator
+/// restarted.
 #[test]
 fn kafka_19999_a_marker_that_is_written_again_is_no_error() {
     let producer = Producer::new(true);
@@ -151,8 +163,17 @@ fn kafka_19999_a_marker_that_is_written_again_is_no_error() {
     producer.end(1, 1).unwrap();
     producer.end(1, 2).unwrap();
     assert!(producer.is_stable());
-    // Although the marker was written repeatedly, the index contains the aborted transaction only once.
-    assert_eq!(producer.bench.log.aborted_transactions(0, 100).unwrap().len(), 1);
+    // Although the marker was written repeatedly, the index contains the aborted transaction only
+    // once.
+    assert_eq!(
+        producer
+            .bench
+            .log
+            .aborted_transactions(0, 100)
+            .unwrap()
+            .len(),
+        1
+    );
     // A marker from a coordinator with an older epoch is rejected.
     assert!(matches!(
         producer.end(1, 1),
@@ -160,11 +181,14 @@ fn kafka_19999_a_marker_that_is_written_again_is_no_error() {
     ));
 }
 
-/// KAFKA-18660, KAFKA-19367: a transaction with the last possible epoch can only be completed with the same epoch.
+/// KAFKA-18660, KAFKA-19367: a transaction with the last possible epoch can only be completed with
+/// the same epoch.
 #[test]
 fn kafka_18660_a_transaction_in_the_last_epoch_can_be_ended() {
     let producer = Producer::new(true);
-    producer.send(i16::MAX, 0, producer.verify(i16::MAX, 0)).unwrap();
+    producer
+        .send(i16::MAX, 0, producer.verify(i16::MAX, 0))
+        .unwrap();
     producer.end(i16::MAX, 1).unwrap();
     assert!(producer.is_stable());
 }
@@ -184,8 +208,8 @@ fn an_older_epoch_of_the_same_producer_is_fenced() {
     ));
 }
 
-/// Redpanda 5356: a duplicate batch is answered with its original offset, also in an open transaction and after its
-/// completion.
+/// Redpanda 5356: a duplicate batch is answered with its original offset, also in an open
+/// transaction and after its completion.
 #[test]
 fn a_batch_that_is_sent_again_gets_its_first_offset() {
     let producer = Producer::new(false);
@@ -212,8 +236,9 @@ fn kip_360_new_epochs_start_with_sequence_zero() {
     producer.send(1, 1, None).unwrap();
 }
 
-/// The log accepts any first sequence from an unknown producer. A batch must therefore not be written while an earlier
-/// one is still unverified; otherwise the earlier one would be rejected forever.
+/// The log accepts any first sequence from an unknown producer. A batch must therefore not be
+/// written while an earlier one is still unverified; otherwise the earlier one would be rejected
+/// forever.
 #[test]
 fn batches_wait_for_an_unverified_predecessor() {
     for raises_epoch in [false, true] {
@@ -228,7 +253,8 @@ fn batches_wait_for_an_unverified_predecessor() {
     }
 }
 
-/// With `transaction.version` 2, a producer starts with sequence 0 even if its earlier records have expired.
+/// With `transaction.version` 2, a producer starts with sequence 0 even if its earlier records have
+/// expired.
 #[test]
 fn unknown_producers_start_with_sequence_zero() {
     let producer = Producer::new(true);

@@ -1,5 +1,5 @@
-//! Tests of the loop with the group state machine on an in-memory log: uncommitted records, failures, blocked commands, and
-//! loading.
+//! Tests of the loop with the group state machine on an in-memory log: uncommitted records,
+//! failures, blocked commands, and loading.
 
 mod standstill;
 mod transactions;
@@ -102,7 +102,12 @@ impl CoordinatorLog for MemoryLog {
     }
 
     /// Returns one batch and the beginning of the next.
-    fn read(&self, offset: i64, _max_bytes: usize, into: &mut Vec<u8>) -> Result<(), CoordinatorLogError> {
+    fn read(
+        &self,
+        offset: i64,
+        _max_bytes: usize,
+        into: &mut Vec<u8>,
+    ) -> Result<(), CoordinatorLogError> {
         while self.0.lock().reads_are_held {
             std::thread::sleep(Duration::from_millis(1));
         }
@@ -318,13 +323,19 @@ async fn failed_appends_return_kafkas_error_and_change_nothing() {
     let shard = loaded(&log).await;
     assert!(is_committed(&shard.submit(commit("g", 1, "")).await));
     for (failure, expected) in [
-        (ErrorCode::NotEnoughReplicas, ErrorCode::CoordinatorNotAvailable),
+        (
+            ErrorCode::NotEnoughReplicas,
+            ErrorCode::CoordinatorNotAvailable,
+        ),
         (ErrorCode::KafkaStorageError, ErrorCode::NotCoordinator),
         (ErrorCode::NotLeaderOrFollower, ErrorCode::NotCoordinator),
         (ErrorCode::RecordListTooLarge, ErrorCode::UnknownServerError),
     ] {
         log.set(|inner| inner.failure = Some(failure));
-        assert_eq!(shard.submit(commit("g", 2, "")).await, Response::Failed(expected));
+        assert_eq!(
+            shard.submit(commit("g", 2, "")).await,
+            Response::Failed(expected)
+        );
     }
     log.set(|inner| inner.failure = None);
     assert_eq!(offset_in(&shard.submit(fetch("g")).await), Some(1));
@@ -382,25 +393,37 @@ async fn a_load_brings_everything_back() {
     let log = MemoryLog::default();
     let shard = loaded(&log).await;
     for i in 0..20 {
-        assert!(is_committed(&shard.submit(commit(&format!("g{i}"), i, "")).await));
+        assert!(is_committed(
+            &shard.submit(commit(&format!("g{i}"), i, "")).await
+        ));
     }
-    shard.submit(Command::DeleteGroups(vec!["g7".to_owned()])).await;
+    shard
+        .submit(Command::DeleteGroups(vec!["g7".to_owned()]))
+        .await;
     shard.close();
     let shard = loaded(&log).await;
     for i in 0..20 {
         let expected = Some(i).filter(|i| *i != 7);
-        assert_eq!(offset_in(&shard.submit(fetch(&format!("g{i}"))).await), expected);
+        assert_eq!(
+            offset_in(&shard.submit(fetch(&format!("g{i}"))).await),
+            expected
+        );
     }
 }
 
 #[tokio::test]
 async fn requests_during_loading_get_load_in_progress() {
     let log = MemoryLog::default();
-    assert!(is_committed(&loaded(&log).await.submit(commit("g", 1, "")).await));
+    assert!(is_committed(
+        &loaded(&log).await.submit(commit("g", 1, "")).await
+    ));
     log.set(|inner| inner.reads_are_held = true);
     let shard = open(&log);
     let early = shard.submit(commit("g", 2, "")).await;
-    assert_eq!(early, Response::Failed(ErrorCode::CoordinatorLoadInProgress));
+    assert_eq!(
+        early,
+        Response::Failed(ErrorCode::CoordinatorLoadInProgress)
+    );
     log.set(|inner| inner.reads_are_held = false);
     while shard.is_loading() {
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -423,7 +446,10 @@ async fn uncommitted_state_is_not_returned() {
     let shard = open(&log);
     tokio::time::sleep(Duration::from_secs(1)).await;
     let early = shard.submit(fetch("g")).await;
-    assert_eq!(early, Response::Failed(ErrorCode::CoordinatorLoadInProgress));
+    assert_eq!(
+        early,
+        Response::Failed(ErrorCode::CoordinatorLoadInProgress)
+    );
     log.set(|inner| inner.is_lagging = false);
     while shard.is_loading() {
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -461,13 +487,18 @@ async fn committed_groups_are_listed_while_the_end_of_the_log_is_uncommitted() {
     let ids: Vec<_> = groups.iter().map(|group| group.group_id.as_str()).collect();
     assert_eq!(ids, ["committed"]);
     let fetched = shard.submit(fetch("committed")).await;
-    assert_eq!(fetched, Response::Failed(ErrorCode::CoordinatorLoadInProgress));
+    assert_eq!(
+        fetched,
+        Response::Failed(ErrorCode::CoordinatorLoadInProgress)
+    );
 }
 
 #[tokio::test]
 async fn metadata_changes_during_loading_are_applied() {
     let log = MemoryLog::default();
-    assert!(is_committed(&loaded(&log).await.submit(commit("g", 1, "")).await));
+    assert!(is_committed(
+        &loaded(&log).await.submit(commit("g", 1, "")).await
+    ));
     log.set(|inner| inner.reads_are_held = true);
     let shard = open(&log);
     shard.notify(Command::TopicsDeleted(vec![(Uuid::nil(), "t".to_owned())]));
@@ -497,11 +528,13 @@ async fn a_partition_that_loads_slowly_delays_no_other() {
 #[tokio::test(start_paused = true)]
 async fn a_damaged_log_is_not_served() {
     let log = MemoryLog::default();
-    assert!(is_committed(&loaded(&log).await.submit(commit("g", 1, "")).await));
+    assert!(is_committed(
+        &loaded(&log).await.submit(commit("g", 1, "")).await
+    ));
     log.set(|inner| {
         let mut bytes = BytesMut::from(&inner.batches[0][..]);
-        // The version field of the value, after 61 bytes of batch header, 7 of the record, 11 of the key and 1 of the
-        // value length.
+        // The version field of the value, after 61 bytes of batch header, 7 of the record, 11 of
+        // the key and 1 of the value length.
         bytes[61 + 7 + 11 + 1] = 0x7f;
         inner.batches[0] = bytes.freeze();
     });

@@ -1,6 +1,6 @@
-//! Tests with a log that commits nothing for a while, for example because a failed replica is still in the ISR.
-//! Appended records are neither lost nor known to be committed, and members that continue to send heartbeats must stay
-//! in their group.
+//! Tests with a log that commits nothing for a while, for example because a failed replica is still
+//! in the ISR. Appended records are neither lost nor known to be committed, and members that
+//! continue to send heartbeats must stay in their group.
 
 use std::collections::BTreeSet;
 
@@ -54,7 +54,8 @@ async fn queued_heartbeats_prevent_session_expiry() {
     assert!(is_assigned(&shard.submit(sync(&id, &[&id])).await));
     log.set(|inner| inner.is_lagging = true);
     let commit = shard.submit(commit("h", 1, ""));
-    // A request for stable offsets waits until all earlier records are committed, and blocks the commands after it.
+    // A request for stable offsets waits until all earlier records are committed, and blocks the
+    // commands after it.
     let fetch = shard.submit(stable_fetch("h"));
     let mut responses = Vec::new();
     for _ in 0..10 {
@@ -70,10 +71,14 @@ async fn queued_heartbeats_prevent_session_expiry() {
         }));
     }
     log.set(|inner| inner.is_lagging = false);
-    assert_eq!(commit.await, Response::Failed(ErrorCode::CoordinatorNotAvailable));
+    assert_eq!(
+        commit.await,
+        Response::Failed(ErrorCode::CoordinatorNotAvailable)
+    );
     let late = Response::Failed(ErrorCode::CoordinatorNotAvailable);
     assert_eq!(fetch.await, late);
-    // The last two groups of commands have waited for less than the timeout of five seconds, so they succeed.
+    // The last two groups of commands have waited for less than the timeout of five seconds, so
+    // they succeed.
     for (at, response) in responses.into_iter().enumerate() {
         if at < 8 * 300 {
             assert_eq!(response.await, late, "heartbeat {at}")
@@ -87,7 +92,8 @@ async fn queued_heartbeats_prevent_session_expiry() {
     }
     // The session of a member without heartbeats still expires.
     tokio::time::sleep(Duration::from_millis(SESSION_MS + 1)).await;
-    let Response::Described(groups) = shard.submit(Command::Describe(vec!["g".to_owned()])).await else {
+    let Response::Described(groups) = shard.submit(Command::Describe(vec!["g".to_owned()])).await
+    else {
         panic!("not described")
     };
     assert_eq!(groups[0].state, "Empty");
@@ -130,8 +136,8 @@ fn beat(member_id: &str) -> Command {
     })
 }
 
-/// While a record of a group is not committed, later commands for the group wait. They time out as if they had written
-/// a record themselves, but are still executed.
+/// While a record of a group is not committed, later commands for the group wait. They time out as
+/// if they had written a record themselves, but are still executed.
 #[tokio::test(start_paused = true)]
 async fn requests_behind_a_slow_record_time_out_but_take_effect() {
     let log = MemoryLog::default();
@@ -176,8 +182,8 @@ async fn members(shard: &Shard) -> BTreeSet<String> {
         .collect()
 }
 
-/// Loading the log must produce the same state as before. Otherwise, the same partitions could be assigned to two
-/// members.
+/// Loading the log must produce the same state as before. Otherwise, the same partitions could be
+/// assigned to two members.
 #[tokio::test(start_paused = true)]
 async fn late_commits_determine_the_group_state() {
     let log = MemoryLog::default();

@@ -1,5 +1,5 @@
-//! Tests of transactional offset commits: unstable until the marker, then committed or discarded in log order, with the
-//! same result after a load.
+//! Tests of transactional offset commits: unstable until the marker, then committed or discarded in
+//! log order, with the same result after a load.
 
 use ottla_storage::batch::control::EndTxn;
 
@@ -71,7 +71,10 @@ async fn transactional_offsets_apply_on_commit_only() {
         assert_eq!(offset_in(&shard.submit(fetch("g")).await), Some(5));
         // A newly loaded shard has the same state.
         for shard in [&shard, &loaded(&log).await] {
-            assert_eq!(stable(shard, "g").await, Err(ErrorCode::UnstableOffsetCommit));
+            assert_eq!(
+                stable(shard, "g").await,
+                Err(ErrorCode::UnstableOffsetCommit)
+            );
         }
         assert_eq!(shard.end_transaction(marker(PRODUCER, kind)).await, Ok(()));
         for shard in [&shard, &loaded(&log).await] {
@@ -103,7 +106,11 @@ async fn each_transaction_has_batches_of_its_own() {
         .batches
         .iter()
         .map(|batch| match AnyBatch::parse(batch).unwrap() {
-            AnyBatch::Current(header) => (header.producer_id, header.is_transactional(), header.record_count),
+            AnyBatch::Current(header) => (
+                header.producer_id,
+                header.is_transactional(),
+                header.record_count,
+            ),
             AnyBatch::Legacy(_) => unreachable!(),
         })
         .collect();
@@ -136,7 +143,9 @@ async fn late_markers_take_effect() {
         .submit_in(in_transaction(PRODUCER), commit_in_transaction("g", 7))
         .await;
     log.set(|inner| inner.is_lagging = true);
-    let late = shard.end_transaction(marker(PRODUCER, EndTxn::Commit)).await;
+    let late = shard
+        .end_transaction(marker(PRODUCER, EndTxn::Commit))
+        .await;
     assert_eq!(late, Err(ErrorCode::CoordinatorNotAvailable));
     log.set(|inner| inner.is_lagging = false);
     assert_eq!(stable(&shard, "g").await, Ok(7));
@@ -149,7 +158,10 @@ async fn rejected_offsets_are_not_pending() {
     shard.submit(commit("g", 5, "")).await;
     log.set(|inner| inner.failure = Some(ErrorCode::InvalidProducerEpoch));
     let refused = shard.submit_in(in_transaction(PRODUCER), commit_in_transaction("g", 7));
-    assert_eq!(refused.await, Response::Failed(ErrorCode::InvalidProducerEpoch));
+    assert_eq!(
+        refused.await,
+        Response::Failed(ErrorCode::InvalidProducerEpoch)
+    );
     let refused = shard.end_transaction(marker(PRODUCER, EndTxn::Commit));
     assert_eq!(refused.await, Err(ErrorCode::InvalidProducerEpoch));
     log.set(|inner| inner.failure = None);
@@ -180,7 +192,9 @@ async fn deleting_a_group_removes_pending_offsets() {
     shard
         .submit_in(in_transaction(PRODUCER), commit_in_transaction("g", 7))
         .await;
-    let deleted = shard.submit(Command::DeleteGroups(vec!["g".to_owned()])).await;
+    let deleted = shard
+        .submit(Command::DeleteGroups(vec!["g".to_owned()]))
+        .await;
     assert_eq!(
         deleted,
         Response::DeletedGroups(vec![("g".to_owned(), ErrorCode::None)])

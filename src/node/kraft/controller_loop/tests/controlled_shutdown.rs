@@ -11,7 +11,11 @@ async fn other_brokers_report_new_leaders_without_waiting_for_the_next_heartbeat
     formatted(dir.path(), true);
     let node = Node::start(dir.path(), &[("broker.session.timeout.ms", "3600000")]).await;
     let register = async |id: i32| {
-        let mut identity = identity(id, Uuid::from_u128(7000 + u128::from(id.unsigned_abs())), -1);
+        let mut identity = identity(
+            id,
+            Uuid::from_u128(7000 + u128::from(id.unsigned_abs())),
+            -1,
+        );
         identity.heartbeat_interval_ms = 3_600_000;
         let link = ControllerLink::Local(node.handle.clone());
         let lifecycle = BrokerLifecycle::register(link, identity).await.unwrap();
@@ -36,7 +40,8 @@ async fn other_brokers_report_new_leaders_without_waiting_for_the_next_heartbeat
     let stopped = {
         let mut heartbeats = pin!(futures::future::join(
             staying.send_heartbeats(&failed_dirs, Default::default),
-            node.lifecycle.send_heartbeats(&failed_dirs, Default::default),
+            node.lifecycle
+                .send_heartbeats(&failed_dirs, Default::default),
         ));
         // The first heartbeats are sent now, the second one of `staying` in an hour.
         let first = tokio::time::timeout(Duration::from_millis(100), &mut heartbeats);

@@ -5,7 +5,8 @@ use tokio::net::TcpSocket;
 use super::*;
 use crate::controller_loop::ended_brokers::HeartbeatConnection;
 
-/// Starts a node and registers broker 2. Returns its broker epoch, and its port, which refuses connections.
+/// Starts a node and registers broker 2. Returns its broker epoch, and its port, which refuses
+/// connections.
 async fn with_other_broker(dir: &Path, is_enabled: &str) -> (Node, i64, TcpSocket) {
     formatted(dir, true);
     // The session of the other broker, which sends only one heartbeat, must not expire.
@@ -27,7 +28,8 @@ async fn with_other_broker(dir: &Path, is_enabled: &str) -> (Node, i64, TcpSocke
 
 async fn is_fenced_by_check(node: &Node, epoch: i64) -> bool {
     node.handle.fail_over_if_ended(2, epoch).await;
-    let is_fenced = |_: &mut Controller, image: &Image, _| Outcome::nothing(image.brokers[&2].fenced);
+    let is_fenced =
+        |_: &mut Controller, image: &Image, _| Outcome::nothing(image.brokers[&2].fenced);
     node.handle.write(is_fenced).await.unwrap()
 }
 
@@ -42,7 +44,10 @@ async fn a_broker_has_ended_only_if_it_accepted_connections_and_sends_no_heartbe
     while node.handle.broker_connections.reached.lock().is_empty() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    let (mut old, mut new) = (HeartbeatConnection::default(), HeartbeatConnection::default());
+    let (mut old, mut new) = (
+        HeartbeatConnection::default(),
+        HeartbeatConnection::default(),
+    );
     old.record(&node.handle, 2, epoch);
     new.record(&node.handle, 2, epoch);
     drop((port, old));

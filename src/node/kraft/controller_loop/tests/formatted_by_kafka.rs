@@ -1,5 +1,6 @@
-//! Directories that `kafka-storage.sh format` of Apache Kafka 4.4.0 wrote: `dynamic` with `--standalone` and `static` with
-//! `controller.quorum.voters`, both with `--release-version 4.3` and the SCRAM users alice and bob, and `release-4.4` with the defaults.
+//! Directories that `kafka-storage.sh format` of Apache Kafka 4.4.0 wrote: `dynamic` with
+//! `--standalone` and `static` with `controller.quorum.voters`, both with `--release-version 4.3`
+//! and the SCRAM users alice and bob, and `release-4.4` with the defaults.
 
 use ottla_metadata::image::ScramMechanism;
 use ottla_metadata::records::{
@@ -16,7 +17,8 @@ const FIRST_SNAPSHOT: &str = "__cluster_metadata-0/00000000000000000000-00000000
 
 fn formatted_by_kafka(kind: &str) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
-    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/golden/kafka-4.4.0-format");
+    let golden =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/golden/kafka-4.4.0-format");
     copy_tree(&golden.join(kind), dir.path());
     dir
 }
@@ -25,7 +27,8 @@ fn formatted_by_kafka(kind: &str) -> tempfile::TempDir {
 fn replayed(dir: &Path) -> Image {
     std::fs::remove_file(dir.join(FIRST_SNAPSHOT)).unwrap();
     let dirs = LogDirs::open(&[dir.to_owned()], None).unwrap();
-    let (_, loaded) = MetadataLog::open(dirs.open_metadata_log(Arc::default(), 0).unwrap()).unwrap();
+    let (_, loaded) =
+        MetadataLog::open(dirs.open_metadata_log(Arc::default(), 0).unwrap()).unwrap();
     loaded.replay.image().clone()
 }
 
@@ -59,7 +62,8 @@ async fn the_log_starts_with_the_bootstrap_snapshot() {
     }
 }
 
-/// Early builds of Ottla did not write the records of the first snapshot to the log. The next leader must append them.
+/// Early builds of Ottla did not write the records of the first snapshot to the log. The next
+/// leader must append them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_without_levels_gets_them_and_keeps_later_changes() {
     let dir = formatted_by_kafka("dynamic");
@@ -77,7 +81,8 @@ async fn a_log_without_levels_gets_them_and_keeps_later_changes() {
     };
     {
         let dirs = LogDirs::open(&[dir.path().to_owned()], None).unwrap();
-        let (log, _) = MetadataLog::open(dirs.open_metadata_log(Arc::default(), 0).unwrap()).unwrap();
+        let (log, _) =
+            MetadataLog::open(dirs.open_metadata_log(Arc::default(), 0).unwrap()).unwrap();
         let records = [changed.into(), removed.into()];
         log.append(&records, ottla_metadata::MetadataVersion::LATEST, 1, 0)
             .unwrap();
@@ -98,7 +103,8 @@ async fn a_log_without_levels_gets_them_and_keeps_later_changes() {
         assert!(!has_user(&image, "bob"));
         node.stop().await;
         let dirs = LogDirs::open(&[dir.path().to_owned()], None).unwrap();
-        let (log, _) = MetadataLog::open(dirs.open_metadata_log(Arc::default(), 0).unwrap()).unwrap();
+        let (log, _) =
+            MetadataLog::open(dirs.open_metadata_log(Arc::default(), 0).unwrap()).unwrap();
         assert!(log.missing_bootstrap_records().unwrap().is_empty());
     }
     let image = replayed(dir.path());

@@ -62,7 +62,10 @@ async fn start(dir: &Path) -> (Node, Arc<FullDisk>, Arc<ClockSetBy>) {
 async fn advance(node: &Node, clock: &ClockSetBy) {
     clock.0.fetch_add(1_000, Ordering::SeqCst);
     for _ in 0..2 {
-        node.handle.write(|_, _, _| Outcome::nothing(())).await.unwrap();
+        node.handle
+            .write(|_, _, _| Outcome::nothing(()))
+            .await
+            .unwrap();
     }
 }
 
@@ -75,16 +78,23 @@ fn spawn_create(node: &Node) -> tokio::task::JoinHandle<Result<(), ErrorCode>> {
         ..CreateTopic::default()
     };
     tokio::spawn(async move {
-        let made = handle.write(move |c, image, _| c.create_topics(image, &[topic], false, &mut unlimited));
+        let made = handle
+            .write(move |c, image, _| c.create_topics(image, &[topic], false, &mut unlimited));
         made.await.map(drop)
     })
 }
 
 /// Waits until the controller has used up its reserve and has failed again.
 async fn until_blocked(disk: &FullDisk) {
-    test_dirs::until("empty reserve", || disk.reserve.metadata().unwrap().len() == 0).await;
+    test_dirs::until("empty reserve", || {
+        disk.reserve.metadata().unwrap().len() == 0
+    })
+    .await;
     let before = disk.failures.load(Ordering::SeqCst);
-    test_dirs::until("retry", || disk.failures.load(Ordering::SeqCst) > before + 1).await;
+    test_dirs::until("retry", || {
+        disk.failures.load(Ordering::SeqCst) > before + 1
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -137,7 +147,10 @@ async fn a_sync_that_fails_for_lack_of_space_is_not_repeated() {
     let dir = tempfile::tempdir().unwrap();
     let (node, disk, _) = start(dir.path()).await;
     *disk.space.lock() = Space::Overcommitted;
-    assert_eq!(spawn_create(&node).await.unwrap(), Err(ErrorCode::NotController));
+    assert_eq!(
+        spawn_create(&node).await.unwrap(),
+        Err(ErrorCode::NotController)
+    );
     node.handle.stopped().await;
     assert_eq!(disk.failures.load(Ordering::SeqCst), 1);
 }

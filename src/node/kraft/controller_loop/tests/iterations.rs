@@ -13,7 +13,10 @@ use ottla_tasks::run_blocking;
 use super::*;
 use crate::metadata_log::batches::data_batch;
 
-const OF_TWO: [(&str, &str); 1] = [("controller.quorum.voters", "1@localhost:9093,2@localhost:9094")];
+const OF_TWO: [(&str, &str); 1] = [(
+    "controller.quorum.voters",
+    "1@localhost:9093,2@localhost:9094",
+)];
 
 /// A controller that has read its log.
 fn member(dir: &Path, extra: &[(&str, &str)]) -> QuorumMember {
@@ -38,13 +41,22 @@ fn member_with_clock(dir: &Path, extra: &[(&str, &str)], clock: Arc<dyn Clock>) 
 /// Returns one of two voters, after it has learned that the other one is the leader.
 fn follower(dir: &Path) -> QuorumMember {
     let mut member = member(dir, &OF_TWO);
-    take(&mut member, ErrorCode::NotLeaderOrFollower, Some(Bytes::new())).unwrap();
+    take(
+        &mut member,
+        ErrorCode::NotLeaderOrFollower,
+        Some(Bytes::new()),
+    )
+    .unwrap();
     assert_eq!(member.quorum.leader(), (1, Some(2)));
     member
 }
 
 /// Passes a Fetch response of the other voter to the member.
-fn take(member: &mut QuorumMember, error: ErrorCode, records: Option<Bytes>) -> Result<(), OpenError> {
+fn take(
+    member: &mut QuorumMember,
+    error: ErrorCode,
+    records: Option<Bytes>,
+) -> Result<(), OpenError> {
     let sender = Address {
         host: "localhost".into(),
         port: 9094,
@@ -138,7 +150,10 @@ async fn slow_commands_end_a_round_and_do_not_expire_queued_heartbeats() {
             ..Heartbeat::default()
         };
         (
-            controller.heartbeat(image, &request, now_ms).unwrap().records,
+            controller
+                .heartbeat(image, &request, now_ms)
+                .unwrap()
+                .records,
             Box::new(|_| {}),
         )
     });
@@ -181,7 +196,8 @@ async fn controllers_of_another_cluster_only_stop_new_nodes() {
 async fn commands_of_brokers_overtake_those_of_clients() {
     let (dir, clock) = (tempfile::tempdir().unwrap(), Arc::new(ManualClock::at(0)));
     let mut member = member_with_clock(dir.path(), &[], clock.clone());
-    let ((sender, mut commands), (ran, order)) = (mpsc::channel(QUEUED_MAX), std::sync::mpsc::channel());
+    let ((sender, mut commands), (ran, order)) =
+        (mpsc::channel(QUEUED_MAX), std::sync::mpsc::channel());
     let slow_job = |name: &'static str| -> Job {
         let (clock, ran) = (clock.clone(), ran.clone());
         Box::new(move |_, _, _| {
@@ -198,7 +214,11 @@ async fn commands_of_brokers_overtake_those_of_clients() {
         );
     }
     for (name, has_more) in [("first", true), ("second", false)] {
-        let heartbeat = Command::Write(slow_job("heartbeat"), RespondAfter::Committed, Instant::now());
+        let heartbeat = Command::Write(
+            slow_job("heartbeat"),
+            RespondAfter::Committed,
+            Instant::now(),
+        );
         assert!(sender.try_send(heartbeat).is_ok());
         assert!(member.round(None, &mut commands).is_ok());
         assert_eq!(Vec::from_iter(order.try_iter()), ["heartbeat", name]);

@@ -1,4 +1,5 @@
-//! Tests of the controller on real files: format, start, stop, restart, and reading the log with other tools.
+//! Tests of the controller on real files: format, start, stop, restart, and reading the log with
+//! other tools.
 
 mod controlled_shutdown;
 mod ended_brokers;
@@ -122,7 +123,12 @@ fn options(dir: &Path, dirs: &LogDirs, extra: &[(&str, &str)], clock: Arc<dyn Cl
 async fn unfence(lifecycle: &BrokerLifecycle) {
     let heartbeat = Heartbeat::default();
     let limit = Duration::from_secs(60);
-    while lifecycle.heartbeat(&heartbeat, limit).await.unwrap().is_fenced {}
+    while lifecycle
+        .heartbeat(&heartbeat, limit)
+        .await
+        .unwrap()
+        .is_fenced
+    {}
 }
 
 /// The metadata components of a node: a controller, and the registration of a broker.
@@ -192,7 +198,8 @@ impl Node {
         Arc::clone(&self.image.lock())
     }
 
-    /// Stops in the same order as a node: controlled shutdown, close the log, write the clean-shutdown file.
+    /// Stops in the same order as a node: controlled shutdown, close the log, write the
+    /// clean-shutdown file.
     async fn stop(self) {
         self.lifecycle.controlled_shutdown().await.unwrap();
         self.handle.stop().await;
@@ -279,8 +286,8 @@ async fn snapshots_replace_the_log() {
     node.stop().await;
 }
 
-/// The high watermark must not be lower than the end of a served snapshot: Apache Kafka nodes stop when their high
-/// watermark decreases.
+/// The high watermark must not be lower than the end of a served snapshot: Apache Kafka nodes stop
+/// when their high watermark decreases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_start_from_a_snapshot_publishes_it_as_committed() {
     let dir = tempfile::tempdir().unwrap();
@@ -330,9 +337,13 @@ async fn a_clock_that_is_set_neither_fences_brokers_nor_keeps_them() {
     clock.0.store(3_600_000, Ordering::SeqCst);
     // The check for expired sessions runs every second.
     tokio::time::sleep(Duration::from_millis(1500)).await;
-    // If the machine was suspended for seconds, the session may really have expired, and the result is not conclusive.
+    // If the machine was suspended for seconds, the session may really have expired, and the result
+    // is not conclusive.
     let was_silent = last_response.elapsed() > Duration::from_secs(3);
-    assert!(was_silent || !is_fenced(), "it has not been silent for long");
+    assert!(
+        was_silent || !is_fenced(),
+        "it has not been silent for long"
+    );
     clock.0.store(-3_600_000, Ordering::SeqCst);
     let set = Instant::now();
     while !is_fenced() {
@@ -357,7 +368,10 @@ async fn a_clock_that_is_set_during_a_command_fences_no_broker() {
         Outcome::nothing(())
     });
     set_clock.await.unwrap();
-    node.handle.write(|_, _, _| Outcome::nothing(())).await.unwrap();
+    node.handle
+        .write(|_, _, _| Outcome::nothing(()))
+        .await
+        .unwrap();
     assert!(!node.image().brokers.get(&2).unwrap().fenced);
     node.stop().await;
 }
@@ -406,7 +420,10 @@ async fn oversized_operations_fail_and_large_ones_are_atomic() {
         }
     };
     let unwritable = config_of(7, "k".into(), "v".repeat(40_000));
-    assert_eq!(write(vec![unwritable]).await, Err(ErrorCode::InvalidRequest));
+    assert_eq!(
+        write(vec![unwritable]).await,
+        Err(ErrorCode::InvalidRequest)
+    );
     let contradiction = ottla_metadata::records::RemoveTopicRecord {
         topic_id: Uuid::from_u128(9),
     };
@@ -481,8 +498,8 @@ async fn changes_are_not_acknowledged_after_a_failed_sync() {
     );
 }
 
-/// No caller may wait forever for a controller that has just stopped. About one in a hundred of these commands is in
-/// flight when the queue is closed.
+/// No caller may wait forever for a controller that has just stopped. About one in a hundred of
+/// these commands is in flight when the queue is closed.
 #[tokio::test]
 async fn commands_during_shutdown_get_an_error() {
     for _ in 0..2000 {

@@ -1,5 +1,5 @@
-//! The repairs of `ottla repair-metadata`, which need information or consent from the operator. The node must be stopped. Each
-//! function blocks, and returns a text for the operator.
+//! The repairs of `ottla repair-metadata`, which need information or consent from the operator. The
+//! node must be stopped. Each function blocks, and returns a text for the operator.
 
 use std::sync::Arc;
 
@@ -20,11 +20,13 @@ use super::super::snapshots::head;
 use super::super::store::{MetadataLogError, apply, apply_entry, io_error};
 use super::{RepairPlan, command, log_dir, remove_from};
 
-/// Highest epoch that the operator may set. The quorum adopts the epoch of any voter, and cannot elect a leader after `i32::MAX`.
-/// The remaining epochs last for 34 years at one election per second.
+/// Highest epoch that the operator may set. The quorum adopts the epoch of any voter, and cannot
+/// elect a leader after `i32::MAX`. The remaining epochs last for 34 years at one election per
+/// second.
 const EPOCH_MAX: i32 = 1 << 30;
 
-/// Replaces `quorum-state` with a state that has no vote left in `epoch`. Safe if no other controller has a higher epoch.
+/// Replaces `quorum-state` with a state that has no vote left in `epoch`. Safe if no other
+/// controller has a higher epoch.
 pub fn set_leader_epoch(config: &BrokerConfig, epoch: i32) -> Result<String, MetadataLogError> {
     let (plan, disk, _lock) = prepare(config)?;
     let known = plan.quorum_state.as_ref().ok().and_then(Option::as_ref);
@@ -35,13 +37,14 @@ pub fn set_leader_epoch(config: &BrokerConfig, epoch: i32) -> Result<String, Met
         .max(plan.scan.end().epoch);
     if epoch < known {
         return Err(MetadataLogError::NeedsOperator(format!(
-            "this controller already knows epoch {known}, so {epoch} is not the current epoch of the quorum"
+            "this controller already knows epoch {known}, so {epoch} is not the current epoch of \
+             the quorum"
         )));
     }
     if epoch > EPOCH_MAX.max(known) {
         return Err(MetadataLogError::NeedsOperator(format!(
-            "epoch {epoch} leaves too few epochs for future elections; the last epoch that this controller knows is {known}. Get the \
-             current epoch with `ottla cluster quorum`"
+            "epoch {epoch} leaves too few epochs for future elections; the last epoch that this \
+             controller knows is {known}. Get the current epoch with `ottla cluster quorum`"
         )));
     }
     let voters = config.voters.iter().map(|voter| voter.id);
@@ -52,15 +55,17 @@ pub fn set_leader_epoch(config: &BrokerConfig, epoch: i32) -> Result<String, Met
     ))
 }
 
-/// Lets the next start fetch the lost records, although the files show no other voter. The configuration must list one, because
-/// that start removes the intact records after the damage, too.
+/// Lets the next start fetch the lost records, although the files show no other voter. The
+/// configuration must list one, because that start removes the intact records after the damage,
+/// too.
 pub fn fetch_from_quorum(config: &BrokerConfig) -> Result<String, MetadataLogError> {
     let (plan, disk, _lock) = prepare(config)?;
     let lost_end = lost_end(&plan)?;
     if !plan.has_other_voters(config) && config.bootstrap_controllers.len() < 2 {
         return Err(MetadataLogError::NeedsOperator(format!(
-            "this controller is the only voter in its metadata log and in its configuration, so it cannot fetch the records. If the \
-             cluster has other controllers, list all controllers in controller.quorum.bootstrap.servers, and run this command again. \
+            "this controller is the only voter in its metadata log and in its configuration, so \
+             it cannot fetch the records. If the cluster has other controllers, list all \
+             controllers in controller.quorum.bootstrap.servers, and run this command again. \
              Otherwise restore the directory from a backup, or give up the damaged records: {}",
             command(config, "--accept-loss")
         )));
@@ -79,16 +84,17 @@ pub fn describe_loss(config: &BrokerConfig) -> Result<String, MetadataLogError> 
         "the damaged records, and those that depend on them,"
     };
     Ok(format!(
-        "This gives up {records} from offset {} on in {}. Topics, configurations and ACLs can be lost. Brokers no longer serve the \
-         partitions of a lost topic, and rename their directories with the suffix -stray. To recover them, see \"Recover a lost topic\" in \
+        "This gives up {records} from offset {} on in {}. Topics, configurations and ACLs can be \
+         lost. Brokers no longer serve the partitions of a lost topic, and rename their \
+         directories with the suffix -stray. To recover them, see \"Recover a lost topic\" in \
          docs/operating/damaged-metadata.md.",
         plan.scan.end().end_offset,
         plan.dir.display()
     ))
 }
 
-/// Gives up the damaged records. One of several voters continues with the intact start of its log. The only voter also keeps the
-/// intact records after the damage.
+/// Gives up the damaged records. One of several voters continues with the intact start of its log.
+/// The only voter also keeps the intact records after the damage.
 pub fn accept_loss(config: &BrokerConfig) -> Result<String, MetadataLogError> {
     let (plan, disk, _lock) = prepare(config)?;
     let lost_end = lost_end(&plan)?;
@@ -103,29 +109,32 @@ pub fn accept_loss(config: &BrokerConfig) -> Result<String, MetadataLogError> {
         end_offset: end.end_offset + 1,
         ..end
     };
-    // The only voter elects itself, while the voters of the lost records may elect another leader. With `next`, this controller
-    // votes for any longer log, and is no candidate.
+    // The only voter elects itself, while the voters of the lost records may elect another leader.
+    // With `next`, this controller votes for any longer log, and is no candidate.
     let voters = StoredMetadata::read(config)?.image.voters;
     if lost_end > next && matches!(voters.as_slice(), [voter] if voter.id == config.node_id) {
         positions::replace(&disk, &plan.dir, LOST, next)?;
         return Ok(format!(
-            "The log of this controller ends at offset {}, where it was the only voter. It now votes for any controller with a longer \
-             log, but is no candidate. If there is no such controller, delete __cluster_metadata-0 on all other nodes, and run this \
-             command again.",
+            "The log of this controller ends at offset {}, where it was the only voter. It now \
+             votes for any controller with a longer log, but is no candidate. If there is no such \
+             controller, delete __cluster_metadata-0 on all other nodes, and run this command \
+             again.",
             end.end_offset
         ));
     }
     disk.remove(&plan.dir.join(LOST))?;
     disk.sync_dir(&plan.dir)?;
     Ok(format!(
-        "This controller takes part in elections again. Its log ends at offset {}; later changes are lost unless the next leader has \
-         them. Nodes that still have these changes stop with \"the quorum leader lacks metadata\"; delete __cluster_metadata-0 on them.",
+        "This controller takes part in elections again. Its log ends at offset {}; later changes \
+         are lost unless the next leader has them. Nodes that still have these changes stop with \
+         \"the quorum leader lacks metadata\"; delete __cluster_metadata-0 on them.",
         end.end_offset
     ))
 }
 
 fn prepare(config: &BrokerConfig) -> Result<(RepairPlan, Arc<Disk>, LogDirs), MetadataLogError> {
-    let missing = || MetadataLogError::NeedsOperator(format!("{} does not exist", log_dir(config).display()));
+    let missing =
+        || MetadataLogError::NeedsOperator(format!("{} does not exist", log_dir(config).display()));
     if !log_dir(config).exists() {
         return Err(missing());
     }
@@ -135,13 +144,18 @@ fn prepare(config: &BrokerConfig) -> Result<(RepairPlan, Arc<Disk>, LogDirs), Me
 }
 
 fn lost_end(plan: &RepairPlan) -> Result<LogPosition, MetadataLogError> {
-    let intact = || format!("the metadata log in {} has lost no records", plan.dir.display());
+    let intact = || {
+        format!(
+            "the metadata log in {} has lost no records",
+            plan.dir.display()
+        )
+    };
     plan.lost_end
         .ok_or_else(|| MetadataLogError::NeedsOperator(intact()))
 }
 
-/// Replaces the log with a snapshot of all records that are intact and can still be applied. The snapshot ends at `end`, so that
-/// no offset is used twice.
+/// Replaces the log with a snapshot of all records that are intact and can still be applied. The
+/// snapshot ends at `end`, so that no offset is used twice.
 fn salvage(
     config: &BrokerConfig,
     plan: &RepairPlan,
@@ -158,22 +172,24 @@ fn salvage(
             .is_none_or(|segment| segment.base_offset > 0)
     {
         return Err(MetadataLogError::NeedsOperator(format!(
-            "{} has no intact snapshot for the start of its log. Restore the directory from a backup, or replace it with a copy from a \
-             stopped broker of this cluster",
+            "{} has no intact snapshot for the start of its log. Restore the directory from a \
+             backup, or replace it with a copy from a stopped broker of this cluster",
             plan.dir.display()
         )));
     }
     let (mut next, mut applied) = (first, 0);
     for segment in &plan.scan.segments {
         let failed = || io_error(&segment.path);
-        let mut reader = IntactBatches::open(&segment.path, segment.base_offset).map_err(failed())?;
+        let mut reader =
+            IntactBatches::open(&segment.path, segment.base_offset).map_err(failed())?;
         while let Some(header) = reader.next_batch().map_err(failed())? {
             let entries = decode_first(reader.batch())?.map(|(_, entries)| entries);
             for (offset, entry) in (header.base_offset..).zip(entries.unwrap_or_default()) {
                 if offset >= next {
                     next = offset + 1;
                     // A record fails if it changes something that a lost record has created.
-                    applied += i64::from(apply_entry(&mut loaded, &entry, offset, end.epoch).is_ok());
+                    applied +=
+                        i64::from(apply_entry(&mut loaded, &entry, offset, end.epoch).is_ok());
                 }
             }
         }
@@ -204,8 +220,9 @@ fn salvage(
     }
     disk.remove(&plan.dir.join(SYNCED))?;
     Ok(format!(
-        "Wrote a snapshot without {} lost records. The old files have the suffix .damaged. Check the topics, configurations and ACLs. \
-         Delete __cluster_metadata-0 on the other brokers, if there are any, and restart them.",
+        "Wrote a snapshot without {} lost records. The old files have the suffix .damaged. Check \
+         the topics, configurations and ACLs. Delete __cluster_metadata-0 on the other brokers, \
+         if there are any, and restart them.",
         id.end_offset - first - applied
     ))
 }

@@ -1,8 +1,8 @@
 //! Repair of the files in `__cluster_metadata-0` before the log is opened (decision 27).
 //!
-//! The repair keeps the newest intact snapshot and the intact batches that continue it, and the node fetches the rest from the quorum
-//! leader. A controller first stores where its log ended, because it may have acknowledged the removed records. Each step can be
-//! interrupted and repeated.
+//! The repair keeps the newest intact snapshot and the intact batches that continue it, and the
+//! node fetches the rest from the quorum leader. A controller first stores where its log ended,
+//! because it may have acknowledged the removed records. Each step can be interrupted and repeated.
 //!
 //! Reading order: `scan`, this file, `manual` (the repairs that need a decision of the operator).
 
@@ -30,11 +30,17 @@ use super::positions::{self, COMMITTED, LOST, SYNCED};
 use super::quorum_state::{self, QuorumState, QuorumStateError};
 use super::store::{MetadataLog, MetadataLogError, io_error, log_config};
 
-/// Suffix of the removed data that a controller keeps until it has the records again. The only voter never deletes it.
+/// Suffix of the removed data that a controller keeps until it has the records again. The only
+/// voter never deletes it.
 const DAMAGED_SUFFIX: &str = "damaged";
 
-/// Repairs the metadata log and opens it. `dirs` starts with the directory that contains it. Blocks.
-pub fn open(config: &BrokerConfig, dirs: &LogDirs, now_ms: i64) -> Result<Arc<Log>, MetadataLogError> {
+/// Repairs the metadata log and opens it. `dirs` starts with the directory that contains it.
+/// Blocks.
+pub fn open(
+    config: &BrokerConfig,
+    dirs: &LogDirs,
+    now_ms: i64,
+) -> Result<Arc<Log>, MetadataLogError> {
     if let (Some(plan), Some(first)) = (RepairPlan::make(config)?, dirs.dirs().first()) {
         plan.check(config)?;
         plan.apply(config, first.disk())?;
@@ -63,7 +69,8 @@ pub struct RepairPlan {
     quorum_state: Result<Option<QuorumState>, QuorumStateError>,
     /// End of the records that the log has contained, if its intact part ends earlier.
     lost_end: Option<LogPosition>,
-    /// Whether the lost records are only missing from the end of the log, as in a backup of a running node.
+    /// Whether the lost records are only missing from the end of the log, as in a backup of a
+    /// running node.
     ends_early: bool,
 }
 
@@ -76,13 +83,15 @@ impl RepairPlan {
         }
         let synced = positions::read(&dir, SYNCED);
         let mut scan = Scan::of(&dir, synced)?;
-        // A broker rarely syncs its log. With a damaged epoch in its last batch, it would reject each leader.
+        // A broker rarely syncs its log. With a damaged epoch in its last batch, it would reject
+        // each leader.
         if !config.is_controller
             && matches!(QuorumState::read(&dir), Ok(Some(state)) if state.leader_epoch < scan.end().epoch)
         {
             scan.drop_unconfirmed();
         }
-        let quorum_state = match QuorumState::restored(&dir, scan.end().epoch, config.is_controller) {
+        let quorum_state = match QuorumState::restored(&dir, scan.end().epoch, config.is_controller)
+        {
             Err(error @ QuorumStateError::Io { .. }) => return Err(error.into()),
             state => state,
         };
@@ -90,7 +99,8 @@ impl RepairPlan {
             Ok(Some(state)) => state.leader_epoch.max(scan.end().epoch),
             _ => i32::MAX,
         };
-        // The epochs after the run may be damaged, but a controller appends no records of a later epoch than its own.
+        // The epochs after the run may be damaged, but a controller appends no records of a later
+        // epoch than its own.
         let at_most = |epoch: i32, end_offset| LogPosition {
             epoch: epoch.min(epoch_max),
             end_offset,
@@ -117,15 +127,18 @@ impl RepairPlan {
         let end = plan.scan.end();
         let synced = synced.filter(|_| !plan.may_be_backup(config));
         if certain_end > Some(end) || !plan.has_lost_no_change(config, synced) {
-            plan.lost_end = certain_end.max(synced).max(after_run).filter(|lost| *lost > end);
+            plan.lost_end = certain_end
+                .max(synced)
+                .max(after_run)
+                .filter(|lost| *lost > end);
         }
         plan.ends_early =
             plan.lost_end.is_some() && damaged_end <= Some(end) && plan.scan.ends_without_damage();
         Ok(Some(plan))
     }
 
-    /// Returns whether `synced-offset` can be ignored, because a backup of a running node may have copied it after the log. Damage
-    /// rarely ends a file with a whole batch.
+    /// Returns whether `synced-offset` can be ignored, because a backup of a running node may have
+    /// copied it after the log. Damage rarely ends a file with a whole batch.
     fn may_be_backup(&self, config: &BrokerConfig) -> bool {
         // A voter that lacks a committed change could elect a leader without it.
         let shares_quorum = config.is_controller && self.has_other_voters(config);
@@ -135,8 +148,9 @@ impl RepairPlan {
         self.scan.ends_with_whole_batch() && (has_committed_changes || !shares_quorum)
     }
 
-    /// Returns whether this is the only voter, and its intact records include all changes that it is known to have committed. The
-    /// later ones are NoOpRecords, or were not synced before a power failure.
+    /// Returns whether this is the only voter, and its intact records include all changes that it
+    /// is known to have committed. The later ones are NoOpRecords, or were not synced before a
+    /// power failure.
     fn has_lost_no_change(&self, config: &BrokerConfig, synced: Option<LogPosition>) -> bool {
         let end = self.scan.end();
         let committed = positions::read(&self.dir, COMMITTED).or(synced);
@@ -162,15 +176,17 @@ impl RepairPlan {
         let has_other_voters = self.has_other_voters(config);
         if let (Err(error), true) = (&self.quorum_state, has_other_voters) {
             return refuse(format!(
-                "{error}. The file is damaged, and without it this controller could vote twice in one epoch. When all other \
-                 controllers follow the same leader, get its epoch from `kafka-metadata-quorum describe --status`, and run: {}",
+                "{error}. The file is damaged, and without it this controller could vote twice in \
+                 one epoch. When all other controllers follow the same leader, get its epoch from \
+                 `kafka-metadata-quorum describe --status`, and run: {}",
                 command(config, "--leader-epoch EPOCH")
             ));
         }
         match (self.lost_end, self.scan.damaged_snapshots.last()) {
             (Some(lost_end), _) if !has_other_voters => refuse(format!(
-                "{} is damaged: the metadata log is intact up to offset {}, but it ended at {}, and no other controller is known. If \
-                 the cluster has other controllers, list all controllers in controller.quorum.bootstrap.servers, and run: {}. Otherwise \
+                "{} is damaged: the metadata log is intact up to offset {}, but it ended at {}, \
+                 and no other controller is known. If the cluster has other controllers, list all \
+                 controllers in controller.quorum.bootstrap.servers, and run: {}. Otherwise \
                  restore the directory from a backup, or give up the damaged records: {}",
                 self.damaged_file().display(),
                 self.scan.end().end_offset,
@@ -179,8 +195,8 @@ impl RepairPlan {
                 command(config, "--accept-loss")
             )),
             (None, Some((_, path))) if self.scan.end().end_offset == 0 => refuse(format!(
-                "{} is damaged. The metadata log is still empty: remove meta.properties and __cluster_metadata-0 from {}, and run \
-                 `ottla format` again",
+                "{} is damaged. The metadata log is still empty: remove meta.properties and \
+                 __cluster_metadata-0 from {}, and run `ottla format` again",
                 path.display(),
                 config.metadata_log_dir.display()
             )),
@@ -188,7 +204,8 @@ impl RepairPlan {
         }
     }
 
-    /// Returns whether there is evidence of another voter. The voters in the log are missing only if their records are lost.
+    /// Returns whether there is evidence of another voter. The voters in the log are missing only
+    /// if their records are lost.
     fn has_other_voters(&self, config: &BrokerConfig) -> bool {
         let is_other = |id: i32| id >= 0 && id != config.node_id;
         let in_log = match &self.scan.voters {
@@ -206,14 +223,16 @@ impl RepairPlan {
         let snapshots = self.scan.damaged_snapshots.iter();
         let snapshot = snapshots.map(|(_, path)| path).next();
         let truncated = (self.scan.run).and_then(|run| self.scan.segments.get(run.end.segment));
-        let truncated = truncated.filter(|_| self.scan.rest().next().is_none_or(|(_, from)| from == 0));
+        let truncated =
+            truncated.filter(|_| self.scan.rest().next().is_none_or(|(_, from)| from == 0));
         let segment = truncated.or(self.scan.rest().next().map(|(segment, _)| segment));
         (snapshot.or(segment.map(|segment| &segment.path))).unwrap_or(&self.dir)
     }
 
     fn apply(&self, config: &BrokerConfig, disk: &Disk) -> Result<(), MetadataLogError> {
         self.restore_quorum_state(disk)?;
-        let keeps_copies = config.is_controller && (self.lost_end.is_some() || self.scan.after_run.is_some());
+        let keeps_copies =
+            config.is_controller && (self.lost_end.is_some() || self.scan.after_run.is_some());
         if let Some(lost_end) = self.lost_end {
             let (file, offset) = (self.damaged_file().display(), self.scan.end().end_offset);
             warn!(%file, offset, lost_end_offset = lost_end.end_offset,
@@ -275,12 +294,16 @@ impl RepairPlan {
         Ok(())
     }
 
-    /// Removes the batches that the snapshot contains, because a leader would serve them to its followers.
+    /// Removes the batches that the snapshot contains, because a leader would serve them to its
+    /// followers.
     fn remove_old_damage(&self, disk: &Disk) -> Result<(), MetadataLogError> {
         warn!(
-            "metadata log is damaged before its latest snapshot; removing the records that the snapshot contains"
+            "metadata log is damaged before its latest snapshot; removing the records that the \
+             snapshot contains"
         );
-        let Some(run) = self.scan.run else { return Ok(()) };
+        let Some(run) = self.scan.run else {
+            return Ok(());
+        };
         let mut old_segments = run.end.segment + 1;
         if let Some(start) = run.needed_from
             && let Some(segment) = self.scan.segments.get(start.segment)
@@ -299,18 +322,20 @@ impl RepairPlan {
 }
 
 impl MetadataLog {
-    /// Returns where the log ended before its damaged records were removed; `None` if no records are missing.
+    /// Returns where the log ended before its damaged records were removed; `None` if no records
+    /// are missing.
     pub(crate) fn lost_end(&self) -> Option<LogPosition> {
         stored_lost_end(self.dir())
     }
 
-    /// Returns whether the log may come from a backup, like those of all other voters, so that none of them has the lost records.
+    /// Returns whether the log may come from a backup, like those of all other voters, so that none
+    /// of them has the lost records.
     pub(crate) fn may_give_up_lost(&self) -> bool {
         self.is_restored() || positions::has_early_end(self.dir())
     }
 
-    /// Records that the log no longer lacks records. Deletes the damaged data, unless `keeps_copies` is set because the node may
-    /// have given up records. Blocks.
+    /// Records that the log no longer lacks records. Deletes the damaged data, unless
+    /// `keeps_copies` is set because the node may have given up records. Blocks.
     pub(crate) fn complete_repair(&self, keeps_copies: bool) -> Result<(), MetadataLogError> {
         let end_offset = self.sync()?;
         let disk = self.log().disk();
@@ -328,7 +353,8 @@ impl MetadataLog {
     }
 }
 
-/// Returns the position in `lost-offset`, or the highest possible one if the file exists but is unreadable.
+/// Returns the position in `lost-offset`, or the highest possible one if the file exists but is
+/// unreadable.
 fn stored_lost_end(dir: &Path) -> Option<LogPosition> {
     let highest = LogPosition {
         epoch: i32::MAX,
@@ -338,7 +364,12 @@ fn stored_lost_end(dir: &Path) -> Option<LogPosition> {
 }
 
 /// Durably removes the bytes of a file from `position` on, and the file itself if none remain.
-fn remove_from(disk: &Disk, path: &Path, position: u64, keeps_copy: bool) -> Result<(), MetadataLogError> {
+fn remove_from(
+    disk: &Disk,
+    path: &Path,
+    position: u64,
+    keeps_copy: bool,
+) -> Result<(), MetadataLogError> {
     let copy = path.with_added_extension(DAMAGED_SUFFIX);
     if position > 0 {
         if keeps_copy {
@@ -363,7 +394,9 @@ fn copy_from(disk: &Disk, from: &Path, position: u64, to: &Path) -> Result<(), M
     disk.remove(&temporary)?;
     let mut copy = disk.create(&temporary)?;
     let mut source = File::open(from).map_err(io_error(from))?;
-    source.seek(SeekFrom::Start(position)).map_err(io_error(from))?;
+    source
+        .seek(SeekFrom::Start(position))
+        .map_err(io_error(from))?;
     io::copy(&mut source, &mut copy).map_err(io_error(&temporary))?;
     disk.sync(&copy, &temporary)?;
     disk.rename(&temporary, to)?;

@@ -1,8 +1,10 @@
-//! Finds the intact part of a metadata log: the newest intact snapshot, and the batches that continue it without a gap.
+//! Finds the intact part of a metadata log: the newest intact snapshot, and the batches that
+//! continue it without a gap.
 //!
-//! The checksum of a batch covers neither its offset nor its leader epoch. Both are verified nevertheless, because the metadata log
-//! has no offset gaps, and the epoch increases exactly at the LeaderChange records. In Apache Kafka 3, the first batches of an epoch
-//! can overtake that record, which then has the earlier timestamp.
+//! The checksum of a batch covers neither its offset nor its leader epoch. Both are verified
+//! nevertheless, because the metadata log has no offset gaps, and the epoch increases exactly at
+//! the LeaderChange records. In Apache Kafka 3, the first batches of an epoch can overtake that
+//! record, which then has the earlier timestamp.
 
 use std::cmp::Ordering;
 use std::fs::{self, File};
@@ -40,7 +42,8 @@ pub(super) struct Run {
     pub needed_from: Option<Boundary>,
     pub end: Boundary,
     pub epoch: i32,
-    /// Whether the last batch has the epoch of its predecessor. Otherwise only the next batch can confirm its epoch.
+    /// Whether the last batch has the epoch of its predecessor. Otherwise only the next batch can
+    /// confirm its epoch.
     is_confirmed: bool,
     /// Timestamp of the first batch of the epoch, while its LeaderChange record is missing.
     unannounced_since_ms: Option<i64>,
@@ -132,12 +135,14 @@ impl Scan {
         self.segments.last().is_some_and(|last| last.size_bytes > 0) && self.rest().next().is_none()
     }
 
-    /// Returns whether at most the start of one batch follows the run, as in a copy of a file that was growing. Blocks.
+    /// Returns whether at most the start of one batch follows the run, as in a copy of a file that
+    /// was growing. Blocks.
     pub fn ends_without_damage(&self) -> bool {
         let is_partial_batch = |(segment, position): (&Segment, u64)| {
             let left_bytes = segment.size_bytes - position;
             let mut bytes = [0; HEADER_BYTES];
-            let read = File::open(&segment.path).and_then(|file| file.read_exact_at(&mut bytes, position));
+            let read =
+                File::open(&segment.path).and_then(|file| file.read_exact_at(&mut bytes, position));
             let header = read.ok().and_then(|()| BatchHeader::parse(&bytes).ok());
             left_bytes < HEADER_BYTES as u64
                 || header.is_some_and(|header| header.size_bytes() as u64 > left_bytes)
@@ -174,7 +179,10 @@ impl Scan {
 
     /// Records the voters of a control batch. Returns whether it has a LeaderChange record.
     fn read_control(&mut self, batch: &[u8]) -> bool {
-        let entries = decode_first(batch).ok().flatten().map(|(_, entries)| entries);
+        let entries = decode_first(batch)
+            .ok()
+            .flatten()
+            .map(|(_, entries)| entries);
         let mut starts_epoch = false;
         for entry in entries.unwrap_or_default() {
             match entry {
@@ -197,13 +205,16 @@ impl Scan {
         let adjacent = self.run.filter(|run| self.is_adjacent(run.end, start));
         let has_valid_epoch = |run: &Run| match epoch.cmp(&run.epoch) {
             Ordering::Less => false,
-            Ordering::Equal => !starts_epoch || Some(header.max_timestamp) <= run.unannounced_since_ms,
+            Ordering::Equal => {
+                !starts_epoch || Some(header.max_timestamp) <= run.unannounced_since_ms
+            }
             Ordering::Greater => starts_epoch || run.is_confirmed,
         };
         let continued = adjacent.filter(has_valid_epoch);
-        let is_before_needed =
-            start.offset <= snapshot.end_offset && self.run.is_none_or(|run| run.needed_from.is_none());
-        let may_restart = is_before_needed && (adjacent.is_none() || !is_needed || epoch == snapshot.epoch);
+        let is_before_needed = start.offset <= snapshot.end_offset
+            && self.run.is_none_or(|run| run.needed_from.is_none());
+        let may_restart =
+            is_before_needed && (adjacent.is_none() || !is_needed || epoch == snapshot.epoch);
         if self.after_run.is_some() || (continued.is_none() && !may_restart) {
             // The damage before a single batch may reach into its offset.
             let follows_damage = self.has_old_damage && self.previous.is_none();
@@ -217,7 +228,8 @@ impl Scan {
         }
         if continued.is_none() {
             let first_offset = self.segments.first().map_or(0, |first| first.base_offset);
-            self.has_old_damage |= (start.segment, start.position, start.offset) != (0, 0, first_offset);
+            self.has_old_damage |=
+                (start.segment, start.position, start.offset) != (0, 0, first_offset);
         }
         self.previous = continued;
         let same_epoch = continued.filter(|run| run.epoch == epoch);
@@ -238,7 +250,8 @@ impl Scan {
 
     fn is_adjacent(&self, end: Boundary, start: Boundary) -> bool {
         let ends_segment = |segment: &Segment| segment.size_bytes == end.position;
-        let starts_segment = |segment: &Segment| start.position == 0 && segment.base_offset == start.offset;
+        let starts_segment =
+            |segment: &Segment| start.position == 0 && segment.base_offset == start.offset;
         end == start
             || (end.offset == start.offset
                 && self.segments.get(end.segment).is_some_and(ends_segment)

@@ -1,4 +1,5 @@
-//! Tests with a metadata log of Apache Kafka 4.3.1: 88 records in two epochs, and a snapshot of the first 49.
+//! Tests with a metadata log of Apache Kafka 4.3.1: 88 records in two epochs, and a snapshot of the
+//! first 49.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -23,7 +24,8 @@ const THREE_VOTERS: &str = "1@localhost:9093,2@b:9093,3@c:9093";
 const ONE_VOTER: &str = "1@localhost:9093";
 
 fn golden(name: &str) -> Vec<u8> {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/golden/kafka-4.3.1-metadata");
+    let dir =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/golden/kafka-4.3.1-metadata");
     fs::read(dir.join(name)).unwrap()
 }
 
@@ -105,7 +107,10 @@ fn every_damaged_header_byte_is_found() {
             controller.flip(LOG, position);
             let plan = controller.plan();
             if header.next_offset() > SNAPSHOT_END {
-                assert!(plan.scan.end().end_offset <= header.base_offset, "{position}");
+                assert!(
+                    plan.scan.end().end_offset <= header.base_offset,
+                    "{position}"
+                );
                 assert!(plan.lost_end >= Some(END), "{position}");
                 assert!(plan.lost_end.unwrap().epoch <= state().leader_epoch);
             } else {
@@ -196,7 +201,9 @@ impl Faults for FailsAfter {
     fn before(&self, _: DiskOp, _: &Path) -> io::Result<()> {
         let counted = self
             .0
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
+            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
+                left.checked_sub(1)
+            });
         counted.map(drop).map_err(|_| io::Error::other("injected"))
     }
 }
@@ -312,7 +319,11 @@ fn an_early_end_of_the_log_is_known_until_the_repair_is_complete() {
         assert!(!log.is_restored());
 
         log.complete_repair(false).unwrap();
-        assert_eq!((log.may_give_up_lost(), log.lost_end()), (false, None), "{len}");
+        assert_eq!(
+            (log.may_give_up_lost(), log.lost_end()),
+            (false, None),
+            "{len}"
+        );
     }
 
     let controller = Controller::new(THREE_VOTERS);
@@ -422,7 +433,11 @@ fn a_damaged_snapshot_is_replaced_by_the_log_or_fetched_again() {
 #[test]
 fn files_without_a_checksum_are_rebuilt() {
     let controller = Controller::new(ONE_VOTER);
-    fs::write(controller.path("leader-epoch-checkpoint"), "0\n2\n1 0\n7 60\n").unwrap();
+    fs::write(
+        controller.path("leader-epoch-checkpoint"),
+        "0\n2\n1 0\n7 60\n",
+    )
+    .unwrap();
     controller.flip("partition.metadata", 3);
     let log = controller.start().unwrap();
     assert_eq!(log.log().latest_epoch(), Some(END.epoch));
@@ -437,7 +452,9 @@ fn no_damage_to_the_quorum_state_allows_a_second_vote() {
             controller.flip(name, position);
             let restored = controller.plan().quorum_state.unwrap().unwrap();
             let abstains = restored.voted_id == ReplicaKey::ABSTENTION.id && restored.leader_id < 0;
-            assert!(restored == state() || abstains && restored.leader_epoch >= state().leader_epoch);
+            assert!(
+                restored == state() || abstains && restored.leader_epoch >= state().leader_epoch
+            );
             controller.flip(name, position);
         }
     }
@@ -453,7 +470,11 @@ fn a_quorum_state_without_a_current_copy_needs_the_epoch_of_the_quorum() {
     let controller = Controller::new(THREE_VOTERS);
     // Apache Kafka has appended the records of epoch 2.
     let outdated = QuorumState::abstaining(1, None);
-    controller.start().unwrap().write_quorum_state(&outdated).unwrap();
+    controller
+        .start()
+        .unwrap()
+        .write_quorum_state(&outdated)
+        .unwrap();
     fs::write(controller.path("quorum-state"), "").unwrap();
     let refusal = controller.start().err().unwrap().to_string();
     assert!(refusal.contains("--leader-epoch EPOCH"), "{refusal}");
@@ -465,7 +486,10 @@ fn a_quorum_state_without_a_current_copy_needs_the_epoch_of_the_quorum() {
     }
     manual::set_leader_epoch(&controller.config, 7).unwrap();
     let restored = QuorumState::read(controller.start().unwrap().dir()).unwrap();
-    assert_eq!(restored, Some(QuorumState::abstaining(7, Some(vec![1, 2, 3]))));
+    assert_eq!(
+        restored,
+        Some(QuorumState::abstaining(7, Some(vec![1, 2, 3])))
+    );
 }
 
 #[test]
@@ -504,7 +528,8 @@ fn the_only_voter_gives_up_records_only_on_request() {
 #[test]
 fn the_operator_can_declare_other_voters() {
     let mut controller = Controller::new(ONE_VOTER);
-    controller.config.bootstrap_controllers = vec![("localhost".to_owned(), 9093), ("b".to_owned(), 9093)];
+    controller.config.bootstrap_controllers =
+        vec![("localhost".to_owned(), 9093), ("b".to_owned(), 9093)];
     assert!(manual::fetch_from_quorum(&controller.config).is_err());
     controller.flip(LOG, golden(LOG).len() - 1);
     manual::fetch_from_quorum(&controller.config).unwrap();

@@ -1,4 +1,5 @@
-//! The configuration file of the JMX exporter. Unknown keys are ignored, as they are by the exporter.
+//! The configuration file of the JMX exporter. Unknown keys are ignored, as they are by the
+//! exporter.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +31,8 @@ pub struct Config {
     metric_customizers: Vec<IgnoredAny>,
 }
 
-/// Returns the options for files of other programs. Errors do not quote the file, because it may contain passwords.
+/// Returns the options for files of other programs. Errors do not quote the file, because it may
+/// contain passwords.
 pub fn yaml_options() -> Options {
     serde_saphyr::options! { with_snippet: false, duplicate_keys: DuplicateKeyPolicy::LastWins }
 }
@@ -54,7 +56,9 @@ impl Config {
             config.include_object_name_attributes.clear();
         }
         if config.rules.is_none() {
-            config.rules = Some(vec![RuleText::default().try_into().map_err(anyhow::Error::msg)?]);
+            config.rules = Some(vec![
+                RuleText::default().try_into().map_err(anyhow::Error::msg)?,
+            ]);
         }
         Ok(config)
     }
@@ -65,12 +69,13 @@ impl Config {
 
     /// Applies the include and exclude lists.
     pub fn includes(&self, name: &ObjectName<'_>, attribute: &str) -> bool {
-        let has_name =
-            |patterns: &Vec<ObjectNamePattern>| patterns.iter().any(|pattern| pattern.matches(name));
+        let has_name = |patterns: &Vec<ObjectNamePattern>| {
+            patterns.iter().any(|pattern| pattern.matches(name))
+        };
         let has_attribute = |lists: &Attributes| {
-            lists
-                .iter()
-                .any(|(pattern, list)| list.iter().any(|own| own == attribute) && pattern.equals(name))
+            lists.iter().any(|(pattern, list)| {
+                list.iter().any(|own| own == attribute) && pattern.equals(name)
+            })
         };
         let included = self
             .include_object_names

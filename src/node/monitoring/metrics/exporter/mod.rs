@@ -1,6 +1,8 @@
-//! The rules of Prometheus' JMX exporter, which turn the attributes of MBeans into series (decision 47).
+//! The rules of Prometheus' JMX exporter, which turn the attributes of MBeans into series (decision
+//! 47).
 //!
-//! A rule matches the text `domain<key=value, key=value><>attribute: value`, and the first matching rule applies.
+//! A rule matches the text `domain<key=value, key=value><>attribute: value`, and the first matching
+//! rule applies.
 
 mod config;
 mod object_name;
@@ -18,7 +20,8 @@ use self::config::{Config, Rule};
 pub use self::config::{Type, yaml_options};
 pub use self::object_name::{ObjectName, matches_wildcards};
 
-/// Attributes with longer names are omitted. Clients choose their ids, and matching takes time for each byte.
+/// Attributes with longer names are omitted. Clients choose their ids, and matching takes time for
+/// each byte.
 const NAME_BYTES_MAX: usize = 1024;
 
 /// The built-in rule files.
@@ -33,7 +36,8 @@ pub enum Names {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Dialect {
-    /// The rules do not see the tags of a metric, which become labels. The cache then does not grow with the number of partitions.
+    /// The rules do not see the tags of a metric, which become labels. The cache then does not grow
+    /// with the number of partitions.
     BuiltIn,
     /// The exporter before version 1.0.
     Version0,
@@ -126,11 +130,18 @@ impl Exporter {
         };
         read_text(Path::new(&path))
             .and_then(|text| Self::parse(&text, dialect))
-            .map_err(|error| anyhow!("cannot load the rules of the JMX exporter from {path}: {error}"))
+            .map_err(|error| {
+                anyhow!("cannot load the rules of the JMX exporter from {path}: {error}")
+            })
     }
 
     /// Returns the series of an attribute, or `None` if it is not exported.
-    pub fn series(&mut self, object: &ObjectName<'_>, name: &str, value: Value<'_>) -> Option<Arc<Series>> {
+    pub fn series(
+        &mut self,
+        object: &ObjectName<'_>,
+        name: &str,
+        value: Value<'_>,
+    ) -> Option<Arc<Series>> {
         let source = &*format!("{object}<>{name}");
         if source.len() > NAME_BYTES_MAX {
             return None;
@@ -168,7 +179,8 @@ impl Exporter {
 
     /// Removes the results that were not used since the previous call.
     pub fn evict_unused(&mut self) {
-        self.cache.retain(|_, cached| std::mem::take(&mut cached.is_used));
+        self.cache
+            .retain(|_, cached| std::mem::take(&mut cached.is_used));
     }
 }
 
@@ -254,18 +266,27 @@ impl Attribute<'_> {
         pairs.retain(|(name, value)| !name.is_empty() && !value.is_empty());
         pairs.sort();
         pairs.dedup_by(|a, b| a.0 == b.0);
-        let (mut name, mut metric_type) = (safe_name(&name, config.lowercase_output_name), rule.metric_type);
+        let (mut name, mut metric_type) = (
+            safe_name(&name, config.lowercase_output_name),
+            rule.metric_type,
+        );
         if dialect == Dialect::Version1 {
             if config.infer_counter_type_from_name && name.ends_with("_total") {
                 metric_type = Type::Counter;
             } else if metric_type == Type::Summary {
                 metric_type = Type::Untyped;
             }
-            while let Some((stem, "total" | "created" | "bucket" | "info")) = name.rsplit_once('_') {
+            while let Some((stem, "total" | "created" | "bucket" | "info")) = name.rsplit_once('_')
+            {
                 name.truncate(stem.len());
             }
         }
-        let labels = format_labels(pairs.iter().map(|(name, value)| (name.as_str(), value.as_str()))).into();
+        let labels = format_labels(
+            pairs
+                .iter()
+                .map(|(name, value)| (name.as_str(), value.as_str())),
+        )
+        .into();
         let series = Series {
             name: name.into(),
             metric_type,
@@ -295,7 +316,11 @@ fn safe_name(text: &str, is_lowercase: bool) -> String {
     }
     for c in text.chars() {
         if c.is_ascii_alphanumeric() || c == ':' {
-            name.push(if is_lowercase { c.to_ascii_lowercase() } else { c });
+            name.push(if is_lowercase {
+                c.to_ascii_lowercase()
+            } else {
+                c
+            });
         } else if !name.ends_with('_') {
             name.push('_');
         }

@@ -26,7 +26,8 @@ impl<'a> ObjectName<'a> {
         })
     }
 
-    /// Adds the tag of a metric. Kafka omits empty values, and quotes those with special characters.
+    /// Adds the tag of a metric. Kafka omits empty values, and quotes those with special
+    /// characters.
     pub fn add_tag(&mut self, key: &'a str, value: &'a str) {
         let value = if value.is_empty() {
             return;
@@ -68,7 +69,9 @@ impl TryFrom<String> for ObjectNamePattern {
         if text.is_empty() || text.contains(':') {
             Ok(Self(text))
         } else {
-            Err(format!("the object name {text} has no colon after its domain"))
+            Err(format!(
+                "the object name {text} has no colon after its domain"
+            ))
         }
     }
 }
@@ -84,7 +87,11 @@ impl ObjectNamePattern {
         let Some(pattern) = ObjectName::parse(&self.0) else {
             return true;
         };
-        let permits_others = self.0.split([':', ',']).skip(1).any(|property| property == "*");
+        let permits_others = self
+            .0
+            .split([':', ','])
+            .skip(1)
+            .any(|property| property == "*");
         matches_wildcards(pattern.domain, name.domain)
             && (permits_others || pattern.properties.len() == name.properties.len())
             && pattern.properties.iter().all(|(key, expected)| {
@@ -104,7 +111,9 @@ pub fn matches_wildcards(pattern: &str, text: &str) -> bool {
         (pattern, text) = match (pattern, text, retry) {
             ([], [], _) => return true,
             ([b'*', rest @ ..], ..) => *retry.insert((rest, text)),
-            ([expected, pattern @ ..], [byte, text @ ..], _) if expected == byte || *expected == b'?' => {
+            ([expected, pattern @ ..], [byte, text @ ..], _)
+                if expected == byte || *expected == b'?' =>
+            {
                 (pattern, text)
             }
             (.., Some((pattern, [_, text @ ..]))) => *retry.insert((pattern, text)),

@@ -1,20 +1,23 @@
 //! Per-directory scheduling of log I/O, so that a hanging disk blocks only its own log directory.
 //!
-//! A write to a log takes microseconds while the page cache accepts the data, which is less than the cost of handing it
-//! to another thread. Therefore it runs directly on the runtime thread that handles the request, unless other work for
-//! the partition is queued ([`DirIo::run`]). But any write may hang because the disk is slow, busy or frozen. Three
-//! rules limit the damage:
+//! A write to a log takes microseconds while the page cache accepts the data, which is less than
+//! the cost of handing it to another thread. Therefore it runs directly on the runtime thread that
+//! handles the request, unless other work for the partition is queued ([`DirIo::run`]). But any
+//! write may hang because the disk is slow, busy or frozen. Three rules limit the damage:
 //!
-//! - The number of runtime threads that write is limited, for each directory and in total, so that at least one thread
-//!   is always free ([`watch`]; each thread occupies a slot while it writes).
-//! - A directory is stuck if a thread has been writing there for more than a moment. All further writes go to the
-//!   directory's own thread ([`queue`]), and the requests wait without occupying a thread.
-//! - Operations on a partition run in the order in which a caller submits them: nothing runs directly while the partition has
-//!   [`QueuedJobs`], and the queue is processed in order. Other partitions bypass the queue while it makes progress, so a
-//!   request with hundreds of queued appends rarely delays other requests. Transaction markers always use the queue.
+//! - The number of runtime threads that write is limited, for each directory and in total, so that
+//!   at least one thread is always free ([`watch`]; each thread occupies a slot while it writes).
+//! - A directory is stuck if a thread has been writing there for more than a moment. All further
+//!   writes go to the directory's own thread ([`queue`]), and the requests wait without occupying a
+//!   thread.
+//! - Operations on a partition run in the order in which a caller submits them: nothing runs
+//!   directly while the partition has [`QueuedJobs`], and the queue is processed in order. Other
+//!   partitions bypass the queue while it makes progress, so a request with hundreds of queued
+//!   appends rarely delays other requests. Transaction markers always use the queue.
 //!
-//! A runtime thread that hangs may have been the one that polls the sockets, and it may have woken a task that it was
-//! going to run next. The watchdog wakes another thread for the sockets; [`DirIo::release_woken`] handles the task.
+//! A runtime thread that hangs may have been the one that polls the sockets, and it may have woken
+//! a task that it was going to run next. The watchdog wakes another thread for the sockets;
+//! [`DirIo::release_woken`] handles the task.
 
 mod queue;
 mod queued_jobs;
@@ -44,18 +47,20 @@ use watch::Watch;
 
 use crate::sync;
 
-/// Maximum number of concurrent lookups per directory. Each may hold a batch and a decoder, whose window is up to 128
-/// MiB.
+/// Maximum number of concurrent lookups per directory. Each may hold a batch and a decoder, whose
+/// window is up to 128 MiB.
 const LOOKUPS_MAX: usize = 4;
-/// A directory is stuck if a queued job runs for this long. Creating a segment takes about a millisecond. Linux typically
-/// pauses a thread for 10 ms or more if there are too many dirty pages.
+/// A directory is stuck if a queued job runs for this long. Creating a segment takes about a
+/// millisecond. Linux typically pauses a thread for 10 ms or more if there are too many dirty
+/// pages.
 const QUEUE_STUCK_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// I/O queues of all log directories.
 pub(crate) struct DirIo {
     queues: Vec<DirQueue>,
     watch: Arc<Watch>,
-    /// Maximum number of runtime threads that may write to one directory concurrently. `None` if the slots are the only limit.
+    /// Maximum number of runtime threads that may write to one directory concurrently. `None` if
+    /// the slots are the only limit.
     inline_writers_max: Option<usize>,
     /// [`QUEUE_STUCK_TIMEOUT`], except in tests.
     queue_stuck_timeout: Duration,
@@ -65,11 +70,12 @@ struct DirQueue {
     dir: Uuid,
     /// Number of runtime threads that are writing to the directory, if it has a limit.
     inline_writers: CachePadded<AtomicUsize>,
-    /// The writes of runtime threads that the last call of [`DirIo::is_hanging`] has seen, and when a call first saw each.
+    /// The writes of runtime threads that the last call of [`DirIo::is_hanging`] has seen, and when
+    /// a call first saw each.
     seen_writes: Mutex<HashMap<(usize, u64), Instant>>,
     queue: Arc<Queue>,
-    /// Permits for [`DirIo::cold_read`]. Each directory has its own, because lookups on a hanging disk do not release
-    /// theirs.
+    /// Permits for [`DirIo::cold_read`]. Each directory has its own, because lookups on a hanging
+    /// disk do not release theirs.
     lookups: Arc<Semaphore>,
 }
 
@@ -95,8 +101,8 @@ thread_local! {
 }
 
 impl DirIo {
-    /// Creates the I/O queues for the directories with these ids, on the caller's runtime. Without a runtime, all work
-    /// is queued.
+    /// Creates the I/O queues for the directories with these ids, on the caller's runtime. Without
+    /// a runtime, all work is queued.
     pub fn new(dirs: &[Uuid]) -> Self {
         let runtime = Handle::try_current().ok();
         let threads = runtime
@@ -119,8 +125,8 @@ impl DirIo {
         }
     }
 
-    /// Runs `work` for a partition: directly if possible, otherwise in a queue. In both cases, it runs after the partition's
-    /// queued `jobs`.
+    /// Runs `work` for a partition: directly if possible, otherwise in a queue. In both cases, it
+    /// runs after the partition's queued `jobs`.
     pub fn run<T: Send + 'static>(
         &self,
         dir: Uuid,
@@ -133,7 +139,8 @@ impl DirIo {
         }
     }
 
-    /// Like [`Self::run`], but always queues the work. For tasks that have woken other tasks and would block them.
+    /// Like [`Self::run`], but always queues the work. For tasks that have woken other tasks and
+    /// would block them.
     pub fn queue<T: Send + 'static>(
         &self,
         dir: Uuid,
@@ -145,14 +152,19 @@ impl DirIo {
     }
 
     /// Like [`Self::queue`], for work without a result.
-    pub fn queue_detached(&self, dir: Uuid, jobs: &QueuedJobs, work: impl FnOnce() + Send + 'static) {
+    pub fn queue_detached(
+        &self,
+        dir: Uuid,
+        jobs: &QueuedJobs,
+        work: impl FnOnce() + Send + 'static,
+    ) {
         let (number, work) = jobs.add(self.number_of(dir), work);
         self.queues[number].queue.push_detached(work);
     }
 
-    /// Runs a lookup that may wait for the disk or decompress a batch on a blocking thread, at most [`LOOKUPS_MAX`] at
-    /// a time in each directory. A lookup keeps its permit until it ends, even if the client has disconnected. Returns
-    /// `None` if the lookup panicked.
+    /// Runs a lookup that may wait for the disk or decompress a batch on a blocking thread, at most
+    /// [`LOOKUPS_MAX`] at a time in each directory. A lookup keeps its permit until it ends, even
+    /// if the client has disconnected. Returns `None` if the lookup panicked.
     pub async fn cold_read<T: Send + 'static>(
         &self,
         dir: Uuid,
@@ -167,8 +179,9 @@ impl DirIo {
         found.await.ok()
     }
 
-    /// Returns whether one write to the directory has been running for `timeout`. Runtime threads do not read the clock, so the
-    /// time of their writes counts from the first call that sees them.
+    /// Returns whether one write to the directory has been running for `timeout`. Runtime threads
+    /// do not read the clock, so the time of their writes counts from the first call that sees
+    /// them.
     pub fn is_hanging(&self, dir: Uuid, timeout: Duration, now: Instant) -> bool {
         let number = self.number_of(dir);
         let DirQueue {
@@ -177,11 +190,14 @@ impl DirIo {
         let mut seen = seen_writes.lock();
         let with_start = |write| (write, seen.get(&write).copied().unwrap_or(now));
         *seen = self.watch.writes(number).map(with_start).collect();
-        queue.is_stuck(timeout) || seen.values().any(|start| now.duration_since(*start) >= timeout)
+        queue.is_stuck(timeout)
+            || seen
+                .values()
+                .any(|start| now.duration_since(*start) >= timeout)
     }
 
-    /// Remembers that the current task has woken other tasks while it worked in this directory. Used by
-    /// `release_woken`.
+    /// Remembers that the current task has woken other tasks while it worked in this directory.
+    /// Used by `release_woken`.
     pub fn record_woken(&self, dir: Uuid) {
         if let Some(task) = task::try_id() {
             WOKEN.set(Some((task, self.number_of(dir))));
@@ -210,8 +226,8 @@ impl DirIo {
         Some(guard)
     }
 
-    /// Lets another thread run the task that this thread has woken. If it was woken by work in another directory, it must
-    /// not wait for this directory's disk.
+    /// Lets another thread run the task that this thread has woken. If it was woken by work in
+    /// another directory, it must not wait for this directory's disk.
     fn release_woken(&self, number: usize) {
         if let Some((task, woken_in)) = WOKEN.take()
             && woken_in != number
@@ -223,7 +239,10 @@ impl DirIo {
 
     /// Unknown directories share the queue of the first one.
     fn number_of(&self, dir: Uuid) -> usize {
-        self.queues.iter().position(|queue| queue.dir == dir).unwrap_or(0)
+        self.queues
+            .iter()
+            .position(|queue| queue.dir == dir)
+            .unwrap_or(0)
     }
 }
 

@@ -1,7 +1,8 @@
 //! Work queue of a log directory, with its own thread that processes the jobs in order.
 //!
-//! The thread starts with the first job and exits after an idle period. The queue has no limit of its own: it is
-//! bounded by the operations that callers may have in flight, and jobs are cancelled when their caller is dropped.
+//! The thread starts with the first job and exits after an idle period. The queue has no limit of
+//! its own: it is bounded by the operations that callers may have in flight, and jobs are cancelled
+//! when their caller is dropped.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -59,13 +60,18 @@ impl Queue {
         })
     }
 
-    /// Returns whether there are unfinished jobs, and the queue has made no progress within `timeout`.
+    /// Returns whether there are unfinished jobs, and the queue has made no progress within
+    /// `timeout`.
     pub fn is_stuck(&self, timeout: Duration) -> bool {
-        self.unfinished.load(Ordering::Acquire) > 0 && self.last_progress.lock().elapsed() >= timeout
+        self.unfinished.load(Ordering::Acquire) > 0
+            && self.last_progress.lock().elapsed() >= timeout
     }
 
     /// Queues `work` after all previous jobs.
-    pub fn push<T: Send + 'static>(self: &Arc<Self>, work: impl FnOnce() -> T + Send + 'static) -> Queued<T> {
+    pub fn push<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Queued<T> {
         let (sender, outcome) = oneshot::channel();
         let job = Arc::new(JobOf(Mutex::new(Some(move || {
             // The caller may have been dropped. Work that has started is completed anyway.
@@ -106,7 +112,8 @@ impl Queue {
             Err(error) => {
                 tracing::error!(thread = %self.thread_name, %error, "failed to start log directory I/O thread");
                 // Cancelling the jobs closes their channels, so that callers receive `None`.
-                self.unfinished.fetch_sub(state.waiting.len(), Ordering::AcqRel);
+                self.unfinished
+                    .fetch_sub(state.waiting.len(), Ordering::AcqRel);
                 state.waiting.drain(..).for_each(|job| job.cancel());
             }
         }
@@ -138,8 +145,8 @@ impl Queue {
     }
 }
 
-/// Future result of a queued job. `None` if the job panicked or no thread could be started. Dropping it cancels the job
-/// if it has not started.
+/// Future result of a queued job. `None` if the job panicked or no thread could be started.
+/// Dropping it cancels the job if it has not started.
 pub struct Queued<T> {
     job: Arc<dyn Job>,
     outcome: oneshot::Receiver<T>,

@@ -20,10 +20,11 @@ impl QueuedJobs {
         self.0.lock().count == 0
     }
 
-    /// Registers `work`. Returns the number of the queue to use, and a job that is unfinished until it has run or is dropped.
+    /// Registers `work`. Returns the number of the queue to use, and a job that is unfinished until
+    /// it has run or is dropped.
     ///
-    /// `queue` belongs to the partition's current log directory. After a move, the partition keeps its previous queue until
-    /// it has no unfinished jobs.
+    /// `queue` belongs to the partition's current log directory. After a move, the partition keeps
+    /// its previous queue until it has no unfinished jobs.
     pub(super) fn add<T, W: FnOnce() -> T>(
         &self,
         queue: usize,

@@ -63,7 +63,8 @@ fn writes_run_inline_if_the_disk_responds() {
     let done = world.runtime.spawn(async move {
         let caller = std::thread::current().id();
         matches!(
-            dir_io.run(A, &QueuedJobs::default(), move || std::thread::current().id()
+            dir_io.run(A, &QueuedJobs::default(), move || std::thread::current()
+                .id()
                 == caller),
             SubmittedJob::Done(true)
         )
@@ -97,7 +98,11 @@ fn a_hanging_directory_blocks_no_other_directory_and_loses_no_job() {
     for _ in 0..100 {
         let started_at = Instant::now();
         world.wait(world.run(A, || {}));
-        assert!(started_at.elapsed() < TIMEOUT / 2, "{:?}", started_at.elapsed());
+        assert!(
+            started_at.elapsed() < TIMEOUT / 2,
+            "{:?}",
+            started_at.elapsed()
+        );
     }
     assert!(hung.iter().all(|hung| !hung.is_finished()));
     drop(gates);
@@ -110,7 +115,8 @@ fn a_hanging_directory_blocks_no_other_directory_and_loses_no_job() {
 fn sockets_are_polled_while_the_polling_thread_hangs() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let world = TestDirs::new(3);
-    // The task that reads from the first socket hangs in directory B. Another thread must then poll the second socket.
+    // The task that reads from the first socket hangs in directory B. Another thread must then poll
+    // the second socket.
     let dir_io = world.dir_io.clone();
     let (gate, work) = hang();
     let (first, second) = world.runtime.block_on(async {
@@ -196,25 +202,36 @@ fn queued_jobs_run_in_order() {
     assert_eq!(*done.lock(), (0..1000).collect::<Vec<_>>());
 }
 
-/// Queues a job that hangs. Returns whether later work for its partition, and for another one, runs directly.
+/// Queues a job that hangs. Returns whether later work for its partition, and for another one, runs
+/// directly.
 fn runs_inline_beside_a_queued_job(queue_stuck_timeout: Duration) -> [bool; 2] {
     let mut world = TestDirs::new(3);
     Arc::get_mut(&mut world.dir_io).unwrap().queue_stuck_timeout = queue_stuck_timeout;
     let (own, other) = (QueuedJobs::default(), QueuedJobs::default());
     let (_gate, work) = hang();
     let _hung = world.dir_io.queue(A, &own, work);
-    [&own, &other]
-        .map(|queued_jobs| matches!(world.dir_io.run(A, queued_jobs, || {}), SubmittedJob::Done(())))
+    [&own, &other].map(|queued_jobs| {
+        matches!(
+            world.dir_io.run(A, queued_jobs, || {}),
+            SubmittedJob::Done(())
+        )
+    })
 }
 
 #[test]
 fn only_other_partitions_bypass_a_queue_that_makes_progress() {
-    assert_eq!(runs_inline_beside_a_queued_job(Duration::MAX), [false, true]);
+    assert_eq!(
+        runs_inline_beside_a_queued_job(Duration::MAX),
+        [false, true]
+    );
 }
 
 #[test]
 fn no_partition_bypasses_a_stuck_queue() {
-    assert_eq!(runs_inline_beside_a_queued_job(Duration::ZERO), [false, false]);
+    assert_eq!(
+        runs_inline_beside_a_queued_job(Duration::ZERO),
+        [false, false]
+    );
 }
 
 #[test]
@@ -288,7 +305,10 @@ fn lookups_are_limited_in_each_directory() {
             .spawn(async move { dir_io.cold_read(A, || {}).await }),
     );
     assert_eq!(world.dir_io.queues[1].lookups.available_permits(), 0);
-    assert!(starts.try_recv().is_err(), "more than {LOOKUPS_MAX} lookups run");
+    assert!(
+        starts.try_recv().is_err(),
+        "more than {LOOKUPS_MAX} lookups run"
+    );
     drop(gates);
     for lookup in lookups {
         world.wait(lookup);

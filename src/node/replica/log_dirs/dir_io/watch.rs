@@ -1,15 +1,16 @@
 //! Watchdog for runtime threads that write to a log directory. It detects threads that hang.
 //!
-//! A thread occupies a slot while it writes. While slots change, the watchdog thread checks them every [`IDLE_CHECK_MS`], and
-//! again after [`BUSY_CHECK_MS`] if a slot was occupied. If the slot has not changed by then, its thread is waiting for the
-//! disk, and the directory is stuck until the thread returns. (A check costs 25 microseconds, mostly for the wakeup: at
-//! one check every 2 ms, this was 6 % of the CPU time of a mostly idle broker.) While a directory is stuck, each check
-//! spawns an empty task on the runtime. This wakes a thread that then polls the sockets, because the hanging thread may
-//! have been the one that did so.
+//! A thread occupies a slot while it writes. While slots change, the watchdog thread checks them
+//! every [`IDLE_CHECK_MS`], and again after [`BUSY_CHECK_MS`] if a slot was occupied. If the slot
+//! has not changed by then, its thread is waiting for the disk, and the directory is stuck until
+//! the thread returns. (A check costs 25 microseconds, mostly for the wakeup: at one check every 2
+//! ms, this was 6 % of the CPU time of a mostly idle broker.) While a directory is stuck, each
+//! check spawns an empty task on the runtime. This wakes a thread that then polls the sockets,
+//! because the hanging thread may have been the one that did so.
 //!
-//! Without activity, the watchdog sleeps, and the next thread that writes wakes it. This is free of races because of
-//! the order of the steps: a writer first takes a slot and then checks whether the watchdog is active; the watchdog
-//! first marks itself as inactive and then checks the slots again.
+//! Without activity, the watchdog sleeps, and the next thread that writes wakes it. This is free of
+//! races because of the order of the steps: a writer first takes a slot and then checks whether the
+//! watchdog is active; the watchdog first marks itself as inactive and then checks the slots again.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -35,8 +36,8 @@ const DIR_BITS: u32 = 8;
 const DIR_MASK: u64 = (1 << DIR_BITS) - 1;
 
 pub(super) struct Watch {
-    /// Usage count of the slot (high bits) and directory of the thread that occupies it (low bits), 0 if the slot is
-    /// free.
+    /// Usage count of the slot (high bits) and directory of the thread that occupies it (low bits),
+    /// 0 if the slot is free.
     slots: Vec<CachePadded<AtomicU64>>,
     /// For each directory, whether a thread hangs while writing to it.
     stuck: Vec<AtomicBool>,
@@ -57,7 +58,9 @@ impl Slot<'_> {
 impl Watch {
     pub fn new(dirs: usize, slots: usize, runtime: Option<Handle>) -> Arc<Self> {
         Arc::new(Self {
-            slots: (0..slots).map(|_| CachePadded::new(AtomicU64::new(0))).collect(),
+            slots: (0..slots)
+                .map(|_| CachePadded::new(AtomicU64::new(0)))
+                .collect(),
             stuck: (0..dirs).map(|_| AtomicBool::new(false)).collect(),
             is_watching: AtomicBool::new(false),
             thread: Mutex::new(None),
@@ -72,7 +75,8 @@ impl Watch {
             .is_none_or(|stuck| stuck.load(Ordering::Acquire))
     }
 
-    /// Returns an id for each write that a runtime thread is executing in the directory: its slot, with the value of that slot.
+    /// Returns an id for each write that a runtime thread is executing in the directory: its slot,
+    /// with the value of that slot.
     pub fn writes(&self, dir: usize) -> impl Iterator<Item = (usize, u64)> {
         let values = self.slots.iter().map(|slot| slot.load(Ordering::Acquire));
         values
@@ -80,13 +84,16 @@ impl Watch {
             .filter(move |(_, value)| value & DIR_MASK == dir as u64 + 1)
     }
 
-    /// Takes a slot for a thread that is about to write to a directory. Returns `None` if no slot is free.
+    /// Takes a slot for a thread that is about to write to a directory. Returns `None` if no slot
+    /// is free.
     pub fn enter(self: &Arc<Self>, dir: usize) -> Option<Slot<'_>> {
         let dir_number = u64::try_from(dir + 1)
             .ok()
             .filter(|dir_number| *dir_number <= DIR_MASK)?;
         // Each core prefers its own slot.
-        let (lower, higher) = self.slots.split_at(current_core().checked_rem(self.slots.len())?);
+        let (lower, higher) = self
+            .slots
+            .split_at(current_core().checked_rem(self.slots.len())?);
         let slot = higher.iter().chain(lower).find(|slot| {
             let before = slot.load(Ordering::Relaxed);
             let taken = ((before >> DIR_BITS).wrapping_add(1) << DIR_BITS) | dir_number;
@@ -148,7 +155,8 @@ impl Watch {
             idle_checks = 0;
             self.is_watching.store(false, Ordering::SeqCst);
             if self.update_stuck_dirs(&mut seen) {
-                // A thread that took a slot after `is_watching` was cleared may already have set it again.
+                // A thread that took a slot after `is_watching` was cleared may already have set it
+                // again.
                 self.is_watching.store(true, Ordering::SeqCst);
             } else if self.sleep_until_used() {
                 return;
@@ -156,8 +164,8 @@ impl Watch {
         }
     }
 
-    /// Updates the set of stuck directories. Returns false if no slot is occupied and none was used since the last
-    /// check.
+    /// Updates the set of stuck directories. Returns false if no slot is occupied and none was used
+    /// since the last check.
     fn update_stuck_dirs(&self, seen: &mut [u64]) -> bool {
         let mut is_busy = false;
         let mut stuck = vec![false; self.stuck.len()];
@@ -183,7 +191,8 @@ impl Watch {
         is_busy
     }
 
-    /// Sleeps until a thread takes a slot. Returns true if the sleep lasted so long that the watchdog thread must exit.
+    /// Sleeps until a thread takes a slot. Returns true if the sleep lasted so long that the
+    /// watchdog thread must exit.
     fn sleep_until_used(&self) -> bool {
         let started_at = Instant::now();
         while !self.is_watching.load(Ordering::SeqCst) {

@@ -1,5 +1,6 @@
-//! Log cleaner metrics with the names that they have in Kafka, so that existing monitoring works. They show a cleaner
-//! that falls behind, or has marked a log as uncleanable, long before a disk is full.
+//! Log cleaner metrics with the names that they have in Kafka, so that existing monitoring works.
+//! They show a cleaner that falls behind, or has marked a log as uncleanable, long before a disk is
+//! full.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -35,11 +36,13 @@ pub struct CleanerPass {
 pub struct CleanerStats {
     /// `max-dirty-percent`: dirty ratio of the dirtiest log.
     pub max_dirty_percent: u64,
-    /// `cleaner-recopy-percent`: bytes written relative to bytes read in the last cleanings of all threads.
+    /// `cleaner-recopy-percent`: bytes written relative to bytes read in the last cleanings of all
+    /// threads.
     pub cleaner_recopy_percent: u64,
     /// `max-clean-time-secs`: the longest of the threads' last cleanings.
     pub max_clean_time_secs: u64,
-    /// `max-compaction-delay-secs`: longest time by which a record has exceeded `max.compaction.lag.ms`.
+    /// `max-compaction-delay-secs`: longest time by which a record has exceeded
+    /// `max.compaction.lag.ms`.
     pub max_compaction_delay_secs: u64,
     /// `uncleanable-partitions-count` and `uncleanable-bytes` of each log directory.
     pub uncleanable: Vec<Uncleanable>,
@@ -82,7 +85,11 @@ impl CleanerMetrics {
         let all = CleanerPass {
             bytes_read: passes.values().map(|pass| pass.bytes_read).sum(),
             bytes_written: passes.values().map(|pass| pass.bytes_written).sum(),
-            elapsed: passes.values().map(|pass| pass.elapsed).max().unwrap_or_default(),
+            elapsed: passes
+                .values()
+                .map(|pass| pass.elapsed)
+                .max()
+                .unwrap_or_default(),
         };
         let ratio = f64::from_bits(self.dirtiest_ratio.load(Ordering::Relaxed));
         let configured = self.configured_threads.load(Ordering::Relaxed);
@@ -90,9 +97,11 @@ impl CleanerMetrics {
             max_dirty_percent: (ratio * 100.0) as u64,
             cleaner_recopy_percent: all.recopy_percent(),
             max_clean_time_secs: all.elapsed.as_secs(),
-            max_compaction_delay_secs: self.overdue_ms.load(Ordering::Relaxed).unsigned_abs() / 1000,
+            max_compaction_delay_secs: self.overdue_ms.load(Ordering::Relaxed).unsigned_abs()
+                / 1000,
             uncleanable: uncleanable(dirs, now_ms),
-            dead_thread_count: configured.saturating_sub(self.active_threads.load(Ordering::Relaxed)),
+            dead_thread_count: configured
+                .saturating_sub(self.active_threads.load(Ordering::Relaxed)),
         }
     }
 }
@@ -125,7 +134,8 @@ fn uncleanable(dirs: &LogDirs, now_ms: i64) -> Vec<Uncleanable> {
         for log in dirs.logs() {
             if log.is_uncleanable() && log.path().parent() == Some(&sum.dir) {
                 sum.partitions += 1;
-                sum.bytes += Cleanable::of(&log, now_ms).map_or(0, |cleanable| cleanable.cleanable_bytes);
+                sum.bytes +=
+                    Cleanable::of(&log, now_ms).map_or(0, |cleanable| cleanable.cleanable_bytes);
             }
         }
         sum

@@ -1,8 +1,9 @@
-//! Log cleaner threads. Each thread selects the log that needs compaction most, cleans it, and selects the next. If
-//! there is none, it sleeps for `log.cleaner.backoff.ms`.
+//! Log cleaner threads. Each thread selects the log that needs compaction most, cleans it, and
+//! selects the next. If there is none, it sleeps for `log.cleaner.backoff.ms`.
 //!
-//! The settings are read again before each log, so all of them can change at runtime. A log that cannot be cleaned is
-//! marked as uncleanable and logged once. A panic affects only the log that is being cleaned.
+//! The settings are read again before each log, so all of them can change at runtime. A log that
+//! cannot be cleaned is marked as uncleanable and logged once. A panic affects only the log that is
+//! being cleaned.
 
 mod metrics;
 
@@ -40,7 +41,10 @@ impl CleanerSettings {
         let bytes = |value: i64| usize::try_from(value).unwrap_or(0);
         Self {
             threads: usize::try_from(config.get(keys::LOG_CLEANER_THREADS)).unwrap_or(0),
-            backoff_ms: config.get(keys::LOG_CLEANER_BACKOFF_MS).max(1).unsigned_abs(),
+            backoff_ms: config
+                .get(keys::LOG_CLEANER_BACKOFF_MS)
+                .max(1)
+                .unsigned_abs(),
             dedupe_buffer_bytes: bytes(config.get(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE)),
             load_factor: config.get(keys::LOG_CLEANER_IO_BUFFER_LOAD_FACTOR),
             io_buffer_bytes: bytes(config.get(keys::LOG_CLEANER_IO_BUFFER_SIZE).into()),
@@ -48,8 +52,8 @@ impl CleanerSettings {
         }
     }
 
-    /// Returns the memory limits of one thread. As in Kafka, a key map has at most 2^31 bytes, however large the buffer
-    /// is.
+    /// Returns the memory limits of one thread. As in Kafka, a key map has at most 2^31 bytes,
+    /// however large the buffer is.
     fn memory(&self) -> CleanerMemory {
         let threads = self.threads.max(1);
         CleanerMemory {
@@ -208,7 +212,9 @@ impl Shared {
     fn verify_transactions(&self, log: &Log) {
         if log.local_start_offset() < log.unchecked_end() {
             let mut all = self.verified_aborts.lock();
-            all.retain(|(id, name), _| self.dirs.get(name).is_some_and(|log| log.topic_id() == *id));
+            all.retain(|(id, name), _| {
+                self.dirs.get(name).is_some_and(|log| log.topic_id() == *id)
+            });
             let verified = all
                 .entry((log.topic_id(), log.topic_partition().clone()))
                 .or_default()
@@ -218,8 +224,8 @@ impl Shared {
         }
     }
 
-    /// Applies retention to compacted logs: deletes whole segments before the log start offset and, with
-    /// `compact,delete`, those beyond the time or size limit.
+    /// Applies retention to compacted logs: deletes whole segments before the log start offset and,
+    /// with `compact,delete`, those beyond the time or size limit.
     fn retain(&self) {
         let now_ms = self.clock.now_ms();
         for log in self.dirs.compacted_logs() {
@@ -270,7 +276,10 @@ impl WithinLimits<'_> {
         if self.bytes_per_second_max >= UNLIMITED {
             return !is_stopping();
         }
-        let wait = self.shared.throttle.wait_for(bytes, self.bytes_per_second_max);
+        let wait = self
+            .shared
+            .throttle
+            .wait_for(bytes, self.bytes_per_second_max);
         let until = Instant::now() + wait;
         if wait >= WAIT_MIN {
             while !is_stopping() && Instant::now() < until {
@@ -281,7 +290,8 @@ impl WithinLimits<'_> {
     }
 }
 
-/// Rate limit, in bytes per second, from which on the cleaner is not throttled. No machine reaches this rate.
+/// Rate limit, in bytes per second, from which on the cleaner is not throttled. No machine reaches
+/// this rate.
 const UNLIMITED: f64 = 1e15;
 
 #[cfg(test)]
@@ -310,19 +320,23 @@ mod tests {
             let mut builder = BatchBuilder::new(BatchOptions::default());
             builder.append(1, Some(b"key"), Some(&[7; 200]), &[]);
             let batch = ValidBatch::trusted(&builder.build()).unwrap();
-            let info = log.append_as_leader(batch, 0, AppendOrigin::Client, 1).unwrap();
+            let info = log
+                .append_as_leader(batch, 0, AppendOrigin::Client, 1)
+                .unwrap();
             log.raise_high_watermark(info.last_offset + 1);
         }
         log
     }
 
-    /// Retention may rename the files of a segment that the cleaner has already selected. The compaction must not fail.
+    /// Retention may rename the files of a segment that the cleaner has already selected. The
+    /// compaction must not fail.
     #[test]
     fn removed_segments_do_not_abort_the_compaction() {
         let dir = tempfile::tempdir().unwrap();
         let dirs = test_dirs::open(dir.path());
         let config = (*filled(&dirs, "t").config()).clone();
-        // After a restart, no segment file is open yet, so the cleaner has to open the files by name.
+        // After a restart, no segment file is open yet, so the cleaner has to open the files by
+        // name.
         dirs.close_cleanly(0).unwrap();
         let dirs = test_dirs::open(dir.path());
         let log = dirs.logs().into_iter().next().unwrap();
@@ -356,14 +370,18 @@ mod tests {
             io_buffer_bytes: 1 << 16,
             io_bytes_per_second_max: f64::MAX,
         };
-        let (before, end) = (sound.size_bytes(), sound.segments().last().unwrap().base_offset());
+        let (before, end) = (
+            sound.size_bytes(),
+            sound.segments().last().unwrap().base_offset(),
+        );
         let cleaner = LogCleaner::spawn(
             Arc::clone(&dirs),
             Arc::new(SystemClock),
             Arc::new(move || settings),
         );
-        let is_done =
-            || damaged.is_uncleanable() && sound.cleaned_to() == Some(end) && !sound.is_being_cleaned();
+        let is_done = || {
+            damaged.is_uncleanable() && sound.cleaned_to() == Some(end) && !sound.is_being_cleaned()
+        };
         until("one is cleaned, one cannot be", is_done).await;
         let stats = cleaner.stats()();
         cleaner.stop().await;
@@ -375,16 +393,21 @@ mod tests {
         assert_eq!(stats.uncleanable, [uncleanable]);
         assert!(stats.cleaner_recopy_percent < 20 && stats.dead_thread_count == 0);
         assert!(damaged.is_uncleanable());
-        assert_eq!((damaged.cleaned_to(), sound.cleaned_to()), (None, Some(end)));
+        assert_eq!(
+            (damaged.cleaned_to(), sound.cleaned_to()),
+            (None, Some(end))
+        );
         assert!(sound.size_bytes() < before / 2);
-        let checkpoint = std::fs::read_to_string(dir.path().join("cleaner-offset-checkpoint")).unwrap();
+        let checkpoint =
+            std::fs::read_to_string(dir.path().join("cleaner-offset-checkpoint")).unwrap();
         assert_eq!(checkpoint, format!("0\n1\nsound 0 {end}\n"));
     }
 
     #[test]
     fn bytes_are_paid_for_by_all_threads_together() {
         let throttle = Throttle::default();
-        // The waits are slightly shorter than 1000 and 2000 seconds, because time passes between the calls.
+        // The waits are slightly shorter than 1000 and 2000 seconds, because time passes between
+        // the calls.
         assert!(throttle.wait_for(1_000_000, 1e3) > Duration::from_secs(990));
         assert!(throttle.wait_for(1_000_000, 1e3) > Duration::from_secs(1980));
         assert!(Throttle::default().wait_for(1000, f64::MAX) < Duration::from_millis(1));
@@ -401,6 +424,9 @@ mod tests {
             io_bytes_per_second_max: f64::MAX,
         };
         let memory = settings.memory();
-        assert_eq!((memory.dedupe_buffer_bytes, memory.io_buffer_bytes), (100, 20));
+        assert_eq!(
+            (memory.dedupe_buffer_bytes, memory.io_buffer_bytes),
+            (100, 20)
+        );
     }
 }

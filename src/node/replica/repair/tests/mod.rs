@@ -109,7 +109,10 @@ impl Leader for OutOfRange {
         })))
     }
 
-    fn offset(&self, query: OffsetQuery) -> BoxFuture<'_, Result<Result<i64, ErrorCode>, PeerError>> {
+    fn offset(
+        &self,
+        query: OffsetQuery,
+    ) -> BoxFuture<'_, Result<Result<i64, ErrorCode>, PeerError>> {
         assert!(query.replica_id == -2 && matches!(query.spec, OffsetSpec::Earliest));
         Box::pin(async { Ok(Ok(100)) })
     }
@@ -125,6 +128,8 @@ async fn the_log_start_offset_of_a_source_ends_the_search_outside_its_log() {
     node.create_topic("t", TOPIC_ID, vec![partition(&[NODE_ID, 2], &[NODE_ID])]);
     for (offset, expected) in [(0, 100), (101, i64::MAX)] {
         let response = fetch(&OutOfRange, &node.partition(0), 0, offset).await;
-        assert!(matches!(response, Ok(Response::Missing { next_offset }) if next_offset == Some(expected)));
+        assert!(
+            matches!(response, Ok(Response::Missing { next_offset }) if next_offset == Some(expected))
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Tests that a repair takes records from another replica, or reports them as lost, only with a proof.
+//! Tests that a repair takes records from another replica, or reports them as lost, only with a
+//! proof.
 
 use std::fs;
 use std::path::PathBuf;
@@ -130,23 +131,25 @@ impl Pair {
     fn repair_with(&self, mut relay: impl FnMut(Response) -> Response) -> usize {
         let (mut state, mut requests) = (image::Partition::from(&partition(&[0, 1], &[0, 1])), 0);
         state.leader = 0;
-        self.0[0].partition(0).repair_round(&state, &mut |_, offset| {
-            requests += 1;
-            relay(
-                match read(
-                    &self.log(1),
-                    &ReadOptions::new(offset, 1 << 20, ReadBound::LogEnd),
-                ) {
-                    Ok((records, _)) => Response::Records {
-                        records,
-                        high_watermark: self.log(1).high_watermark(),
+        self.0[0]
+            .partition(0)
+            .repair_round(&state, &mut |_, offset| {
+                requests += 1;
+                relay(
+                    match read(
+                        &self.log(1),
+                        &ReadOptions::new(offset, 1 << 20, ReadBound::LogEnd),
+                    ) {
+                        Ok((records, _)) => Response::Records {
+                            records,
+                            high_watermark: self.log(1).high_watermark(),
+                        },
+                        Err(error) => Response::Missing {
+                            next_offset: error.next_readable_offset(),
+                        },
                     },
-                    Err(error) => Response::Missing {
-                        next_offset: error.next_readable_offset(),
-                    },
-                },
-            )
-        });
+                )
+            });
         requests
     }
 
@@ -177,7 +180,8 @@ impl Pair {
     fn lost(&self) -> Vec<(i64, i64)> {
         let damage = self.0[0].partition(0).damage().into_iter();
         let lost = damage.filter(|damage| damage.state == DamageState::Lost);
-        lost.map(|lost| (lost.offsets.start, lost.offsets.end)).collect()
+        lost.map(|lost| (lost.offsets.start, lost.offsets.end))
+            .collect()
     }
 }
 
@@ -192,7 +196,9 @@ fn one_intact_record_between_two_large_damaged_ranges_is_not_lost() {
     ];
     for node in 0..2 {
         pair.log(node).set_config(Arc::default());
-        batches.iter().for_each(|batch| pair.append_batch(node, batch));
+        batches
+            .iter()
+            .for_each(|batch| pair.append_batch(node, batch));
     }
     let [first, intact, second, _] = batches.map(|batch| batch.len());
     pair.damage(0, 0..first + intact + second);
@@ -215,7 +221,8 @@ fn one_intact_record_between_two_large_damaged_ranges_is_not_lost() {
 
 #[test]
 fn a_compacted_replica_that_lacks_a_key_does_not_replace_the_log() {
-    // Compaction has removed offset 1 from the other replica, whose key is also at offset 8. It may also have lost offset 6.
+    // Compaction has removed offset 1 from the other replica, whose key is also at offset 8. It may
+    // also have lost offset 6.
     for (has_lost_key, is_old) in [(false, true), (true, false), (true, true)] {
         let pair = Pair::new("compact");
         pair.append(0, 0..8);
@@ -280,7 +287,8 @@ fn a_segment_that_all_replicas_lack_is_lost_and_does_not_shrink_the_isr() {
 
 #[test]
 fn segments_that_were_removed_from_a_stopped_broker_are_fetched() {
-    let cases = ["delete", "compact"].map(|policy| [&[0][..], &[5], &[0, 5]].map(|bases| (policy, bases)));
+    let cases =
+        ["delete", "compact"].map(|policy| [&[0][..], &[5], &[0, 5]].map(|bases| (policy, bases)));
     for (policy, bases) in cases.concat() {
         let mut pair = Pair::new(policy);
         (0..2).for_each(|node| pair.append(node, 0..15));
@@ -319,7 +327,10 @@ fn first_segments_that_were_removed_from_a_full_disk_wait_for_space_or_a_trim() 
         state: DamageState::Waiting,
     };
     assert_eq!(
-        (pair.log(0).log_start_offset(), pair.0[0].partition(0).damage()),
+        (
+            pair.log(0).log_start_offset(),
+            pair.0[0].partition(0).damage()
+        ),
         (0, vec![waiting])
     );
     assert!(pair.is_incomplete(&[1]));
@@ -410,8 +421,14 @@ fn a_long_search_continues_in_the_next_round_and_reports_no_loss_before_its_end(
     }
 }
 
-/// Returns what a follower outside the ISR takes for `offsets` from a replica with these batches, each with its offset and epoch.
-fn accepted_from(log: &Log, is_in_sync: bool, batches: &[(i64, i32)], offsets: Range<i64>) -> Option<usize> {
+/// Returns what a follower outside the ISR takes for `offsets` from a replica with these batches,
+/// each with its offset and epoch.
+fn accepted_from(
+    log: &Log,
+    is_in_sync: bool,
+    batches: &[(i64, i32)],
+    offsets: Range<i64>,
+) -> Option<usize> {
     let mut fetch = |_, from| {
         let batch = batches.iter().find(|(offset, _)| *offset >= from);
         Response::Records {
@@ -515,16 +532,18 @@ fn a_lagging_replica_is_a_source_if_no_tombstone_can_have_expired() {
     pair.append(1, [0, 1, 3, 4]);
     pair.damage(0, size..3 * size);
     let state = image::Partition::from(&partition(&[0, 1], &[0]));
-    pair.0[0].partition(0).repair_round(&state, &mut |_, offset| {
-        let read = read(
-            &pair.log(1),
-            &ReadOptions::new(offset, 1 << 20, ReadBound::LogEnd),
-        );
-        Response::Records {
-            records: read.map(|(records, _)| records).unwrap_or_default(),
-            high_watermark: 5,
-        }
-    });
+    pair.0[0]
+        .partition(0)
+        .repair_round(&state, &mut |_, offset| {
+            let read = read(
+                &pair.log(1),
+                &ReadOptions::new(offset, 1 << 20, ReadBound::LogEnd),
+            );
+            Response::Records {
+                records: read.map(|(records, _)| records).unwrap_or_default(),
+                high_watermark: 5,
+            }
+        });
     assert_eq!(pair.0[0].partition(0).damage(), []);
 }
 
@@ -552,7 +571,8 @@ fn a_hole_with_too_few_offsets_for_its_markers_waits_for_an_operator() {
     pair.restart(0, 50 << 30);
     assert!(pair.log(0).was_unsynced(2));
 
-    // The first round accepts the unsynced loss. Only the second one starts a rewrite, which fetches the hole again.
+    // The first round accepts the unsynced loss. Only the second one starts a rewrite, which
+    // fetches the hole again.
     pair.repair();
     let with_rewrite = pair.repair();
     for _ in 0..2 {

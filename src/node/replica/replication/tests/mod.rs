@@ -1,4 +1,5 @@
-//! Tests of replica fetchers with real partitions. The leaders are partitions of other nodes in the same process.
+//! Tests of replica fetchers with real partitions. The leaders are partitions of other nodes in the
+//! same process.
 
 mod log_start;
 mod moves;
@@ -58,7 +59,8 @@ pub(super) struct LeaderConnection {
     closed: Notify,
     /// Number of fetched partitions that the leader did not know.
     unknown: AtomicUsize,
-    /// If set, the leader reports that its own batches diverge from offset 1 on, and adds the time of each report.
+    /// If set, the leader reports that its own batches diverge from offset 1 on, and adds the time
+    /// of each report.
     divergences: Mutex<Option<Vec<Instant>>>,
     session: Mutex<BTreeMap<TopicIdPartition, From>>,
 }
@@ -101,17 +103,22 @@ impl Leader for LeaderConnection {
         })
     }
 
-    fn offset(&self, request: OffsetQuery) -> BoxFuture<'_, Result<Result<i64, ErrorCode>, PeerError>> {
-        let OffsetQuery { partition, spec, .. } = request;
+    fn offset(
+        &self,
+        request: OffsetQuery,
+    ) -> BoxFuture<'_, Result<Result<i64, ErrorCode>, PeerError>> {
+        let OffsetQuery {
+            partition, spec, ..
+        } = request;
         let partition = self
             .manager
             .by_name(&partition.topic, partition.partition)
             .unwrap();
         let offset = match spec {
             OffsetSpec::Latest => partition.log().log_end_offset(),
-            OffsetSpec::Earliest | OffsetSpec::EarliestLocal | OffsetSpec::EarliestPendingUpload => {
-                partition.log().log_start_offset()
-            }
+            OffsetSpec::Earliest
+            | OffsetSpec::EarliestLocal
+            | OffsetSpec::EarliestPendingUpload => partition.log().log_start_offset(),
         };
         Box::pin(std::future::ready(Ok(Ok(offset))))
     }
@@ -179,7 +186,10 @@ impl LeaderConnection {
         partition.follower_fetched(&follower, found.log_end_offset, from.current_leader_epoch)?;
         if let Some(slice) = found.slice {
             let mut records = vec![0; slice.len];
-            slice.file.read_exact_at(&mut records, slice.position).unwrap();
+            slice
+                .file
+                .read_exact_at(&mut records, slice.position)
+                .unwrap();
             if self.is_noisy.load(Ordering::SeqCst) {
                 records[100] ^= 1;
                 self.damaged.fetch_add(1, Ordering::SeqCst);
@@ -305,12 +315,17 @@ impl Pair {
             .unwrap();
     }
 
-    /// Waits until the follower has all records of the leader, and both have the same high watermark.
+    /// Waits until the follower has all records of the leader, and both have the same high
+    /// watermark.
     pub async fn wait_alike(&self, index: i32) {
         let (led, follower) = (self.leader.partition(index), self.follower.partition(index));
         let ends = |partition: &Partition| {
             let log = partition.log();
-            (log.log_end_offset(), log.high_watermark(), log.log_start_offset())
+            (
+                log.log_end_offset(),
+                log.high_watermark(),
+                log.log_start_offset(),
+            )
         };
         until(|| {
             let (end, high_watermark, _) = ends(&led);
@@ -355,7 +370,12 @@ async fn a_follower_gets_everything_and_joins_the_isr() {
     assert_eq!(epochs(&pair.leader), epochs(&pair.follower));
     // Followers also delete the records.
     led.delete_records_before(15).unwrap();
-    assert_eq!(led.wait_deleted(15, Instant::now() + TIMEOUT).await.unwrap(), 15);
+    assert_eq!(
+        led.wait_deleted(15, Instant::now() + TIMEOUT)
+            .await
+            .unwrap(),
+        15
+    );
     assert_eq!(pair.follower.partition(0).log().log_start_offset(), 15);
 }
 
@@ -378,7 +398,8 @@ async fn a_follower_records_when_the_process_of_the_leader_ends() {
 async fn a_follower_does_not_wait_for_a_leader_that_learns_of_the_topic_later() {
     let slow = [("replica.fetch.backoff.ms", "600000")];
     let mut pair = Pair::without_topics(false, &slow);
-    let create = |node: &mut TestNode| node.create_topic("t", TOPIC_ID, vec![partition(&[1, 2], &[1])]);
+    let create =
+        |node: &mut TestNode| node.create_topic("t", TOPIC_ID, vec![partition(&[1, 2], &[1])]);
     create(&mut pair.follower);
     until(|| pair.connection.unknown.load(Ordering::SeqCst) > 0).await;
     create(&mut pair.leader);
@@ -403,7 +424,8 @@ async fn new_partitions_do_not_wait_for_the_request_in_flight() {
     until(|| followed.log().log_end_offset() == led.log().log_end_offset()).await;
 }
 
-/// The machine of the leader fails without closing its connections, and later leads the partition again.
+/// The machine of the leader fails without closing its connections, and later leads the partition
+/// again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_epoch_does_not_wait_for_the_request_in_flight() {
     let mut pair = Pair::new(1);
@@ -461,7 +483,8 @@ async fn fetchers_leave_when_there_is_nothing_to_fetch() {
     assert!(fetchers.is_idle());
 }
 
-/// Returns a follower of broker 1 with three partitions, and a schedule whose session contains them.
+/// Returns a follower of broker 1 with three partitions, and a schedule whose session contains
+/// them.
 fn scheduled(now: Instant) -> (TestNode, FetchSchedule) {
     let mut node = TestNode::of_cluster(2, 1, |path| Disk::new(path));
     node.create_topic("t", TOPIC_ID, vec![partition(&[1, 2], &[1]); 3]);
@@ -469,7 +492,10 @@ fn scheduled(now: Instant) -> (TestNode, FetchSchedule) {
     for index in 0..3 {
         assert!(schedule.add(node.partition(index)));
     }
-    assert_eq!(changes(schedule.next(1, now, None)), (vec![0, 1, 2], vec![]));
+    assert_eq!(
+        changes(schedule.next(1, now, None)),
+        (vec![0, 1, 2], vec![])
+    );
     (node, schedule)
 }
 
@@ -512,8 +538,15 @@ fn requests_contain_only_the_partitions_whose_position_has_changed() {
     schedule.finish_response(id(0), NextFetch::AfterLeaderEpoch(5));
     schedule.finish_response(id(1), NextFetch::AfterLeaderEpoch(4));
     let step = schedule.next(1, now, None);
-    assert_eq!(changes(step), (vec![], vec![0]), "partition 1 keeps its position");
-    assert_eq!(changes(schedule.next(1, now + TIMEOUT, None)), (vec![2], vec![]));
+    assert_eq!(
+        changes(step),
+        (vec![], vec![0]),
+        "partition 1 keeps its position"
+    );
+    assert_eq!(
+        changes(schedule.next(1, now + TIMEOUT, None)),
+        (vec![2], vec![])
+    );
 }
 
 #[test]
@@ -521,7 +554,9 @@ fn all_partitions_are_requested_again_after_a_failed_request() {
     let now = Instant::now();
     let (_node, mut schedule) = scheduled(now);
     schedule.reset_session(NextFetch::At(now + TIMEOUT));
-    assert!(matches!(schedule.next(1, now, None), Step::Sleep(Some(until)) if until == now + TIMEOUT));
+    assert!(
+        matches!(schedule.next(1, now, None), Step::Sleep(Some(until)) if until == now + TIMEOUT)
+    );
     assert_eq!(
         changes(schedule.next(1, now + TIMEOUT, None)),
         (vec![0, 1, 2], vec![])

@@ -117,7 +117,10 @@ async fn the_pause_of_a_move_ends_when_the_throttle_permits() {
         node.set_broker_config("leader.replication.throttled.rate", "1000");
         node.partition(0).record_sent(2000);
         let end = Instant::now() + Duration::from_secs(2);
-        assert_eq!(node.partition(0).move_paused_until(2), is_own.then_some(end));
+        assert_eq!(
+            node.partition(0).move_paused_until(2),
+            is_own.then_some(end)
+        );
         assert_eq!(node.partition(0).move_paused_until(3), None);
     }
 }

@@ -18,7 +18,8 @@ use crate::{Acks, FollowerFetch};
 
 const DAY_MS: i64 = 86_400_000;
 
-/// Returns two nodes with a compacted topic. The follower is not in the ISR and cannot reach the leader.
+/// Returns two nodes with a compacted topic. The follower is not in the ISR and cannot reach the
+/// leader.
 fn disconnected() -> Pair {
     let mut pair = Pair::with_connection(1, true);
     for node in [&mut pair.leader, &mut pair.follower] {
@@ -76,13 +77,21 @@ impl Pair {
 
     fn write_batch(&self, batch: &bytes::Bytes, origin: AppendOrigin) {
         let (led, now_ms) = (self.leader.partition(0), self.leader.clock.now_ms());
-        led.append_blocking(ValidBatch::trusted(batch).unwrap(), origin, Acks::All, now_ms)
-            .unwrap();
+        led.append_blocking(
+            ValidBatch::trusted(batch).unwrap(),
+            origin,
+            Acks::All,
+            now_ms,
+        )
+        .unwrap();
     }
 
     /// Gives the follower all records of the leader, as if it had been in sync.
     fn replicate(&self) {
-        let (from, to) = (self.leader.partition(0).log(), self.follower.partition(0).log());
+        let (from, to) = (
+            self.leader.partition(0).log(),
+            self.follower.partition(0).log(),
+        );
         for batch in batches(&from) {
             to.append_as_follower(&batch, 5, self.follower.clock.now_ms())
                 .unwrap();
@@ -113,9 +122,16 @@ impl Pair {
 
 fn batches(log: &Log) -> Vec<Vec<u8>> {
     let mut batches = Vec::new();
-    for segment in log.segments().iter().filter(|segment| segment.size_bytes() > 0) {
-        let file =
-            std::fs::File::open(log.path().join(format!("{:020}.log", segment.base_offset()))).unwrap();
+    for segment in log
+        .segments()
+        .iter()
+        .filter(|segment| segment.size_bytes() > 0)
+    {
+        let file = std::fs::File::open(
+            log.path()
+                .join(format!("{:020}.log", segment.base_offset())),
+        )
+        .unwrap();
         let mut walk = BatchIter::batches(&file, 0, segment.size_bytes());
         while let Some(found) = walk.next_complete() {
             batches.push(found.unwrap().1.to_vec());

@@ -93,7 +93,13 @@ async fn the_fetcher_backs_off_after_a_repeated_truncation() {
     let divergences = &pair.connection.divergences;
 
     *divergences.lock() = Some(Vec::new());
-    until(|| divergences.lock().as_ref().is_some_and(|times| times.len() >= 3)).await;
+    until(|| {
+        divergences
+            .lock()
+            .as_ref()
+            .is_some_and(|times| times.len() >= 3)
+    })
+    .await;
     assert_eq!(follower.stall(), Some(StallCause::Truncation { offset: 1 }));
     let times = divergences.lock().take().unwrap();
     assert!(times[2] - times[1] >= Duration::from_millis(300));

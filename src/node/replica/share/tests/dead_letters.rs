@@ -8,7 +8,10 @@ fn acquired() -> Bench {
     let mut bench = Bench::new();
     bench.settings.has_dead_letter_queue = true;
     bench.settings.delivery_count_max = 2;
-    assert_eq!(bench.take(&acquire_request("a", 10), &[(0, 9)]), [(0, 9, 1)]);
+    assert_eq!(
+        bench.take(&acquire_request("a", 10), &[(0, 9)]),
+        [(0, 9, 1)]
+    );
     bench
 }
 
@@ -49,7 +52,10 @@ fn rejected_records_are_archived_in_three_steps() {
             .delivery_complete_count,
         2
     );
-    assert_eq!(bench.write(true), [(0, 1, 3, 1), (2, 2, 4, 1), (3, 3, 2, 1)]);
+    assert_eq!(
+        bench.write(true),
+        [(0, 1, 3, 1), (2, 2, 4, 1), (3, 3, 2, 1)]
+    );
     assert_eq!(bench.bounds(), (0, 10));
 
     assert_eq!(bench.dead_letters(), [(0, 1, 1, Rejected)]);
@@ -87,7 +93,10 @@ fn releases_and_expired_locks_at_the_delivery_limit_write_dead_letters() {
     let mut bench = acquired();
     bench.acknowledge_all(0, 9, Release);
     assert_eq!(bench.write(true), [(0, 9, 0, 1)]);
-    assert_eq!(bench.take(&acquire_request("a", 10), &[(0, 9)]), [(0, 9, 2)]);
+    assert_eq!(
+        bench.take(&acquire_request("a", 10), &[(0, 9)]),
+        [(0, 9, 2)]
+    );
     bench.acknowledge_all(0, 2, Release);
     bench.records.expire(LOCK_MS, &bench.settings);
     assert_eq!(bench.dead_letters(), []);
@@ -125,12 +134,13 @@ fn the_log_start_offset_does_not_drop_dead_letters() {
 /// The group has no queue here, as after a downgrade of `share.version`.
 #[test]
 fn loaded_records_continue_with_the_write_to_the_queue() {
-    let batches = [(5, 6, 1), (7, 7, 5)].map(|(first_offset, last_offset, delivery_count)| StateBatch {
-        first_offset,
-        last_offset,
-        delivery_state: 3,
-        delivery_count,
-    });
+    let batches =
+        [(5, 6, 1), (7, 7, 5)].map(|(first_offset, last_offset, delivery_count)| StateBatch {
+            first_offset,
+            last_offset,
+            delivery_state: 3,
+            delivery_count,
+        });
     let state = ShareState {
         state_epoch: 1,
         start_offset: 5,

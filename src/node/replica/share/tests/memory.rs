@@ -1,4 +1,5 @@
-//! In-memory share coordinator that stores the state of every offset, and a dead-letter queue that the test controls.
+//! In-memory share coordinator that stores the state of every offset, and a dead-letter queue that
+//! the test controls.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -11,7 +12,9 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::share::dead_letters::{DeadLetterQueues, DeadLetters};
 use crate::share::offset_ranges::DeadLetterRange;
-use crate::share::states::{SharePartitionKey, ShareState, ShareStateChange, ShareStates, StateBatch};
+use crate::share::states::{
+    SharePartitionKey, ShareState, ShareStateChange, ShareStates, StateBatch,
+};
 
 /// Stored state of one partition.
 #[derive(Clone, Debug, Default)]
@@ -37,12 +40,15 @@ impl Remembered {
     }
 
     pub fn state(&self) -> ShareState {
-        let batches = self.offsets.iter().map(|(offset, (state, count))| StateBatch {
-            first_offset: *offset,
-            last_offset: *offset,
-            delivery_state: *state,
-            delivery_count: *count,
-        });
+        let batches = self
+            .offsets
+            .iter()
+            .map(|(offset, (state, count))| StateBatch {
+                first_offset: *offset,
+                last_offset: *offset,
+                delivery_state: *state,
+                delivery_count: *count,
+            });
         ShareState {
             state_epoch: 0,
             start_offset: self.start_offset,

@@ -1,5 +1,6 @@
-//! Tests of the delivery state of share partitions. `model`: random operations against a simple model; `memory`: an
-//! in-memory coordinator; `threads`: with a log and a coordinator; `dead_letters`: groups with a dead-letter queue.
+//! Tests of the delivery state of share partitions. `model`: random operations against a simple
+//! model; `memory`: an in-memory coordinator; `threads`: with a log and a coordinator;
+//! `dead_letters`: groups with a dead-letter queue.
 
 mod dead_letters;
 pub mod memory;
@@ -50,7 +51,11 @@ fn log(batches: &[(i64, i64)]) -> Vec<LogBatch> {
     batches.collect()
 }
 
-fn acknowledged(first_offset: i64, last_offset: i64, types: &[Acknowledgement]) -> AcknowledgedBatch {
+fn acknowledged(
+    first_offset: i64,
+    last_offset: i64,
+    types: &[Acknowledgement],
+) -> AcknowledgedBatch {
     AcknowledgedBatch {
         first_offset,
         last_offset,
@@ -61,7 +66,13 @@ fn acknowledged(first_offset: i64, last_offset: i64, types: &[Acknowledgement]) 
 fn shown(acquired: &[AcquiredRecords]) -> Vec<(i64, i64, i16)> {
     let shown = acquired.iter();
     shown
-        .map(|records| (records.first_offset, records.last_offset, records.delivery_count))
+        .map(|records| {
+            (
+                records.first_offset,
+                records.last_offset,
+                records.delivery_count,
+            )
+        })
         .collect()
 }
 
@@ -151,12 +162,18 @@ fn records_are_acquired_once_and_the_start_offset_advances() {
     );
     assert_eq!(bench.write(true), [(10, 14, 4, 1)]);
     assert_eq!(bench.bounds(), (5, 15));
-    assert_eq!(bench.acknowledge("a", &[acknowledged(5, 9, &[Gap])]), Ok(Some(2)));
+    assert_eq!(
+        bench.acknowledge("a", &[acknowledged(5, 9, &[Gap])]),
+        Ok(Some(2))
+    );
     bench.write(true);
     assert_eq!(bench.bounds(), (15, 15));
     assert!(bench.records.runs.is_empty());
     // A finished record may be acknowledged again, because the first response may have been lost.
-    assert_eq!(bench.acknowledge("a", &[acknowledged(0, 9, &[Accept])]), Ok(None));
+    assert_eq!(
+        bench.acknowledge("a", &[acknowledged(0, 9, &[Accept])]),
+        Ok(None)
+    );
     assert_eq!(
         bench.acknowledge("a", &[acknowledged(15, 15, &[Accept])]),
         Err(InvalidAcknowledgement::NotHeld)
@@ -168,20 +185,34 @@ fn invalid_acknowledgements_change_nothing() {
     let mut bench = Bench::new();
     bench.take(&acquire_request("a", 10), &[(0, 9)]);
     let each = [Accept, Accept, Release, Release, Reject];
-    let refused = bench.acknowledge("a", &[acknowledged(0, 4, &each), acknowledged(5, 10, &[Accept])]);
+    let refused = bench.acknowledge(
+        "a",
+        &[acknowledged(0, 4, &each), acknowledged(5, 10, &[Accept])],
+    );
     assert_eq!(refused, Err(InvalidAcknowledgement::NotDelivered));
     assert_eq!(bench.write(true), []);
-    assert_eq!(bench.acknowledge("a", &[acknowledged(0, 4, &each)]), Ok(Some(0)));
-    assert_eq!(bench.write(true), [(0, 1, 2, 1), (2, 3, 0, 1), (4, 4, 4, 1)]);
+    assert_eq!(
+        bench.acknowledge("a", &[acknowledged(0, 4, &each)]),
+        Ok(Some(0))
+    );
+    assert_eq!(
+        bench.write(true),
+        [(0, 1, 2, 1), (2, 3, 0, 1), (4, 4, 4, 1)]
+    );
     assert_eq!(bench.bounds(), (2, 10));
-    assert_eq!(bench.take(&acquire_request("b", 10), &[(0, 9)]), [(2, 3, 2)]);
+    assert_eq!(
+        bench.take(&acquire_request("b", 10), &[(0, 9)]),
+        [(2, 3, 2)]
+    );
 }
 
 #[test]
 fn failed_writes_keep_the_acquisition_lock() {
     let mut bench = Bench::new();
     bench.take(&acquire_request("a", 10), &[(0, 9)]);
-    bench.acknowledge("a", &[acknowledged(0, 9, &[Accept])]).unwrap();
+    bench
+        .acknowledge("a", &[acknowledged(0, 9, &[Accept])])
+        .unwrap();
     let write = bench.records.take_write().unwrap();
     assert_eq!(write.delivery_complete_count, 10);
     // Records with an acknowledgement in flight do not expire.
@@ -192,9 +223,12 @@ fn failed_writes_keep_the_acquisition_lock() {
     assert_eq!(bench.records.next_expiry_ms(), Some(LOCK_MS));
     assert!(!bench.records.expire(LOCK_MS - 1, &bench.settings));
     assert!(bench.records.expire(LOCK_MS, &bench.settings));
-    assert_eq!(bench.take(&acquire_request("b", 10), &[(0, 9)]), [(0, 9, 2)]);
-    // The write contains the first delivery, whose lock has expired, but not the second one, which is still in
-    // progress.
+    assert_eq!(
+        bench.take(&acquire_request("b", 10), &[(0, 9)]),
+        [(0, 9, 2)]
+    );
+    // The write contains the first delivery, whose lock has expired, but not the second one, which
+    // is still in progress.
     assert_eq!(bench.write(true), [(0, 9, 0, 1)]);
 }
 
@@ -204,7 +238,9 @@ fn acquisition_locks_can_be_renewed() {
     bench.take(&acquire_request("a", 10), &[(0, 9)]);
     let renew = [acknowledged(0, 9, &[Renew])];
     let later = LOCK_MS - 1;
-    let renewed = bench.records.acknowledge("a", &renew, &bench.settings, later);
+    let renewed = bench
+        .records
+        .acknowledge("a", &renew, &bench.settings, later);
     assert_eq!(renewed, Ok(None));
     assert_eq!(bench.records.next_expiry_ms(), Some(later + LOCK_MS));
     bench.settings.may_renew = false;
@@ -232,9 +268,15 @@ fn leaving_members_release_their_records() {
 fn records_in_flight_are_limited() {
     let mut bench = Bench::new();
     bench.settings.record_locks_max = 20;
-    assert_eq!(bench.take(&acquire_request("a", 15), &[(0, 14)]), [(0, 14, 1)]);
+    assert_eq!(
+        bench.take(&acquire_request("a", 15), &[(0, 14)]),
+        [(0, 14, 1)]
+    );
     // Batches are not split.
-    assert_eq!(bench.take(&acquire_request("a", 15), &[(15, 29)]), [(15, 29, 1)]);
+    assert_eq!(
+        bench.take(&acquire_request("a", 15), &[(15, 29)]),
+        [(15, 29, 1)]
+    );
     assert_eq!(bench.records.next_read_offset(&bench.settings), None);
     bench
         .acknowledge("a", &[acknowledged(10, 12, &[Release])])
@@ -256,7 +298,10 @@ fn the_record_limit_is_strict_in_record_limit_mode() {
     let found = [(0, 9), (10, 19)];
     assert_eq!(bench.take(&counting("a", 3), &found), [(0, 2, 1)]);
     // The rest of a split batch is returned as a separate range.
-    assert_eq!(bench.take(&counting("b", 10), &found), [(3, 9, 1), (10, 12, 1)]);
+    assert_eq!(
+        bench.take(&counting("b", 10), &found),
+        [(3, 9, 1), (10, 12, 1)]
+    );
     bench
         .acknowledge("b", &[acknowledged(3, 12, &[Release])])
         .unwrap();
@@ -318,7 +363,10 @@ fn a_coordinator_that_remembers_gaps_has_them_given_out() {
     bench.records.check();
     assert_eq!(bench.records.next_read_offset(&bench.settings), Some(5));
     // These records were acquired from the previous leader, and the acquisition is lost.
-    for lost in [acknowledged(5, 9, &[Accept]), acknowledged(20, 24, &[Accept])] {
+    for lost in [
+        acknowledged(5, 9, &[Accept]),
+        acknowledged(20, 24, &[Accept]),
+    ] {
         assert_eq!(
             bench.acknowledge("a", &[lost]),
             Err(InvalidAcknowledgement::NotHeld)
@@ -348,7 +396,9 @@ fn a_coordinator_that_remembers_gaps_has_them_given_out() {
 fn deleted_records_do_not_block_the_group() {
     let mut bench = Bench::new();
     bench.take(&acquire_request("a", 500), &[(0, 9), (10, 19)]);
-    bench.acknowledge("a", &[acknowledged(0, 3, &[Release])]).unwrap();
+    bench
+        .acknowledge("a", &[acknowledged(0, 3, &[Release])])
+        .unwrap();
     bench.write(true);
     // The records were compacted while members had acquired them.
     assert_eq!(
@@ -358,7 +408,10 @@ fn deleted_records_do_not_block_the_group() {
     assert_eq!(bench.bounds(), (4, 1010));
     bench.records.log_starts_at(12);
     bench.records.check();
-    assert_eq!(bench.acknowledge("a", &[acknowledged(4, 9, &[Accept])]), Ok(None));
+    assert_eq!(
+        bench.acknowledge("a", &[acknowledged(4, 9, &[Accept])]),
+        Ok(None)
+    );
     assert_eq!(
         bench.acknowledge("a", &[acknowledged(10, 19, &[Accept])]),
         Ok(Some(1))

@@ -1,9 +1,11 @@
-//! Random tests of the share partition state machine against a simple model: fetches, acknowledgements, late members,
-//! failed writes, logs that lose records at the start or in the middle, and leader crashes.
+//! Random tests of the share partition state machine against a simple model: fetches,
+//! acknowledgements, late members, failed writes, logs that lose records at the start or in the
+//! middle, and leader crashes.
 //!
-//! Invariants: no record is acquired by two members at once, no record is delivered again after its acknowledgement was
-//! confirmed, no record is lost, and the memory is bounded by the number of records in flight. A record that is stored as
-//! archiving keeps that state until it is in the dead-letter queue.
+//! Invariants: no record is acquired by two members at once, no record is delivered again after its
+//! acknowledgement was confirmed, no record is lost, and the memory is bounded by the number of
+//! records in flight. A record that is stored as archiving keeps that state until it is in the
+//! dead-letter queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -93,7 +95,8 @@ struct Model {
     now_ms: i64,
     under_way: Option<Write>,
     coordinator: Remembered,
-    /// Acquired records, by offset: member, expiry time of the lock, and whether an acknowledgement is pending.
+    /// Acquired records, by offset: member, expiry time of the lock, and whether an acknowledgement
+    /// is pending.
     held: BTreeMap<i64, (usize, i64, bool)>,
     /// Offsets whose acknowledgement was confirmed, and all delivered offsets.
     done: BTreeSet<i64>,
@@ -165,8 +168,9 @@ impl Model {
                 self.now_ms += ms;
                 self.records.expire(self.now_ms, &self.settings);
                 let now_ms = self.now_ms;
-                self.held
-                    .retain(|_, (_, until_ms, is_acknowledged)| *is_acknowledged || *until_ms > now_ms);
+                self.held.retain(|_, (_, until_ms, is_acknowledged)| {
+                    *is_acknowledged || *until_ms > now_ms
+                });
             }
             Step::BeginWrite => {
                 if let Some(write) = self.records.take_write() {
@@ -213,10 +217,15 @@ impl Model {
         let mut count = 0;
         for records in &acquired {
             for offset in records.first_offset..=records.last_offset {
-                let before = self.held.insert(offset, (member, self.now_ms + LOCK_MS, false));
+                let before = self
+                    .held
+                    .insert(offset, (member, self.now_ms + LOCK_MS, false));
                 assert_eq!(before, None, "{offset} is with two members");
                 assert!(!self.done.contains(&offset), "{offset} was done with");
-                assert!(!self.archiving.contains(&offset), "{offset} is a dead letter");
+                assert!(
+                    !self.archiving.contains(&offset),
+                    "{offset} is a dead letter"
+                );
                 self.delivered.insert(offset);
                 count += 1;
             }
@@ -225,8 +234,15 @@ impl Model {
     }
 
     fn say(&mut self, member: usize, from: usize, len: usize, types: &[Acknowledgement]) {
-        let held = self.held.iter().filter(|(_, held)| held.0 == member && !held.2);
-        let offsets: Vec<i64> = held.map(|(offset, _)| *offset).skip(from).take(len).collect();
+        let held = self
+            .held
+            .iter()
+            .filter(|(_, held)| held.0 == member && !held.2);
+        let offsets: Vec<i64> = held
+            .map(|(offset, _)| *offset)
+            .skip(from)
+            .take(len)
+            .collect();
         let Some(stretch) = offsets.chunk_by(|one, next| one + 1 == *next).next() else {
             return;
         };
@@ -301,7 +317,10 @@ impl Model {
         let stored = stored.filter(|(_, (state, _))| *state == ARCHIVING);
         let stored: BTreeSet<i64> = stored.map(|(offset, _)| *offset).collect();
         for offset in self.archiving.difference(&stored) {
-            assert!(self.dead_letters.contains(offset), "{offset} is not in the queue");
+            assert!(
+                self.dead_letters.contains(offset),
+                "{offset} is not in the queue"
+            );
         }
         self.archiving.extend(stored);
     }
@@ -320,7 +339,8 @@ impl Model {
         self.records.dead_letters_written();
     }
 
-    /// Confirms or rejects the acknowledgements of a write. Members whose locks have expired lose their records.
+    /// Confirms or rejects the acknowledgements of a write. Members whose locks have expired lose
+    /// their records.
     fn settle(&mut self, number: u64, is_done: bool) {
         let (settled, waiting) = std::mem::take(&mut self.pending)
             .into_iter()
@@ -329,9 +349,11 @@ impl Model {
         let settled: Vec<(u64, BTreeSet<i64>, Acknowledgement)> = settled;
         if is_done {
             let over = settled.iter().filter(|entry| entry.2 != Release);
-            self.done.extend(over.flat_map(|entry| entry.1.iter().copied()));
+            self.done
+                .extend(over.flat_map(|entry| entry.1.iter().copied()));
         }
-        // Query the state machine for the holder of a record. The model only knows that no other member may hold it.
+        // Query the state machine for the holder of a record. The model only knows that no other
+        // member may hold it.
         let holds = |offset: i64| {
             let mut runs = self.records.runs.within(offset, offset);
             runs.next().is_some_and(|(_, _, run)| {
@@ -406,7 +428,10 @@ impl Model {
         }
         for batch in &self.log {
             for offset in batch.first.max(self.log_start)..=batch.last {
-                assert!(self.delivered.contains(&offset), "{offset} was never delivered");
+                assert!(
+                    self.delivered.contains(&offset),
+                    "{offset} was never delivered"
+                );
             }
         }
         assert!(self.records.runs.is_empty(), "{:?}", self.records);

@@ -14,7 +14,9 @@ use tokio::time::{sleep, timeout};
 
 use super::memory::{ManualQueue, MemoryStates, QueueWrite};
 use super::*;
-use crate::share::{AcknowledgeError, SharePartition, SharePartitions, ShareRead, UnacquiredBatches};
+use crate::share::{
+    AcknowledgeError, SharePartition, SharePartitions, ShareRead, UnacquiredBatches,
+};
 use crate::test_node::{NODE_ID, TOPIC_ID, TestNode, batch};
 use crate::{Acks, Partition};
 
@@ -68,7 +70,9 @@ impl Bench {
         let changed = Arc::new(Notify::new());
         let _registration = share.register(&changed);
         while share.next_read_offset(&self.settings) == Ok(None) {
-            timeout(Duration::from_secs(5), changed.notified()).await.unwrap();
+            timeout(Duration::from_secs(5), changed.notified())
+                .await
+                .unwrap();
         }
         share
     }
@@ -85,7 +89,12 @@ impl Bench {
         share.read(from, read, &self.settings).unwrap()
     }
 
-    fn take(&self, share: &Arc<SharePartition>, member: &str, records_max: i64) -> Vec<(i64, i64, i16)> {
+    fn take(
+        &self,
+        share: &Arc<SharePartition>,
+        member: &str,
+        records_max: i64,
+    ) -> Vec<(i64, i64, i16)> {
         let Some(stretch) = self.read(share, records_max) else {
             return Vec::new();
         };
@@ -133,7 +142,9 @@ async fn new_leaders_continue_from_the_stored_state() {
         .await;
     assert_eq!(late.unwrap_err().code(), ErrorCode::NotLeaderOrFollower);
     bench.node.lead_by(2);
-    let gone = bench.shares.get_or_load("g", &bench.partition, &bench.settings);
+    let gone = bench
+        .shares
+        .get_or_load("g", &bench.partition, &bench.settings);
     assert_eq!(gone.err(), Some(ErrorCode::NotLeaderOrFollower));
 }
 
@@ -142,7 +153,8 @@ async fn groups_start_at_the_configured_offset() {
     for (reset, expected) in [
         (ShareOffsetReset::Earliest, 0),
         (ShareOffsetReset::Latest, 20),
-        // All records have the timestamp 1,000,000, which is also the current time, so they are within the last 10 ms.
+        // All records have the timestamp 1,000,000, which is also the current time, so they are
+        // within the last 10 ms.
         (ShareOffsetReset::ByDuration { duration_ms: 10 }, 0),
     ] {
         let mut bench = Bench::new(2);
@@ -167,7 +179,9 @@ async fn records_are_redelivered_after_lock_expiry_and_disconnects() {
     // Setting the wall clock back does not extend the locks.
     bench.node.clock.set_by(-3_600_000);
     bench.node.clock.advance(20);
-    timeout(Duration::from_secs(5), changed.notified()).await.unwrap();
+    timeout(Duration::from_secs(5), changed.notified())
+        .await
+        .unwrap();
     assert_eq!(bench.take(&share, "b", 20), [(0, 9, 2), (10, 19, 1)]);
     bench.shares.release("g", "b").await;
     assert_eq!(bench.take(&share, "a", 20), [(0, 9, 3), (10, 19, 2)]);
@@ -178,7 +192,9 @@ async fn rejected_state_writes_are_reverted() {
     let bench = Bench::new(1);
     let share = bench.share().await;
     bench.take(&share, "a", 10);
-    bench.states.refuse(Some(ErrorCode::CoordinatorLoadInProgress));
+    bench
+        .states
+        .refuse(Some(ErrorCode::CoordinatorLoadInProgress));
     let refused = bench
         .acknowledge(&share, "a", acknowledged(0, 9, &[Accept]))
         .await
@@ -252,7 +268,12 @@ async fn read_committed_members_get_no_aborted_records() {
     let end = |bench: &Bench, kind| {
         let marker = ValidBatch::trusted(&end_txn_marker(kind, 7, 0, 0, 1_000_000)).unwrap();
         let transaction_version = 0;
-        bench.append_from(AppendOrigin::TxnMarker { transaction_version }, marker);
+        bench.append_from(
+            AppendOrigin::TxnMarker {
+                transaction_version,
+            },
+            marker,
+        );
     };
     write(&bench, 0);
     let share = bench.share().await;
@@ -262,7 +283,8 @@ async fn read_committed_members_get_no_aborted_records() {
     write(&bench, 1);
     end(&bench, EndTxn::Commit);
     bench.append(batch(1));
-    // The records of the first transaction are skipped. Its marker and the following records are not.
+    // The records of the first transaction are skipped. Its marker and the following records are
+    // not.
     assert_eq!(bench.take(&share, "a", 50), [(11, 14, 1)]);
 }
 
@@ -388,7 +410,11 @@ impl Clock for PanickingClock {
 async fn a_panic_in_its_task_ends_the_share_partition() {
     let mut bench = Bench::new(1);
     let queue = Arc::new(ManualQueue(mpsc::channel(1).0));
-    bench.shares = SharePartitions::new(Arc::new(bench.states.clone()), queue, Arc::new(PanickingClock));
+    bench.shares = SharePartitions::new(
+        Arc::new(bench.states.clone()),
+        queue,
+        Arc::new(PanickingClock),
+    );
 
     // The task that loads the state reads the wall clock if the group has no start offset.
     let loading = bench.share().await;
@@ -416,7 +442,11 @@ async fn a_panic_in_a_request_ends_the_share_partition() {
 
     let mut bench = Bench::new(1);
     let queue = Arc::new(ManualQueue(mpsc::channel(1).0));
-    bench.shares = SharePartitions::new(Arc::new(bench.states.clone()), queue, Arc::new(WallClockOnly));
+    bench.shares = SharePartitions::new(
+        Arc::new(bench.states.clone()),
+        queue,
+        Arc::new(WallClockOnly),
+    );
     let share = bench.share().await;
     let acknowledge = || drop(share.acknowledge("a", &[], &bench.settings));
     assert!(catch_unwind(AssertUnwindSafe(acknowledge)).is_err());
@@ -424,5 +454,8 @@ async fn a_panic_in_a_request_ends_the_share_partition() {
         share.next_read_offset(&bench.settings),
         Err(ErrorCode::NotLeaderOrFollower)
     );
-    assert_eq!(bench.share().await.next_read_offset(&bench.settings), Ok(Some(0)));
+    assert_eq!(
+        bench.share().await.next_read_offset(&bench.settings),
+        Ok(Some(0))
+    );
 }

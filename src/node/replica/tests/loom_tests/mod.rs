@@ -1,5 +1,6 @@
-//! Model checks of the watchdog and of the chain of wake-ups. Loom runs their production code in all orders of the threads'
-//! steps, up to a number of preemptions. A lost wake-up fails as a deadlock, or as a loop that never ends.
+//! Model checks of the watchdog and of the chain of wake-ups. Loom runs their production code in
+//! all orders of the threads' steps, up to a number of preemptions. A lost wake-up fails as a
+//! deadlock, or as a loop that never ends.
 
 #![allow(clippy::duplicate_mod, dead_code)]
 
@@ -84,14 +85,17 @@ fn wait(reader: &Arc<WaitingReader>) -> JoinHandle<()> {
     thread::spawn(move || assert!(block_on(reader.woken()).is_some()))
 }
 
-/// The second follower is the head of the chain. Its fetch may be cancelled at any time, or may not be waiting yet.
+/// The second follower is the head of the chain. Its fetch may be cancelled at any time, or may not
+/// be waiting yet.
 #[test]
 fn a_cancelled_fetch_wakes_the_next_follower() {
     let batch = new_batch();
     check(3, move || {
         let partition = Arc::new(Purgatory::default());
         let readers = [(); 2].map(|()| WaitingReader::new(ReadBound::LogEnd));
-        let _registrations = readers.each_ref().map(|reader| partition.register_reader(reader));
+        let _registrations = readers
+            .each_ref()
+            .map(|reader| partition.register_reader(reader));
         let [first, second] = readers;
         let waiting = wait(&first);
         let cancelled = thread::spawn(move || drop(second.woken().now_or_never()));
@@ -101,7 +105,8 @@ fn a_cancelled_fetch_wakes_the_next_follower() {
     });
 }
 
-/// The head of one chain also waits for another partition. An append to that one must not remove its successor.
+/// The head of one chain also waits for another partition. An append to that one must not remove
+/// its successor.
 #[test]
 fn concurrent_appends_wake_all_followers() {
     let batch = new_batch();
@@ -117,6 +122,8 @@ fn concurrent_appends_wake_all_followers() {
             thread::spawn(move || append(&other, &other_batch)),
         ];
         append(&one, &batch);
-        threads.into_iter().for_each(|thread| thread.join().unwrap());
+        threads
+            .into_iter()
+            .for_each(|thread| thread.join().unwrap());
     });
 }

@@ -9,13 +9,15 @@ use std::time::Duration;
 pub use loom::sync::atomic::AtomicUsize;
 
 std::thread_local! {
-    /// Whether timeouts expire at once. Otherwise they never expire. All threads of a model share this value.
+    /// Whether timeouts expire at once. Otherwise they never expire. All threads of a model share
+    /// this value.
     pub static TIMEOUTS_EXPIRE: Cell<bool> = const { Cell::new(false) };
     /// The thread that has parked last.
     pub static PARKED: Cell<Option<thread::Thread>> = const { Cell::new(None) };
 }
 
-/// Loom treats `SeqCst` accesses as `AcqRel`, but supports fences. So a fence follows each `SeqCst` write, as on x86.
+/// Loom treats `SeqCst` accesses as `AcqRel`, but supports fences. So a fence follows each `SeqCst`
+/// write, as on x86.
 #[derive(Debug)]
 pub struct Fenced<A>(A);
 

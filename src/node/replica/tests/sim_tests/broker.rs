@@ -123,13 +123,16 @@ impl Broker {
 fn records_of(found: &ReadResult) -> Bytes {
     let mut records = vec![0; found.records_bytes()];
     if let Some(slice) = &found.slice {
-        slice.file.read_exact_at(&mut records, slice.position).unwrap();
+        slice
+            .file
+            .read_exact_at(&mut records, slice.position)
+            .unwrap();
     }
     records.into()
 }
 
-/// Returns whether this broker is in neither the ISR nor the ELR. The simulation may then destroy any of its data,
-/// because other replicas have all committed records.
+/// Returns whether this broker is in neither the ISR nor the ELR. The simulation may then destroy
+/// any of its data, because other replicas have all committed records.
 pub(super) fn is_dispensable(image: &Image, id: i32) -> bool {
     image.partition("t", 0).is_some_and(|state| {
         let may_lead = [&state.isr, &state.elr, &state.last_known_elr];

@@ -1,12 +1,13 @@
-//! Simulation of four brokers, three of which have a replica of one partition. Messages are lost, delayed, duplicated
-//! and reordered, and metadata updates arrive late. Brokers are killed and restarted, or lose contact with the
-//! controller and continue to act as the leader for a while. Replicas are reassigned, records are deleted, and the log
-//! of a stopped broker may be damaged before it restarts.
+//! Simulation of four brokers, three of which have a replica of one partition. Messages are lost,
+//! delayed, duplicated and reordered, and metadata updates arrive late. Brokers are killed and
+//! restarted, or lose contact with the controller and continue to act as the leader for a while.
+//! Replicas are reassigned, records are deleted, and the log of a stopped broker may be damaged
+//! before it restarts.
 //!
-//! The replicas are real partitions with real logs, and the controller is the real state machine. Only the
-//! communication between them is simulated. The test verifies Kafka's guarantees: records below a high watermark that
-//! was visible once never change, so no record that was acknowledged with `acks=all` is lost. When the faults end, all
-//! replicas converge to the same log.
+//! The replicas are real partitions with real logs, and the controller is the real state machine.
+//! Only the communication between them is simulated. The test verifies Kafka's guarantees: records
+//! below a high watermark that was visible once never change, so no record that was acknowledged
+//! with `acks=all` is lost. When the faults end, all replicas converge to the same log.
 
 mod broker;
 mod simulated_cluster;
@@ -15,8 +16,12 @@ use std::panic::{RefUnwindSafe, catch_unwind};
 
 use simulated_cluster::SimulatedCluster;
 
-/// Calls `run` with 20 seeds and with `regressions`, which have found faults. `SEEDS=5000` or `SEEDS=97..98` selects other seeds.
-pub(crate) fn for_all_seeds<T>(regressions: &[u64], run: impl Fn(u64) -> T + RefUnwindSafe) -> Vec<T> {
+/// Calls `run` with 20 seeds and with `regressions`, which have found faults. `SEEDS=5000` or
+/// `SEEDS=97..98` selects other seeds.
+pub(crate) fn for_all_seeds<T>(
+    regressions: &[u64],
+    run: impl Fn(u64) -> T + RefUnwindSafe,
+) -> Vec<T> {
     let seeds: Vec<u64> = match std::env::var("SEEDS") {
         Ok(seeds) => {
             let (from, to) = seeds.split_once("..").unwrap_or(("0", &seeds));
@@ -25,7 +30,11 @@ pub(crate) fn for_all_seeds<T>(regressions: &[u64], run: impl Fn(u64) -> T + Ref
         Err(_) => (0..20).chain(regressions.iter().copied()).collect(),
     };
     let mut failed = Vec::new();
-    let run = |seed| catch_unwind(|| run(seed)).inspect_err(|_| failed.push(seed)).ok();
+    let run = |seed| {
+        catch_unwind(|| run(seed))
+            .inspect_err(|_| failed.push(seed))
+            .ok()
+    };
     let results = seeds.into_iter().filter_map(run).collect();
     assert!(failed.is_empty(), "with the seeds {failed:?}");
     results
@@ -70,7 +79,8 @@ fn committed_records_survive_a_crash_of_all_replicas_if_one_has_them() {
     );
 }
 
-/// Verifies that the simulation has enough activity. Otherwise the test above could pass without testing anything.
+/// Verifies that the simulation has enough activity. Otherwise the test above could pass without
+/// testing anything.
 #[test]
 fn much_happens_in_the_world() {
     let mut sum = simulated_cluster::Counts::default();

@@ -128,7 +128,8 @@ pub const MESSAGES: &[Message] = &[
         field("MemberId", 0, MAX, Text),
         field("GroupInstanceId", 5, MAX, Text).null_from(5),
         field("ProtocolType", 0, MAX, Text),
-        rows("Protocols", 0, MAX).of(&[field("Name", 0, MAX, Text), field("Metadata", 0, MAX, Blob)]),
+        rows("Protocols", 0, MAX)
+            .of(&[field("Name", 0, MAX, Text), field("Metadata", 0, MAX, Blob)]),
         field("Reason", 8, MAX, Text).null_from(8),
     ]),
     new_message(12, "Heartbeat", 0, 4, 4).of(&[
@@ -153,7 +154,10 @@ pub const MESSAGES: &[Message] = &[
         field("GroupInstanceId", 3, MAX, Text).null_from(3),
         field("ProtocolType", 5, MAX, Text).null_from(5),
         field("ProtocolName", 5, MAX, Text).null_from(5),
-        rows("Assignments", 0, MAX).of(&[field("MemberId", 0, MAX, Text), field("Assignment", 0, MAX, Blob)]),
+        rows("Assignments", 0, MAX).of(&[
+            field("MemberId", 0, MAX, Text),
+            field("Assignment", 0, MAX, Blob),
+        ]),
     ]),
     new_message(15, "DescribeGroups", 0, 6, 5).of(&[
         field("Groups", 0, MAX, List(&Text)),

@@ -90,7 +90,10 @@ pub const MESSAGES: &[Message] = &[
         .of(&[field("Name", 0, MAX, Text)])
         .null_from(0)]),
     new_message(51, "AlterUserScramCredentials", 0, 0, 0).of(&[
-        rows("Deletions", 0, MAX).of(&[field("Name", 0, MAX, Text), field("Mechanism", 0, MAX, Fixed(1))]),
+        rows("Deletions", 0, MAX).of(&[
+            field("Name", 0, MAX, Text),
+            field("Mechanism", 0, MAX, Fixed(1)),
+        ]),
         rows("Upsertions", 0, MAX).of(&[
             field("Name", 0, MAX, Text),
             field("Mechanism", 0, MAX, Fixed(1)),

@@ -45,7 +45,12 @@ pub const MESSAGES: &[Message] = &[
             .tagged(1),
     ]),
     new_message(64, "UnregisterBroker", 0, 0, 0).of(&[field("BrokerId", 0, MAX, Fixed(4))]),
-    new_message(65, "DescribeTransactions", 0, 0, 0).of(&[field("TransactionalIds", 0, MAX, List(&Text))]),
+    new_message(65, "DescribeTransactions", 0, 0, 0).of(&[field(
+        "TransactionalIds",
+        0,
+        MAX,
+        List(&Text),
+    )]),
     new_message(66, "ListTransactions", 0, 2, 0).of(&[
         field("StateFilters", 0, MAX, List(&Text)),
         field("ProducerIdFilters", 0, MAX, List(&Fixed(8))),
@@ -93,7 +98,12 @@ pub const MESSAGES: &[Message] = &[
             field("MaxSupportedVersion", 0, MAX, Fixed(2)),
         ]),
     ]),
-    new_message(71, "GetTelemetrySubscriptions", 0, 0, 0).of(&[field("ClientInstanceId", 0, MAX, Fixed(16))]),
+    new_message(71, "GetTelemetrySubscriptions", 0, 0, 0).of(&[field(
+        "ClientInstanceId",
+        0,
+        MAX,
+        Fixed(16),
+    )]),
     new_message(72, "PushTelemetry", 0, 0, 0).of(&[
         field("ClientInstanceId", 0, MAX, Fixed(16)),
         field("SubscriptionId", 0, MAX, Fixed(4)),
@@ -112,7 +122,12 @@ pub const MESSAGES: &[Message] = &[
             ]),
         ]),
     ]),
-    new_message(74, "ListConfigResources", 0, 1, 0).of(&[field("ResourceTypes", 1, MAX, List(&Fixed(1)))]),
+    new_message(74, "ListConfigResources", 0, 1, 0).of(&[field(
+        "ResourceTypes",
+        1,
+        MAX,
+        List(&Fixed(1)),
+    )]),
     new_message(75, "DescribeTopicPartitions", 0, 0, 0).of(&[
         rows("Topics", 0, MAX).of(&[field("Name", 0, MAX, Text)]),
         field("ResponsePartitionLimit", 0, MAX, Fixed(4)),

@@ -106,7 +106,8 @@ pub const MESSAGES: &[Message] = &[
                     field("EntityType", 0, MAX, Text),
                     field("EntityName", 0, MAX, Text).null_from(0),
                 ]),
-                rows("Values", 0, MAX).of(&[field("Key", 0, MAX, Text), field("Value", 0, MAX, Fixed(8))]),
+                rows("Values", 0, MAX)
+                    .of(&[field("Key", 0, MAX, Text), field("Value", 0, MAX, Fixed(8))]),
             ])
             .null_from(0),
     ]),

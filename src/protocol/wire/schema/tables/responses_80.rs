@@ -150,15 +150,19 @@ pub const MESSAGES: &[Message] = &[
                                 field("Name", 0, MAX, Text),
                                 field("Partitions", 0, MAX, Fixed(4)),
                                 field("ReplicationFactor", 0, MAX, Fixed(2)),
-                                rows("TopicConfigs", 0, MAX)
-                                    .of(&[field("Key", 0, MAX, Text), field("Value", 0, MAX, Text)]),
+                                rows("TopicConfigs", 0, MAX).of(&[
+                                    field("Key", 0, MAX, Text),
+                                    field("Value", 0, MAX, Text),
+                                ]),
                             ]),
                             rows("RepartitionSourceTopics", 0, MAX).of(&[
                                 field("Name", 0, MAX, Text),
                                 field("Partitions", 0, MAX, Fixed(4)),
                                 field("ReplicationFactor", 0, MAX, Fixed(2)),
-                                rows("TopicConfigs", 0, MAX)
-                                    .of(&[field("Key", 0, MAX, Text), field("Value", 0, MAX, Text)]),
+                                rows("TopicConfigs", 0, MAX).of(&[
+                                    field("Key", 0, MAX, Text),
+                                    field("Value", 0, MAX, Text),
+                                ]),
                             ]),
                         ])
                         .null_from(0),
@@ -176,7 +180,8 @@ pub const MESSAGES: &[Message] = &[
                 record("UserEndpoint", 0, MAX)
                     .of(&[field("Host", 0, MAX, Text), field("Port", 0, MAX, Fixed(2))])
                     .null_from(0),
-                rows("ClientTags", 0, MAX).of(&[field("Key", 0, MAX, Text), field("Value", 0, MAX, Text)]),
+                rows("ClientTags", 0, MAX)
+                    .of(&[field("Key", 0, MAX, Text), field("Value", 0, MAX, Text)]),
                 rows("TaskOffsets", 0, MAX).of(&[
                     field("SubtopologyId", 0, MAX, Text),
                     field("Partition", 0, MAX, Fixed(4)),

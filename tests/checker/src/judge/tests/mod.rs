@@ -22,7 +22,11 @@ fn cases() -> Vec<Case<'static>> {
     for text in CASES.split("\n== ").skip(1) {
         let (name, rest) = text.split_once('\n').expect("a name and a history");
         let (history, verdict) = rest.split_once("=> ").expect("a verdict");
-        let words = verdict.lines().next().into_iter().flat_map(str::split_whitespace);
+        let words = verdict
+            .lines()
+            .next()
+            .into_iter()
+            .flat_map(str::split_whitespace);
         found.push(Case {
             name,
             history,
@@ -100,7 +104,9 @@ fn each_fault_of_the_model_is_found() {
         (model::Fault::KeepsAbortedOffsets, Rule::OffsetAborted),
     ] {
         let caught = (0..20u64).any(|seed| {
-            let choices: Vec<u64> = (0..400u64).map(|n| model::scramble(seed * 1000 + n)).collect();
+            let choices: Vec<u64> = (0..400u64)
+                .map(|n| model::scramble(seed * 1000 + n))
+                .collect();
             let findings = judge(&model::run(&choices, fault));
             findings.iter().any(|finding| finding.rule == rule)
         });

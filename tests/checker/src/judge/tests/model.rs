@@ -1,8 +1,9 @@
-//! In-memory model of a correct broker with clients that lose requests and responses, and the resulting history. The
-//! tests can give the broker one fault.
+//! In-memory model of a correct broker with clients that lose requests and responses, and the
+//! resulting history. The tests can give the broker one fault.
 //!
-//! Each choice advances one client by one step: it sends a request, the broker executes it, or the client receives the
-//! response. A request that was lost on the way may arrive after its client has given up.
+//! Each choice advances one client by one step: it sends a request, the broker executes it, or the
+//! client receives the response. A request that was lost on the way may arrive after its client has
+//! given up.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -155,7 +156,9 @@ impl World {
             };
             return send(zombie, Some(txn), INPUTS, values, vec![]);
         }
-        let read = self.broker.read(input, Isolation::Committed, client.position);
+        let read = self
+            .broker
+            .read(input, Isolation::Committed, client.position);
         let copied: Vec<(i64, u64)> = read.into_iter().take(2).collect();
         let position = copied
             .last()
@@ -189,9 +192,10 @@ impl World {
         self.learn(at, &action, outcome);
         self.record(called, action, outcome);
         let client = &mut self.clients[at];
-        if let (Some(input), Some(Action::Init { producer })) =
-            (client.input, self.history.operations.last().map(|it| &it.action))
-            && outcome == Outcome::Ok
+        if let (Some(input), Some(Action::Init { producer })) = (
+            client.input,
+            self.history.operations.last().map(|it| &it.action),
+        ) && outcome == Outcome::Ok
             && *producer == client.producer
         {
             let offset = self.broker.committed(input);
@@ -206,7 +210,8 @@ impl World {
     fn learn(&mut self, at: usize, action: &Action, outcome: Outcome) {
         let client = &mut self.clients[at];
         match (action, outcome) {
-            (Action::Send(send), _) if client.input.is_some() && send.producer != client.producer => {}
+            (Action::Send(send), _)
+                if client.input.is_some() && send.producer != client.producer => {}
             (Action::Init { .. }, Outcome::Ok) => {
                 client.must_init = false;
                 client.plan.clear();
@@ -233,9 +238,12 @@ impl World {
         let partition = (roll >> 4) as u32 % PARTITIONS;
         let isolation = [Isolation::Uncommitted, Isolation::Committed][(roll >> 12) as usize % 2];
         let end = self.broker.logs[partition as usize].len() as u64;
-        let poll = self
-            .broker
-            .poll(partition, isolation, ((roll >> 16) % (end + 1)) as i64, false);
+        let poll = self.broker.poll(
+            partition,
+            isolation,
+            ((roll >> 16) % (end + 1)) as i64,
+            false,
+        );
         self.record_now(Action::Poll(poll));
     }
 
@@ -279,7 +287,13 @@ impl World {
     }
 }
 
-fn send(producer: Producer, txn: Option<u64>, partition: u32, values: Vec<u64>, sources: Vec<u64>) -> Action {
+fn send(
+    producer: Producer,
+    txn: Option<u64>,
+    partition: u32,
+    values: Vec<u64>,
+    sources: Vec<u64>,
+) -> Action {
     Action::Send(Send {
         producer,
         txn,
@@ -293,7 +307,8 @@ fn send(producer: Producer, txn: Option<u64>, partition: u32, values: Vec<u64>, 
 struct Broker {
     fault: Fault,
     applied: u64,
-    /// Contents of each partition. An entry consists of a value, or `None` for a marker, and its transaction.
+    /// Contents of each partition. An entry consists of a value, or `None` for a marker, and its
+    /// transaction.
     logs: Vec<Vec<(Option<u64>, Option<u64>)>>,
     incarnations: BTreeMap<u32, u32>,
     open: BTreeMap<u32, Open>,
@@ -341,9 +356,10 @@ impl Broker {
                 let owned = self.enter(*producer, *txn).is_some();
                 owned.then(|| self.end(producer.id, *commit))
             }
-            Action::Poll(_) | Action::Latest { .. } | Action::Committed { .. } | Action::SetOffset { .. } => {
-                None
-            }
+            Action::Poll(_)
+            | Action::Latest { .. }
+            | Action::Committed { .. }
+            | Action::SetOffset { .. } => None,
         };
         done.map_or(Outcome::Failed, |()| Outcome::Ok)
     }
@@ -381,16 +397,18 @@ impl Broker {
         Some(())
     }
 
-    /// Returns the open transaction of the producer, unless it is fenced. The first request opens the transaction.
+    /// Returns the open transaction of the producer, unless it is fenced. The first request opens
+    /// the transaction.
     fn enter(&mut self, producer: Producer, txn: u64) -> Option<&mut Open> {
-        if self.incarnations.get(&producer.id) != Some(&producer.incarnation) || self.ended.contains_key(&txn)
+        if self.incarnations.get(&producer.id) != Some(&producer.incarnation)
+            || self.ended.contains_key(&txn)
         {
             return None;
         }
-        let open = self
-            .open
-            .entry(producer.id)
-            .or_insert(Open { txn, offsets: vec![] });
+        let open = self.open.entry(producer.id).or_insert(Open {
+            txn,
+            offsets: vec![],
+        });
         (open.txn == txn).then_some(open)
     }
 
@@ -429,7 +447,9 @@ impl Broker {
     fn stable(&self, partition: u32) -> i64 {
         let log = &self.logs[partition as usize];
         let open = |txn: &Option<u64>| txn.is_some_and(|txn| !self.ended.contains_key(&txn));
-        log.iter().position(|(_, txn)| open(txn)).unwrap_or(log.len()) as i64
+        log.iter()
+            .position(|(_, txn)| open(txn))
+            .unwrap_or(log.len()) as i64
     }
 
     fn read(&self, partition: u32, isolation: Isolation, from: i64) -> Vec<(i64, u64)> {

@@ -47,7 +47,8 @@ fn a_compacted_log_with_transactions_survives_a_copy_in_two_passes() {
             (&**log.damaged_ranges(), log.last_stable_offset()),
             (&[][..], world.end_offset())
         );
-        // As in Apache Kafka, an aborted record that compaction has removed may return without its entry in a transaction index.
+        // As in Apache Kafka, an aborted record that compaction has removed may return without its
+        // entry in a transaction index.
         let (mut found, _) = world.consume(0);
         found.retain(|record| committed.contains(record) || stored.contains(&record.0));
         assert!(found.iter().all(|record| committed.contains(record)));

@@ -1,9 +1,11 @@
-//! Simulation of the repair of three replicas with real logs. They have different segment sizes and compact at different times.
-//! Their files are damaged while they run and while they are stopped, requests fail, and leaders change. One of them may serve its
-//! files without checks, like Apache Kafka. `SEEDS` sets the number of runs.
+//! Simulation of the repair of three replicas with real logs. They have different segment sizes and
+//! compact at different times. Their files are damaged while they run and while they are stopped,
+//! requests fail, and leaders change. One of them may serve its files without checks, like Apache
+//! Kafka. `SEEDS` sets the number of runs.
 //!
-//! No read returns an aborted record or skips a record. If each batch has an intact copy, all replicas end with the original log.
-//! Otherwise, exactly the batches without a copy are reported as lost.
+//! No read returns an aborted record or skips a record. If each batch has an intact copy, all
+//! replicas end with the original log. Otherwise, exactly the batches without a copy are reported
+//! as lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::FileExt;
@@ -34,12 +36,14 @@ struct World {
     random: fastrand::Rng,
     nodes: Vec<TestNode>,
     written: Vec<Written>,
-    /// Epoch, next sequence number and index of the first batch of the open transaction, for each producer.
+    /// Epoch, next sequence number and index of the first batch of the open transaction, for each
+    /// producer.
     producers: [(i16, i32, Option<usize>); 3],
     leader_epoch: i32,
     leader: i32,
     is_compacted: bool,
-    /// Whether tombstones and markers never expire. Otherwise, the first replica of a compacted log is never damaged.
+    /// Whether tombstones and markers never expire. Otherwise, the first replica of a compacted log
+    /// is never damaged.
     keeps_tombstones: bool,
     /// Number of replicas that receive new batches. The others are outside the ISR.
     in_sync: usize,
@@ -93,7 +97,9 @@ impl World {
     }
 
     fn end_offset(&self) -> i64 {
-        self.written.last().map_or(0, |last| last.header.next_offset())
+        self.written
+            .last()
+            .map_or(0, |last| last.header.next_offset())
     }
 
     /// Appends a plain batch, a transactional batch or a marker to all replicas.
@@ -106,8 +112,11 @@ impl World {
         let count = self.random.i32(1..4);
         if let Some(producer) = producer {
             let (epoch, sequence, first) = &mut self.producers[producer];
-            (options.producer_id, options.producer_epoch, options.transactional) =
-                (producer as i64, *epoch, true);
+            (
+                options.producer_id,
+                options.producer_epoch,
+                options.transactional,
+            ) = (producer as i64, *epoch, true);
             if let Some(first) = first.take_if(|_| ends_txn) {
                 let kind = if self.random.bool() {
                     EndTxn::Abort
@@ -172,13 +181,15 @@ impl World {
         let log = self.log(node);
         let cleanable = Cleanable::of(&log, self.now_ms).unwrap();
         if self.is_compacted && cleanable.cleanable_bytes > 0 {
-            log.clean(&cleanable, &memory, &|_| true, self.now_ms).unwrap();
+            log.clean(&cleanable, &memory, &|_| true, self.now_ms)
+                .unwrap();
             let dirs = self.nodes[node].manager.log_dirs();
             dirs.checkpoint(&dirs.dirs()[0]).unwrap();
         }
     }
 
-    /// Damages up to three adjacent batches of a replica, unless that leaves fewer than `copies` intact copies of one.
+    /// Damages up to three adjacent batches of a replica, unless that leaves fewer than `copies`
+    /// intact copies of one.
     fn damage(&mut self, node: usize, copies: usize) {
         let log = self.log(node);
         let segments = log.segments();
@@ -224,7 +235,10 @@ impl World {
             0 | 1 => bytes[self.random.usize(start + 16..end)] ^= 1 << self.random.u8(..8),
             // The offset has no checksum, so compaction can hide a change of it.
             2 => {
-                bytes[start + self.random.usize(if self.is_compacted { 8..12 } else { 0..12 })] ^=
+                bytes[start
+                    + self
+                        .random
+                        .usize(if self.is_compacted { 8..12 } else { 0..12 })] ^=
                     1 << self.random.u8(..8)
             }
             3 => bytes[start + self.random.usize(..30)..end].fill(0),
@@ -297,7 +311,8 @@ impl World {
             });
     }
 
-    /// Reads as a consumer with `read_committed`, up to the first damage. Returns the records, and the offset at which it stops.
+    /// Reads as a consumer with `read_committed`, up to the first damage. Returns the records, and
+    /// the offset at which it stops.
     fn consume(&self, node: usize) -> (Vec<(i64, u8, Option<Bytes>)>, i64) {
         let (log, mut offset, mut found) = (self.log(node), 0, Vec::new());
         let options = |offset| ReadOptions {
@@ -347,7 +362,9 @@ impl World {
         let node = self.random.usize(..3);
         match self.random.u8(..10) {
             0 => self.append_some(6),
-            1..=3 if node > 0 || !self.is_compacted || self.keeps_tombstones => self.damage(node, copies),
+            1..=3 if node > 0 || !self.is_compacted || self.keeps_tombstones => {
+                self.damage(node, copies)
+            }
             4 => self.restart(node),
             5 => self.scrub(node),
             6 => self.leader = node as i32,
@@ -421,14 +438,20 @@ pub(super) fn read(
     };
     let mut bytes = vec![0; result.records_bytes()];
     if let Some(slice) = result.slice {
-        slice.file.read_exact_at(&mut bytes, slice.position).unwrap();
+        slice
+            .file
+            .read_exact_at(&mut bytes, slice.position)
+            .unwrap();
     }
     Ok((bytes.into(), result.aborted.unwrap_or_default()))
 }
 
 /// Returns the value of each key that is not deleted.
 fn latest(records: Vec<(i64, u8, Option<Bytes>)>) -> BTreeMap<u8, Option<Bytes>> {
-    let mut values: BTreeMap<_, _> = records.into_iter().map(|(_, key, value)| (key, value)).collect();
+    let mut values: BTreeMap<_, _> = records
+        .into_iter()
+        .map(|(_, key, value)| (key, value))
+        .collect();
     values.retain(|_, value| value.is_some());
     values
 }
@@ -459,21 +482,24 @@ fn played(mut world: World, copies: usize) -> World {
 
 #[test]
 fn replicas_repair_each_other_if_each_batch_has_an_intact_copy() {
-    let segments = for_all_seeds(&[340, 375, 724, 1671, 1989, 2176, 3625, 8061, 9711], |seed| {
-        let mut world = played(World::new(seed), 1);
-        let segments = world
-            .nodes
-            .iter()
-            .map(|node| node.manager.repair_counts().segments())
-            .sum::<u64>();
-        for node in 0..3 {
-            world.check_replica(node);
-            world.compact(node);
-            world.restart(node);
-            world.check_replica(node);
-        }
-        segments
-    });
+    let segments = for_all_seeds(
+        &[340, 375, 724, 1671, 1989, 2176, 3625, 8061, 9711],
+        |seed| {
+            let mut world = played(World::new(seed), 1);
+            let segments = world
+                .nodes
+                .iter()
+                .map(|node| node.manager.repair_counts().segments())
+                .sum::<u64>();
+            for node in 0..3 {
+                world.check_replica(node);
+                world.compact(node);
+                world.restart(node);
+                world.check_replica(node);
+            }
+            segments
+        },
+    );
     assert!(
         segments.iter().sum::<u64>() >= segments.len() as u64,
         "{segments:?}"
@@ -487,7 +513,8 @@ fn compacted_replicas_are_combined_if_all_of_them_are_damaged() {
         world.keeps_tombstones = true;
         if world.is_compacted {
             let world = played(world, 1);
-            // A damaged range includes the offsets that compaction has removed around it, so the ranges can overlap.
+            // A damaged range includes the offsets that compaction has removed around it, so the
+            // ranges can overlap.
             let is_damaged = |node, offset| {
                 world
                     .log(node)
@@ -577,6 +604,9 @@ fn replicas_that_have_missed_tombstones_do_not_restore_deleted_records() {
         world.scrub(0);
         world.repair(0, 0.0);
         world.check_reads(0);
-        assert!(!world.log(0).damaged_ranges().is_empty() || latest(world.consume(0).0) == latest(before));
+        assert!(
+            !world.log(0).damaged_ranges().is_empty()
+                || latest(world.consume(0).0) == latest(before)
+        );
     });
 }

@@ -9,11 +9,15 @@ impl SimulatedCluster {
                 continue;
             };
             let log = partition.log();
-            // `checked_to` can be above the high watermark if the replica was recreated or its log truncated.
+            // `checked_to` can be above the high watermark if the replica was recreated or its log
+            // truncated.
             let known = broker.checked_to.min(log.high_watermark());
             let from = known.max(log.log_start_offset());
             for batch in batches(&log, from, ReadBound::HighWatermark) {
-                let known = *self.committed.entry(batch.last_offset()).or_insert(batch.crc);
+                let known = *self
+                    .committed
+                    .entry(batch.last_offset())
+                    .or_insert(batch.crc);
                 let id = broker.id;
                 assert_eq!(
                     known, batch.crc,
@@ -25,7 +29,8 @@ impl SimulatedCluster {
         }
     }
 
-    /// Verifies that all replicas are identical and contain all committed records that were not deleted.
+    /// Verifies that all replicas are identical and contain all committed records that were not
+    /// deleted.
     pub fn check_replicas(&mut self) {
         let logs = self.logs();
         let start = logs.iter().map(|log| log.log_start_offset()).max().unwrap();
@@ -42,7 +47,11 @@ impl SimulatedCluster {
             .map(|batch| (batch.last_offset(), batch.crc))
             .collect();
         for (last_offset, checksum) in self.committed.range(start..) {
-            assert_eq!(there.get(last_offset), Some(checksum), "lost: {last_offset}");
+            assert_eq!(
+                there.get(last_offset),
+                Some(checksum),
+                "lost: {last_offset}"
+            );
         }
     }
 }

@@ -12,7 +12,8 @@ impl SimulatedCluster {
         world
     }
 
-    /// Kills all brokers, replaces the active controller, and restarts some brokers after their sessions have expired.
+    /// Kills all brokers, replaces the active controller, and restarts some brokers after their
+    /// sessions have expired.
     pub fn crash_all(&mut self) {
         (1..=BROKERS).for_each(|id| self.kill(id));
         self.controller.activate(&self.image, self.now_ms);
@@ -38,17 +39,20 @@ impl SimulatedCluster {
         }
     }
 
-    /// Acts as the operator if a replica was elected for its longer log, and the only copy of an uncommitted record in it is damaged.
+    /// Acts as the operator if a replica was elected for its longer log, and the only copy of an
+    /// uncommitted record in it is damaged.
     pub(super) fn accept_loss_of_uncommitted_records(&self) {
         let state = self.image.partition("t", 0);
         let recovering =
             state.filter(|state| state.has_leader() && state.leader_recovery == topics::RECOVERING);
-        let Some(leader) = recovering.and_then(|state| self.brokers[state.leader as usize - 1].partition())
+        let Some(leader) =
+            recovering.and_then(|state| self.brokers[state.leader as usize - 1].partition())
         else {
             return;
         };
         for Damage { offsets, state } in leader.damage() {
-            if state == DamageState::Lost && self.committed.range(offsets.start..).next().is_none() {
+            if state == DamageState::Lost && self.committed.range(offsets.start..).next().is_none()
+            {
                 leader.accept_loss(offsets);
             }
         }
@@ -57,13 +61,18 @@ impl SimulatedCluster {
     fn has_all_committed(&self, id: i32) -> bool {
         let broker = &self.brokers[id as usize - 1];
         // A broker that has not applied all metadata may be about to delete its log.
-        let is_current = broker.node.image.partition("t", 0).map(|state| &state.replicas)
+        let is_current = broker
+            .node
+            .image
+            .partition("t", 0)
+            .map(|state| &state.replicas)
             == self.image.partition("t", 0).map(|state| &state.replicas);
         let Some(partition) = broker.node.manager.by_name("t", 0).filter(|_| is_current) else {
             return false;
         };
         let log = partition.log();
-        // An empty log without a leader epoch cannot prove that the offsets before its start were committed and deleted.
+        // An empty log without a leader epoch cannot prove that the offsets before its start were
+        // committed and deleted.
         if log.log_start_offset() > 0 && log.latest_epoch().is_none() {
             return false;
         }

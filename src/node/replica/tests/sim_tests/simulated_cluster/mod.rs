@@ -9,7 +9,8 @@ use std::sync::Arc;
 use ottla_base::{ErrorCode, TopicPartition, Uuid};
 use ottla_config::{BrokerConfig, broker::Source};
 use ottla_metadata::controller::{
-    AlterPartition, AlterPartitionResult, Controller, Heartbeat, Random, Reassignment, RegisterBroker,
+    AlterPartition, AlterPartitionResult, Controller, Heartbeat, Random, Reassignment,
+    RegisterBroker,
 };
 use ottla_metadata::features::{ELR_VERSION, METADATA_VERSION, SUPPORTED};
 use ottla_metadata::image::{FeatureRange, topics};
@@ -25,7 +26,8 @@ use crate::test_node::{TOPIC_ID, TestNode, appended};
 use crate::{Acks, FetchPosition, Partition};
 
 const BROKERS: i32 = 4;
-/// Time without contact to the controller: between the session timeout and `replica.lag.time.max.ms`.
+/// Time without contact to the controller: between the session timeout and
+/// `replica.lag.time.max.ms`.
 const SILENCE_MS: i64 = 10_000;
 const SETTLE_ROUNDS_MAX: usize = 300;
 
@@ -42,7 +44,8 @@ pub(super) struct SimulatedCluster {
     committed: BTreeMap<i64, u32>,
     now_ms: i64,
     incarnations: u128,
-    /// Whether any broker that restarts may lose the end of its log, instead of only those that cannot be elected.
+    /// Whether any broker that restarts may lose the end of its log, instead of only those that
+    /// cannot be elected.
     has_crashes: bool,
     pub counts: Counts,
 }
@@ -114,7 +117,10 @@ impl SimulatedCluster {
             file: None,
             overrides: &[
                 ("node.id".into(), "9".into()),
-                ("ottla.unclean.recovery.timeout.ms".into(), i64::MAX.to_string()),
+                (
+                    "ottla.unclean.recovery.timeout.ms".into(),
+                    i64::MAX.to_string(),
+                ),
             ],
             environment: &|_| None,
         };
@@ -181,10 +187,14 @@ impl SimulatedCluster {
         for record in records {
             let before = state(&self.image);
             let offset = self.image.offset + 1;
-            self.image.apply(&record, offset, &mut Delta::default()).unwrap();
+            self.image
+                .apply(&record, offset, &mut Delta::default())
+                .unwrap();
             self.records.push(record);
-            if let (Some((leader, isr)), Some((new_leader, new_isr))) = (before, state(&self.image)) {
-                self.counts.leaders += u32::from(new_leader != leader && new_leader != topics::NO_LEADER);
+            if let (Some((leader, isr)), Some((new_leader, new_isr))) = (before, state(&self.image))
+            {
+                self.counts.leaders +=
+                    u32::from(new_leader != leader && new_leader != topics::NO_LEADER);
                 self.counts.joined += u32::from(new_isr > isr);
                 self.counts.left += u32::from(new_isr < isr);
             }
@@ -277,7 +287,8 @@ impl SimulatedCluster {
         }
     }
 
-    /// Drops a message. For requests to the controller, the broker sees a closed connection and retries.
+    /// Drops a message. For requests to the controller, the broker sees a closed connection and
+    /// retries.
     fn lose(&mut self, mail: &InFlightMessage) {
         let (requester, change) = match &mail.what {
             What::Change(change) => (mail.from, change),
@@ -313,7 +324,9 @@ impl SimulatedCluster {
             }
             What::Change(change) => {
                 let changes = std::slice::from_ref(&change);
-                let outcome = self.controller.alter_partition(&self.image, from, epoch, changes);
+                let outcome = self
+                    .controller
+                    .alter_partition(&self.image, from, epoch, changes);
                 let response = match outcome {
                     Ok(mut outcome) => {
                         self.write(outcome.records);
@@ -335,7 +348,13 @@ impl SimulatedCluster {
         }
     }
 
-    fn take_in(&mut self, id: i32, leader: i32, position: &FetchPosition, found: Result<Found, ErrorCode>) {
+    fn take_in(
+        &mut self,
+        id: i32,
+        leader: i32,
+        position: &FetchPosition,
+        found: Result<Found, ErrorCode>,
+    ) {
         let Some(partition) = self.broker(id).partition() else {
             return;
         };
@@ -344,13 +363,21 @@ impl SimulatedCluster {
             Ok(Found::Data(data)) => {
                 partition.append_fetched(position, &data, 0).unwrap();
             }
-            Ok(Found::Diverging(diverging)) => partition.truncate_diverging(position, diverging).unwrap(),
+            Ok(Found::Diverging(diverging)) => {
+                partition.truncate_diverging(position, diverging).unwrap()
+            }
             Err(ErrorCode::OffsetOutOfRange) => {
                 let leading = self.broker(leader).partition();
-                if let Some(leading) = leading.filter(|l| l.check_leader(position.leader_epoch).is_ok()) {
+                if let Some(leading) =
+                    leading.filter(|l| l.check_leader(position.leader_epoch).is_ok())
+                {
                     let log = leading.log();
                     partition
-                        .move_into_leader_range(position, log.log_start_offset(), log.log_end_offset())
+                        .move_into_leader_range(
+                            position,
+                            log.log_start_offset(),
+                            log.log_end_offset(),
+                        )
                         .unwrap();
                 }
             }
@@ -368,7 +395,10 @@ impl SimulatedCluster {
             let broker = self.broker(id);
             let epoch = broker.epoch;
             let waiting = broker.node.manager.cluster.isr_changes.take_all();
-            for change in waiting.iter().filter_map(|partition| partition.isr_change()) {
+            for change in waiting
+                .iter()
+                .filter_map(|partition| partition.isr_change())
+            {
                 self.send(id, 0, epoch, What::Change(change));
             }
         }
@@ -384,7 +414,8 @@ impl SimulatedCluster {
         }
     }
 
-    /// Advances the time. Running brokers except `silent` send heartbeats; the controller fences the others.
+    /// Advances the time. Running brokers except `silent` send heartbeats; the controller fences
+    /// the others.
     fn pass(&mut self, ms: i64, silent: Option<i32>) {
         for half in [ms / 2, ms - ms / 2] {
             self.now_ms += half;
@@ -415,12 +446,16 @@ impl SimulatedCluster {
             report: Some(self.broker(id).node.manager.report()),
             ..Heartbeat::default()
         };
-        if let Ok(outcome) = self.controller.heartbeat(&self.image, &request, self.now_ms) {
+        if let Ok(outcome) = self
+            .controller
+            .heartbeat(&self.image, &request, self.now_ms)
+        {
             self.write(outcome.records);
         }
     }
 
-    /// Kills the broker process. The data that it has written remains in the operating system's page cache.
+    /// Kills the broker process. The data that it has written remains in the operating system's
+    /// page cache.
     fn kill(&mut self, id: i32) {
         self.broker(id).is_up = false;
     }
@@ -484,7 +519,9 @@ impl SimulatedCluster {
             replicas: Some((1..=BROKERS).filter(|id| *id != without).collect()),
             expected: None,
         };
-        let outcome = self.controller.alter_reassignments(&self.image, &[request], true);
+        let outcome = self
+            .controller
+            .alter_reassignments(&self.image, &[request], true);
         self.write(outcome.records);
     }
 
@@ -508,7 +545,10 @@ impl SimulatedCluster {
         counts.acknowledged += acknowledged.len() as u32;
         for (last_offset, checksum) in acknowledged {
             let known = *self.committed.entry(last_offset).or_insert(checksum);
-            assert_eq!(known, checksum, "acknowledged, but something else is committed");
+            assert_eq!(
+                known, checksum,
+                "acknowledged, but something else is committed"
+            );
         }
         self.check_committed();
     }
@@ -537,11 +577,18 @@ impl SimulatedCluster {
                 return;
             }
         }
-        panic!("the cluster does not settle: {:?}", self.image.partition("t", 0));
+        panic!(
+            "the cluster does not settle: {:?}",
+            self.image.partition("t", 0)
+        );
     }
 
     fn is_settled(&self) -> bool {
-        let Some(state) = self.image.partition("t", 0).filter(|state| state.has_leader()) else {
+        let Some(state) = self
+            .image
+            .partition("t", 0)
+            .filter(|state| state.has_leader())
+        else {
             return false;
         };
         let logs: Vec<_> = self.logs();
@@ -563,7 +610,11 @@ impl SimulatedCluster {
 
 fn level(name: &str, feature_level: i16) -> Record {
     let name = name.into();
-    FeatureLevelRecord { name, feature_level }.into()
+    FeatureLevelRecord {
+        name,
+        feature_level,
+    }
+    .into()
 }
 
 fn setting(name: &str, value: &str) -> Record {
