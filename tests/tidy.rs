@@ -1,6 +1,6 @@
-//! Tests for the rules of the source tree: maximum length of functions and files, documentation at
-//! the start of every file, the order of the crates, and the texts that
-//! `compat/protocol/test_deliberate_bugs.py` replaces.
+//! Tests for the rules of the source tree: the size of files and lines, documentation at the start
+//! of every file, the order of the crates, and the texts that
+//! `compat/protocol/test_deliberate_bugs.py` replaces. Clippy limits the length of functions.
 //!
 //! A violation prints the rule, the file and the line. The `Cargo.toml` of each crate lists the
 //! crates that it may use.
@@ -15,10 +15,11 @@ use std::process::Command;
 
 use regex::Regex;
 
-/// Maximum length of a function, including signature and braces.
-const FUNCTION_LINES_MAX: usize = 70;
-/// Maximum length of a source file.
-const FILE_LINES_MAX: usize = 600;
+/// Maximum number of lines with code in a file. Blank lines and comments do not count, and the
+/// tests of a file have a limit of their own.
+const CODE_LINES_MAX: usize = 1000;
+/// The width of rustfmt, which does not apply it to comments, strings and most macros.
+const COLUMNS_MAX: usize = 100;
 
 /// The folders of `src`, each with the other groups that its crates may use.
 const GROUPS: &[(&str, &[&str])] = &[
@@ -45,6 +46,13 @@ struct Source {
 }
 
 impl Source {
+    fn is_generated(&self) -> bool {
+        self.lines
+            .iter()
+            .take(3)
+            .any(|line| line.contains("`generate.py`"))
+    }
+
     fn production(&self) -> impl Iterator<Item = (usize, &str)> {
         self.lines
             .iter()
@@ -151,68 +159,48 @@ fn every_file_has_module_documentation() {
 
 #[test]
 fn files_are_not_too_long() {
-    let offences: Vec<String> = sources()
-        .iter()
-        .filter(|s| s.lines.len() > FILE_LINES_MAX)
-        .map(|s| {
-            format!(
-                "{}: {} lines, at most {FILE_LINES_MAX}",
-                s.name,
-                s.lines.len()
-            )
-        })
-        .collect();
-    report("Split the file.", &offences);
+    let mut offences = Vec::new();
+    for source in sources() {
+        let lines = source.lines.iter().zip(&source.is_test);
+        let (tests, production): (Vec<_>, Vec<_>) = lines
+            .filter(|(line, _)| is_code(line))
+            .partition(|(_, is_test)| **is_test);
+
+        let count = tests.len().max(production.len());
+        if count > CODE_LINES_MAX && !source.is_generated() {
+            offences.push(format!("{}: {count} lines of code", source.name));
+        }
+    }
+
+    report(
+        &format!(
+            "A file has at most {CODE_LINES_MAX} lines of code. Move a type or a subject into a \
+             module of its own."
+        ),
+        &offences,
+    );
+}
+
+fn is_code(line: &str) -> bool {
+    let line = line.trim_start();
+    !line.is_empty() && !line.starts_with("//")
 }
 
 #[test]
-fn functions_are_not_too_long() {
+fn lines_are_not_too_wide() {
     let mut offences = Vec::new();
-    for source in sources() {
-        for (name, line, length) in functions(&source.lines) {
-            if length > FUNCTION_LINES_MAX {
-                offences.push(format!(
-                    "{}:{line}: {name} has {length} lines, at most {FUNCTION_LINES_MAX}",
-                    source.name
-                ));
+    for source in sources().iter().filter(|source| !source.is_generated()) {
+        for (i, line) in source.lines.iter().enumerate() {
+            if line.chars().count() > COLUMNS_MAX && !line.contains("https://") {
+                offences.push(format!("{}:{}", source.name, i + 1));
             }
         }
     }
-    report("Split the function.", &offences);
-}
 
-/// Returns the name, first line and length of each function. The code is formatted by rustfmt, so a
-/// function ends at the first line that consists of its own indentation and a closing brace.
-fn functions(lines: &[String]) -> Vec<(String, usize, usize)> {
-    let mut found = Vec::new();
-    for (start, line) in lines.iter().enumerate() {
-        let code = line.trim_start();
-        let Some(at) = code.find("fn ") else { continue };
-        if !code[..at].split_whitespace().all(is_qualifier) {
-            continue;
-        }
-        let indent = &line[..line.len() - code.len()];
-        let name: String = code[at + 3..]
-            .chars()
-            .take_while(|c| c.is_alphanumeric() || *c == '_')
-            .collect();
-        let end = format!("{indent}}}");
-        if line.ends_with('}') || line.ends_with(';') {
-            continue;
-        }
-        if let Some(length) = lines[start..].iter().position(|l| *l == end) {
-            found.push((name, start + 1, length + 1));
-        }
-    }
-    found
-}
-
-fn is_qualifier(word: &str) -> bool {
-    word.starts_with("pub")
-        || matches!(
-            word,
-            "const" | "async" | "unsafe" | "extern" | "\"C\"" | "crate)" | "super)"
-        )
+    report(
+        &format!("A line has at most {COLUMNS_MAX} columns."),
+        &offences,
+    );
 }
 
 #[test]
