@@ -15,7 +15,7 @@ FROM ${BUILDER:-rust:1.95.0-bookworm} AS build
 ARG BINARY
 WORKDIR /src
 COPY . .
-RUN if [ -z "$BINARY" ]; then cargo build --release --locked --package ottla; fi
+RUN if [ -z "$BINARY" ]; then CARGO_PROFILE_RELEASE_LTO=fat cargo build --release --locked --package ottla; fi
 # The binary is linked dynamically: musl's allocator makes busy threads wait for each other, and a static glibc resolves
 # host names differently from its host.
 RUN install -D "${BINARY:-target/release/ottla}" /image/ottla \

@@ -54,7 +54,7 @@ impl Banner<'_> {
         if cfg!(debug_assertions) {
             lines.push(line(
                 "note",
-                "this debug build is several times slower than `cargo run --release`",
+                "this debug build is several times slower than `cargo run --release -p ottla`",
             ));
         }
         if self.has_hints {
