@@ -9,13 +9,14 @@ use crate::command::{
     DescribedGroup, Descriptions, HeartbeatError, ListGroups, ListedGroup, Response,
 };
 use crate::machine::{Outcome, Token};
-use crate::records::{GroupKey, Record};
+use crate::records::Record;
 use crate::shard::GroupShard;
 
 /// State that is reported for a group that does not exist.
 const DEAD: &str = "Dead";
 
 impl GroupShard {
+    /// Describes classic groups. A missing group and a group of another type are reported as dead.
     pub(crate) fn describe(&self, ids: Vec<String>) -> Vec<DescribedGroup> {
         let describe = |id: String| match self.groups.get(id.as_str()) {
             Some(group) => group.described(),
@@ -29,6 +30,7 @@ impl GroupShard {
                 members: Vec::new(),
             },
         };
+
         ids.into_iter().map(describe).collect()
     }
 
@@ -44,9 +46,11 @@ impl GroupShard {
             let described = describe(&id).ok_or_else(|| self.not_found_message(group_type, &id));
             (id, described)
         };
+
         ids.into_iter().map(with_id).collect()
     }
 
+    /// Returns whether a group of any type has this id.
     fn is_id_in_use(&self, id: &str) -> bool {
         self.has_group(id) || self.share.contains(id)
     }
@@ -73,53 +77,65 @@ impl GroupShard {
         } else {
             format!("{group_type} group {id} not found.")
         };
+
         HeartbeatError::new(ErrorCode::GroupIdNotFound, message)
     }
 
+    /// Lists the groups of all types that match the filter.
     pub(crate) fn list(&self, filter: &ListGroups) -> Vec<ListedGroup> {
-        let passes = |allowed: &BTreeSet<String>, value: &str| {
-            allowed.is_empty() || allowed.contains(&value.to_ascii_lowercase())
-        };
         let classic = self.groups.values().map(|group| group.listed());
         let consumer = self.consumer.groups.values().map(|group| group.listed());
         let streams = self.streams.groups.values().map(|group| group.listed());
         let share = self.share.groups.values().map(|group| group.listed());
-        let listed = classic.chain(consumer).chain(streams).chain(share);
-        listed
-            .filter(|group| {
-                passes(&filter.states, group.state) && passes(&filter.types, group.group_type)
-            })
+
+        classic
+            .chain(consumer)
+            .chain(streams)
+            .chain(share)
+            .filter(|group| matches_filter(&filter.states, group.state))
+            .filter(|group| matches_filter(&filter.types, group.group_type))
             .collect()
     }
 
-    /// Deletes the groups that can be deleted: first the offsets, then the group.
+    /// Deletes the groups that can be deleted. The response has an error code for each id.
     pub(crate) fn delete_groups(&self, ids: Vec<String>, token: Token) -> Outcome<Self> {
         let mut records = Vec::new();
         let mut results = Vec::with_capacity(ids.len());
         for id in ids {
-            let modern = self.consumer.deletion_records(&id);
-            let modern = modern.or_else(|| self.streams.deletion_records(&id));
-            let modern = modern.or_else(|| self.share.deletion_records(&id));
-            if let Some(tombstones) = modern {
-                let error = tombstones.as_ref().err().copied();
-                if let Ok(tombstones) = tombstones {
-                    records.extend(self.offsets.tombstones(&id));
-                    records.extend(tombstones);
-                }
-                results.push((id, error.unwrap_or(ErrorCode::None)));
-                continue;
-            }
-            let error = match self.groups.get(id.as_str()) {
-                None => ErrorCode::GroupIdNotFound,
-                Some(group) if !group.is_in(State::Empty) => ErrorCode::NonEmptyGroup,
-                Some(_) => {
-                    records.extend(self.offsets.tombstones(&id));
-                    records.push(Record::GroupMetadata(GroupKey { group: id.clone() }, None));
-                    ErrorCode::None
-                }
-            };
-            results.push((id, error));
+            let deleted = self.delete_group(&id, &mut records);
+            results.push((id, deleted.err().unwrap_or(ErrorCode::None)));
         }
+
         Outcome::write(records, token, Response::DeletedGroups(results))
     }
+
+    /// Adds the tombstones of an empty group to `records`: first the offsets, then the group.
+    fn delete_group(&self, id: &str, records: &mut Vec<Record>) -> Result<(), ErrorCode> {
+        let modern_deletion = self
+            .consumer
+            .deletion_records(id)
+            .or_else(|| self.streams.deletion_records(id))
+            .or_else(|| self.share.deletion_records(id));
+        if let Some(deletion) = modern_deletion {
+            let tombstones = deletion?;
+            records.extend(self.offsets.tombstones(id));
+            records.extend(tombstones);
+            return Ok(());
+        }
+
+        let classic = self.groups.get(id).ok_or(ErrorCode::GroupIdNotFound)?;
+        if !classic.is_in(State::Empty) {
+            return Err(ErrorCode::NonEmptyGroup);
+        }
+
+        records.extend(self.offsets.tombstones(id));
+        records.push(Record::GroupMetadata(classic.key(), None));
+        Ok(())
+    }
+}
+
+/// Applies one filter of ListGroups. The filter is in lower case, and matches everything if it is
+/// empty.
+fn matches_filter(filter: &BTreeSet<String>, value: &str) -> bool {
+    filter.is_empty() || filter.contains(&value.to_ascii_lowercase())
 }

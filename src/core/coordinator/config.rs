@@ -22,10 +22,12 @@ pub struct GroupConfig {
     /// the session timeout, even if the connections are closed. Kafka has no such limit, but a
     /// group this large does not fit into a record.
     pub size_bytes_max: usize,
+
     /// `offset.metadata.max.bytes`, which counts characters despite its name.
     pub offset_metadata_max_chars: usize,
     /// `offsets.retention.minutes`
     pub offsets_retention_ms: i64,
+
     /// `group.consumer.migration.policy`
     pub consumer_migration: MigrationPolicy,
     /// Settings for groups without their own settings. Heartbeats write the reference count, so

@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use ottla_base::record_schema;
 use ottla_base::schema::{Reader, Schema, SchemaError, Writer};
+use ottla_base::{Uuid, record_schema};
 
 use crate::modern_group::assignment::Partitions;
 use crate::modern_group::topics::Topics;
@@ -46,7 +46,8 @@ pub fn version(bytes: &[u8]) -> Result<i16, SchemaError> {
 pub fn decode<T: Schema>(bytes: &[u8]) -> Result<(i16, T), SchemaError> {
     let mut reader = Reader::new(bytes);
     let version = reader.i16()?.min(T::VERSION_MAX);
-    Ok((version, T::decode(&mut reader, version)?))
+    let message = T::decode(&mut reader, version)?;
+    Ok((version, message))
 }
 
 impl Subscription {
@@ -64,24 +65,29 @@ impl Subscription {
 impl Assignment {
     /// Creates an assignment; deleted topics are omitted.
     pub fn of(partitions: &Partitions, topics: &Topics) -> Self {
-        let named = |(id, partitions): (&ottla_base::Uuid, &BTreeSet<i32>)| {
+        let with_name = |(id, partitions): (&Uuid, &BTreeSet<i32>)| {
+            let topic = topics.by_id(*id)?;
             Some(TopicPartitions {
-                topic: topics.by_id(*id)?.name.to_string(),
+                topic: topic.name.to_string(),
                 partitions: partitions.iter().copied().collect(),
             })
         };
+
         Self {
-            assigned_partitions: partitions.iter().filter_map(named).collect(),
+            assigned_partitions: partitions.iter().filter_map(with_name).collect(),
             user_data: None,
         }
     }
 
+    /// Returns the assigned partitions of existing topics.
     pub fn partitions(&self, topics: &Topics) -> Partitions {
         by_id(&self.assigned_partitions, topics)
     }
 
+    /// Encodes the version and the assignment. A newer version is replaced by the newest known one.
     pub fn to_bytes(&self, version: i16) -> Result<Bytes, SchemaError> {
         let version = version.min(Self::VERSION_MAX);
+
         let mut writer = Writer::new();
         writer.i16(version);
         self.encode(&mut writer, version)?;
@@ -89,17 +95,18 @@ impl Assignment {
     }
 }
 
-fn by_id(named: &[TopicPartitions], topics: &Topics) -> Partitions {
-    let mut partitions = Partitions::new();
-    for topic in named.iter().filter(|topic| !topic.partitions.is_empty()) {
-        if let Some(topic_image) = topics.by_name(&topic.topic) {
-            partitions
-                .entry(topic_image.id)
+/// Replaces topic names by topic ids. Unknown topics and topics without partitions are omitted.
+fn by_id(by_name: &[TopicPartitions], topics: &Topics) -> Partitions {
+    let mut by_id = Partitions::new();
+    for entry in by_name.iter().filter(|entry| !entry.partitions.is_empty()) {
+        if let Some(topic) = topics.by_name(&entry.topic) {
+            by_id
+                .entry(topic.id)
                 .or_default()
-                .extend(topic.partitions.iter().copied());
+                .extend(entry.partitions.iter().copied());
         }
     }
-    partitions
+    by_id
 }
 
 #[cfg(test)]
@@ -109,7 +116,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_metadata_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..100), version in -1i16..5) {
+        fn arbitrary_metadata_never_panics(
+            bytes in proptest::collection::vec(any::<u8>(), 0..100),
+            version in -1i16..5,
+        ) {
             let bytes = [&version.to_be_bytes()[..], &bytes].concat();
             let _ = decode::<Subscription>(&bytes);
             let _ = decode::<Assignment>(&bytes);

@@ -2,13 +2,14 @@
 //!
 //! A machine receives a command and the time, and returns the records to append, the responses that
 //! are ready, and the action after the records are committed. It performs no I/O, does not block
-//! and does not read the clock. This is the task of the coordinator loop, which exists once per
-//! partition. To load a partition, the loop calls [`Machine::replay`] for the whole log.
+//! and does not read the clock: the coordinator loop, which exists once per partition, does all of
+//! that. To load a partition, the loop calls [`Machine::replay`] for the whole log.
 //!
 //! ```text
-//! command ─► handle ─► Outcome { records ──► appended by the loop ──► committed ─► Replay: replay, delayed responses
-//!                                responses ──► sent at once                        Resume: the machine continues
-//!                                delayed_responses, then }       └──► failed ────► error responses; Resume: undo
+//! command ─► handle ─► Outcome ─┬─ responses ─► sent at once
+//!                               └─ records ───► appended by the loop
+//!                                                 ├─ committed ─► `then`, delayed responses
+//!                                                 └─ failed ────► error responses; `Resume` undoes
 //! ```
 //!
 //! State that is derived from records only changes when the records are committed, so a failed
@@ -39,11 +40,13 @@ pub struct Now {
 pub struct DeferredRequest<C> {
     pub command: C,
     pub token: Token,
+    /// Uptime at which the request was queued.
     pub since_ms: i64,
 }
 
 impl<C> DeferredRequest<C> {
-    /// Returns the requests in `queues` that have waited since before the given uptime.
+    /// Returns the requests in `queues` that have waited since before the given uptime. Each queue
+    /// must be in the order of arrival.
     pub fn expired_requests<'a>(
         queues: impl Iterator<Item = &'a VecDeque<Self>>,
         uptime_ms: i64,
@@ -52,10 +55,11 @@ impl<C> DeferredRequest<C> {
         C: 'a,
     {
         let is_late = move |deferred: &&Self| deferred.since_ms <= uptime_ms;
-        queues.flat_map(move |waiting| waiting.iter().take_while(is_late))
+        queues.flat_map(move |queue| queue.iter().take_while(is_late))
     }
 }
 
+/// State machine of one partition of an internal topic.
 pub trait Machine: Sized + Send + 'static {
     type Command: Send + 'static;
     type Response: Send + 'static;
@@ -63,8 +67,12 @@ pub trait Machine: Sized + Send + 'static {
     /// State with which the machine continues after an append has succeeded or failed.
     type Resume: Send + 'static;
 
+    /// Decodes a record of the log. A tombstone has no value.
     fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Self::Record, RecordError>;
+
+    /// Encodes the key and the value of a record.
     fn encode(record: &Self::Record) -> Result<Encoded, RecordError>;
+
     /// Returns the response to a command that failed.
     fn failure(error: ErrorCode) -> Self::Response;
 
@@ -86,10 +94,12 @@ pub trait Machine: Sized + Send + 'static {
         false
     }
 
+    /// Executes a command. The response to `token` is part of this outcome or of a later one.
     fn handle(&mut self, command: Self::Command, token: Token, now: Now) -> Outcome<Self>;
 
     /// Returns the uptime at which [`Machine::expire`] must be called next.
     fn next_deadline_ms(&self) -> Option<i64>;
+
     /// Handles one expired timer, if any.
     fn expire(&mut self, now: Now) -> Option<Outcome<Self>>;
 
@@ -99,6 +109,7 @@ pub trait Machine: Sized + Send + 'static {
 
     /// Applies a committed record; `producer_id` is -1 outside of transactions.
     fn replay(&mut self, offset: i64, producer_id: i64, record: Self::Record, now: Now);
+
     /// Applies a committed transaction marker of the producer.
     fn end_transaction(&mut self, producer_id: i64, committed: bool);
 
@@ -128,6 +139,7 @@ pub trait Machine: Sized + Send + 'static {
 
     /// Called after the whole log was replayed. Starts the timers.
     fn loaded(&mut self, now: Now) -> Outcome<Self>;
+
     /// Called when another broker becomes the coordinator. Returns the responses to all pending
     /// requests.
     fn unloaded(&mut self) -> Vec<(Token, Self::Response)>;
@@ -184,6 +196,7 @@ impl<M: Machine> Outcome<M> {
         if records.is_empty() {
             return Self::respond(token, response);
         }
+
         Self {
             records,
             delayed_responses: vec![(token, response)],

@@ -25,11 +25,20 @@ pub trait Request<C, R>: Send + 'static {
     fn response(response: R) -> Result<Self::Response, ErrorCode>;
 }
 
-/// Implements [`Request`]. Each row has the request and response types, the conversion to the
-/// command, and the conversions from the response.
+/// Implements [`Request`] for each entry of a table. An entry has this form:
+///
+/// ```text
+/// RequestType => ResponseType {
+///     pattern of the request => command;
+///     pattern of the response enum => value of ResponseType;    (one or more)
+/// }
+/// ```
 macro_rules! requests {
     ($commands:ty, $responses:ident; $(
-        $request:ty => $response:ty { $fields:pat => $command:expr; $($variant:pat => $value:expr;)+ }
+        $request:ty => $response:ty {
+            $fields:pat => $command:expr;
+            $($variant:pat => $value:expr;)+
+        }
     )+) => {$(
         impl Request<$commands, $responses> for $request {
             type Response = $response;
@@ -53,20 +62,34 @@ macro_rules! requests {
 
 /// Describes the classic groups with these ids.
 pub struct DescribeGroups(pub Vec<String>);
+
+/// Describes the consumer groups with these ids.
 pub struct DescribeConsumerGroups(pub Vec<String>);
+
+/// Describes the streams groups with these ids.
 pub struct DescribeStreamsGroups(pub Vec<String>);
+
+/// Describes the share groups with these ids.
 pub struct DescribeShareGroups(pub Vec<String>);
+
+/// Deletes the groups with these ids, whatever their type.
 pub struct DeleteGroups(pub Vec<String>);
+
 /// See [`Command::CountOffsets`].
 pub struct CountOffsets;
+
 /// See [`Command::TakeRebalances`].
 pub struct TakeRebalances;
+
 /// [`ShareStatesStep::List`] for a group.
 pub struct ListShareStates(pub String);
+
 /// [`ShareStatesStep::Alter`] for a group.
 pub struct AlterShareStates(pub String, pub Vec<AlterTopic>);
+
 /// [`ShareStatesStep::BeginDeletion`] for a group.
 pub struct BeginShareStateDeletion(pub String, pub Vec<String>);
+
 /// [`ShareStatesStep::BeginGroupDeletion`]. Returns the states to delete; groups of other types
 /// have none.
 pub struct BeginShareGroupDeletion(pub String);
@@ -77,16 +100,52 @@ fn share_step(group_id: String, step: ShareStatesStep) -> Command {
 
 requests! {
     Command, Response;
-    JoinGroup => Joined { join => Command::Join(join); Response::Joined(joined) => joined; }
-    SyncGroup => Synced { sync => Command::Sync(sync); Response::Synced(synced) => synced; }
-    Heartbeat => ErrorCode { heartbeat => Command::Heartbeat(heartbeat); Response::Heartbeat(error) => error; }
-    LeaveGroup => Vec<LeftMember> { leave => Command::Leave(leave); Response::Left(members) => members; }
-    Arc<ListGroups> => Vec<ListedGroup> { filter => Command::List(filter); Response::Listed(groups) => groups; }
-    CountOffsets => usize { _ => Command::CountOffsets; Response::OffsetCount(count) => count; }
-    TakeRebalances => Vec<Rebalance> { _ => Command::TakeRebalances; Response::Rebalances(all) => all; }
-    CommitOffsets => Vec<TopicErrors> { commit => Command::CommitOffsets(commit); Response::Offsets(topics) => topics; }
-    DeleteOffsets => Vec<TopicErrors> { delete => Command::DeleteOffsets(delete); Response::Offsets(topics) => topics; }
-    FetchOffsets => Vec<FetchedTopic> { fetch => Command::FetchOffsets(fetch); Response::FetchedOffsets(topics) => topics; }
+
+    // Members of classic groups.
+    JoinGroup => Joined {
+        join => Command::Join(join);
+        Response::Joined(joined) => joined;
+    }
+    SyncGroup => Synced {
+        sync => Command::Sync(sync);
+        Response::Synced(synced) => synced;
+    }
+    Heartbeat => ErrorCode {
+        heartbeat => Command::Heartbeat(heartbeat);
+        Response::Heartbeat(error) => error;
+    }
+    LeaveGroup => Vec<LeftMember> {
+        leave => Command::Leave(leave);
+        Response::Left(members) => members;
+    }
+
+    // Committed offsets.
+    CommitOffsets => Vec<TopicErrors> {
+        commit => Command::CommitOffsets(commit);
+        Response::Offsets(topics) => topics;
+    }
+    DeleteOffsets => Vec<TopicErrors> {
+        delete => Command::DeleteOffsets(delete);
+        Response::Offsets(topics) => topics;
+    }
+    FetchOffsets => Vec<FetchedTopic> {
+        fetch => Command::FetchOffsets(fetch);
+        Response::FetchedOffsets(topics) => topics;
+    }
+
+    // Monitoring and administration.
+    CountOffsets => usize {
+        _ => Command::CountOffsets;
+        Response::OffsetCount(count) => count;
+    }
+    TakeRebalances => Vec<Rebalance> {
+        _ => Command::TakeRebalances;
+        Response::Rebalances(rebalances) => rebalances;
+    }
+    Arc<ListGroups> => Vec<ListedGroup> {
+        filter => Command::List(filter);
+        Response::Listed(groups) => groups;
+    }
     DeleteGroups => Vec<(String, ErrorCode)> {
         DeleteGroups(ids) => Command::DeleteGroups(ids);
         Response::DeletedGroups(groups) => groups;
@@ -107,6 +166,8 @@ requests! {
         DescribeShareGroups(ids) => Command::DescribeShareGroups(ids);
         Response::DescribedShareGroups(groups) => groups;
     }
+
+    // Members of consumer, streams and share groups.
     ConsumerHeartbeat => Result<ConsumerHeartbeatResponse, HeartbeatError> {
         heartbeat => Command::ConsumerHeartbeat(heartbeat);
         Response::ConsumerHeartbeat(result) => result;
@@ -119,6 +180,8 @@ requests! {
         heartbeat => Command::ShareHeartbeat(heartbeat);
         Response::ShareHeartbeat(result) => result;
     }
+
+    // Partitions for which a share group has a state.
     ShareStates => () {
         step => Command::ShareStates(step);
         Response::ShareStates(ShareStatesResponse::Done) => ();
@@ -132,11 +195,14 @@ requests! {
         Response::ShareStates(ShareStatesResponse::Altering(results, states)) => (results, states);
     }
     BeginShareStateDeletion => (Vec<NothingToDelete>, Partitions) {
-        BeginShareStateDeletion(group_id, topics) => share_step(group_id, ShareStatesStep::BeginDeletion(topics));
-        Response::ShareStates(ShareStatesResponse::Deleting(nothing, partitions)) => (nothing, partitions);
+        BeginShareStateDeletion(group_id, topics) =>
+            share_step(group_id, ShareStatesStep::BeginDeletion(topics));
+        Response::ShareStates(ShareStatesResponse::Deleting(nothing_to_delete, partitions)) =>
+            (nothing_to_delete, partitions);
     }
     BeginShareGroupDeletion => Partitions {
-        BeginShareGroupDeletion(group_id) => share_step(group_id, ShareStatesStep::BeginGroupDeletion);
+        BeginShareGroupDeletion(group_id) =>
+            share_step(group_id, ShareStatesStep::BeginGroupDeletion);
         Response::ShareStates(ShareStatesResponse::Deleting(_, partitions)) => partitions;
         Response::ShareStates(ShareStatesResponse::NotShare) => Partitions::new();
     }
@@ -156,6 +222,7 @@ type TxnResponse = txn::Response;
 
 requests! {
     txn::Command, TxnResponse;
+
     txn::InitProducerId => (i64, i16) {
         init => txn::Command::InitProducerId(init);
         TxnResponse::Initialized { producer_id, producer_epoch } => (producer_id, producer_epoch);
@@ -164,10 +231,16 @@ requests! {
         end => txn::Command::EndTransaction(end);
         TxnResponse::Ended { producer_id, producer_epoch } => (producer_id, producer_epoch);
     }
-    txn::AddPartitions => () { add => txn::Command::AddPartitions(add); TxnResponse::Done => (); }
+    txn::AddPartitions => () {
+        add => txn::Command::AddPartitions(add);
+        TxnResponse::Done => ();
+    }
     AddOrVerifyPartitions => Option<Vec<(Arc<str>, i32, ErrorCode)>> {
-        AddOrVerifyPartitions { add, verify_only } =>
-            if verify_only { txn::Command::VerifyPartitions(add) } else { txn::Command::AddPartitions(add) };
+        AddOrVerifyPartitions { add, verify_only } => if verify_only {
+            txn::Command::VerifyPartitions(add)
+        } else {
+            txn::Command::AddPartitions(add)
+        };
         TxnResponse::Verified(results) => Some(results);
         TxnResponse::Done => None;
     }
@@ -192,22 +265,36 @@ pub struct ReadState {
     pub leader_epoch: i32,
 }
 
+/// See [`StateOperation::Delete`].
 pub struct DeleteState;
+
+/// See [`StateOperation::Summarize`].
 pub struct SummarizeState;
 
 type StateResponse = state::Response;
 
 requests! {
     StateOperation, StateResponse;
+
     InitializeState => () {
-        InitializeState { state_epoch, start_offset } => StateOperation::Initialize { state_epoch, start_offset };
+        InitializeState { state_epoch, start_offset } =>
+            StateOperation::Initialize { state_epoch, start_offset };
         StateResponse::Done => ();
     }
     ReadState => StateRead {
         ReadState { leader_epoch } => StateOperation::Read { leader_epoch };
         StateResponse::State(state) => state;
     }
-    StateChange => () { change => StateOperation::Write(change); StateResponse::Done => (); }
-    DeleteState => () { _ => StateOperation::Delete; StateResponse::Done => (); }
-    SummarizeState => StateSummary { _ => StateOperation::Summarize; StateResponse::Summary(summary) => summary; }
+    StateChange => () {
+        change => StateOperation::Write(change);
+        StateResponse::Done => ();
+    }
+    DeleteState => () {
+        _ => StateOperation::Delete;
+        StateResponse::Done => ();
+    }
+    SummarizeState => StateSummary {
+        _ => StateOperation::Summarize;
+        StateResponse::Summary(summary) => summary;
+    }
 }

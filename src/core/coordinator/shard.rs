@@ -1,7 +1,11 @@
 //! Group coordinator for one partition of `__consumer_offsets`: its groups and their committed
 //! offsets.
+//!
+//! This file implements [`Machine`], and routes each command, timer and record to the type of group
+//! that it belongs to. The other methods of [`GroupShard`] are next to the state that they change:
+//! in `admin`, `offsets`, `modern_group`, `consumer`, `streams` and `share`.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use ottla_activity::Rebalances;
@@ -10,7 +14,8 @@ use ottla_base::ErrorCode;
 use crate::classic::transitions::{GroupTimers, GroupTransition, TimerKey};
 use crate::classic::{ClassicGroup, State};
 use crate::command::{
-    Command, Heartbeat, JoinGroup, Joined, LeaveGroup, LeftMember, Response, SyncGroup, Synced,
+    Command, Heartbeat, JoinGroup, Joined, LeaveGroup, LeavingMember, LeftMember, Protocol,
+    Response, SyncGroup, Synced,
 };
 use crate::config::{GroupConfig, ManagedConfig};
 use crate::consumer::Consumer;
@@ -30,60 +35,74 @@ pub use crate::modern_group::pending_write::PendingWrite;
 /// A deadline in the past, so queued commands are due immediately.
 const NOW_MS: i64 = 0;
 
+/// Maximum number of offsets in an OffsetFetch response that does not count as long-running.
+const QUICK_OFFSETS_MAX: usize = 500;
+
 /// Continuation after the record of a group was written or the write failed.
 #[derive(Debug)]
 pub enum Resume {
     /// The first record of a group that was created by a join.
     Created(Arc<str>),
+    /// The assignment that the leader of a classic group sent.
     Assigned(Arc<str>, Assignment),
+    /// The new member id of a static member of a classic group.
     Replaced(Arc<str>, Replacement),
     /// A step of a consumer, share or streams group.
     Modern(Arc<str>, Box<PendingWrite>),
 }
 
+/// State machine of the group coordinator for one partition.
 #[derive(Debug)]
 pub struct GroupShard {
     pub(crate) config: Arc<GroupConfig>,
+    /// Settings of individual groups.
+    pub(crate) group_configs: HashMap<String, Arc<ManagedConfig>>,
+    pub(crate) topics: Arc<Topics>,
+
+    /// Classic groups, including those that only store offsets.
     pub(crate) groups: HashMap<Arc<str>, ClassicGroup>,
-    pub(crate) offsets: OffsetStore,
     pub(crate) consumer: ModernGroups<Consumer>,
     pub(crate) streams: ModernGroups<Streams>,
     pub(crate) share: ModernGroups<Share>,
+    pub(crate) offsets: OffsetStore,
+
+    /// Timers of classic groups.
+    timers: GroupTimers,
+    /// Timers of consumer, streams and share groups.
     pub(crate) member_timers: MemberTimers,
-    pub(crate) topics: Arc<Topics>,
-    /// Settings of individual groups.
-    pub(crate) group_configs: HashMap<String, Arc<ManagedConfig>>,
+
     /// Modern groups whose records are being written, with the requests that wait for each.
     pub(crate) writing: HashMap<Arc<str>, VecDeque<DeferredRequest<Command>>>,
+    /// Queued commands that can be executed now.
+    pub(crate) ready: VecDeque<(Command, Token)>,
+
     /// Groups whose last target assignment was too large for a batch, and the uptime before which
     /// no new one is computed.
     pub(crate) oversized: HashMap<Arc<str>, i64>,
+    /// Regular expressions of consumer groups that are being matched against the topic names.
     pub(crate) resolutions: Resolutions,
-    /// Queued commands that can be executed now.
-    pub(crate) ready: VecDeque<(Command, Token)>,
     /// Rebalances since the last [`Command::TakeRebalances`].
     pub(crate) rebalances: Rebalances,
-    timers: GroupTimers,
 }
 
 impl GroupShard {
     pub fn new(config: Arc<GroupConfig>) -> Self {
         Self {
             config,
+            group_configs: HashMap::new(),
+            topics: Arc::default(),
             groups: HashMap::new(),
-            offsets: OffsetStore::default(),
             consumer: ModernGroups::default(),
             streams: ModernGroups::default(),
             share: ModernGroups::default(),
+            offsets: OffsetStore::default(),
+            timers: GroupTimers::new(),
             member_timers: MemberTimers::default(),
-            topics: Arc::default(),
-            group_configs: HashMap::new(),
             writing: HashMap::new(),
+            ready: VecDeque::new(),
             oversized: HashMap::new(),
             resolutions: Resolutions::default(),
-            ready: VecDeque::new(),
             rebalances: Rebalances::default(),
-            timers: GroupTimers::new(),
         }
     }
 
@@ -92,7 +111,8 @@ impl GroupShard {
         self.groups.contains_key(id) || self.consumer.contains(id) || self.streams.contains(id)
     }
 
-    /// Executes one step of a classic group and returns its outcome.
+    /// Executes one step of a classic group and returns its outcome, or `None` if there is no
+    /// classic group with this id.
     pub(crate) fn with_group(
         &mut self,
         id: &str,
@@ -108,44 +128,50 @@ impl GroupShard {
             now,
             out: Outcome::default(),
         };
+
         step(&mut transition);
         Some(transition.out)
     }
 
+    /// Handles JoinGroup for a group of any type. Creates a classic group if the id is unused.
     fn join(&mut self, mut request: JoinGroup, token: Token, now: Now) -> Outcome<Self> {
-        let fail =
-            |id: &str, error| Outcome::respond(token, Response::Joined(Joined::error(id, error)));
-        let timeouts = self.config.min_session_timeout_ms..=self.config.max_session_timeout_ms;
-        if !timeouts.contains(&request.session_timeout_ms) {
-            return fail(&request.member_id, ErrorCode::InvalidSessionTimeout);
+        let reject = |member_id: &str, error| {
+            Outcome::respond(token, Response::Joined(Joined::error(member_id, error)))
+        };
+
+        let valid_timeouts_ms =
+            self.config.min_session_timeout_ms..=self.config.max_session_timeout_ms;
+        if !valid_timeouts_ms.contains(&request.session_timeout_ms) {
+            return reject(&request.member_id, ErrorCode::InvalidSessionTimeout);
         }
         if self.share.contains(&request.group_id) {
-            return fail("", ErrorCode::InconsistentGroupProtocol);
+            return reject("", ErrorCode::InconsistentGroupProtocol);
         }
-        if request.protocols.len() > 1 {
-            let mut seen = std::collections::HashSet::new();
-            request
-                .protocols
-                .retain(|protocol| seen.insert(protocol.name.clone()));
-        }
+
+        remove_duplicate_protocols(&mut request.protocols);
+
         if self.consumer.contains(&request.group_id) {
             return self.join_consumer_group(request, token, now);
         }
         if self.streams.contains(&request.group_id) {
             return self.join_streams_group(request, token, now);
         }
+
         let is_new_group = !self.groups.contains_key(request.group_id.as_str());
         if is_new_group && !request.member_id.is_empty() {
-            return fail(&request.member_id, ErrorCode::UnknownMemberId);
+            return reject(&request.member_id, ErrorCode::UnknownMemberId);
         }
+
         let id = std::mem::take(&mut request.group_id);
         if is_new_group {
-            let id: Arc<str> = id.as_str().into();
-            self.groups
-                .insert(id.clone(), ClassicGroup::new(id, now.wall_ms));
+            let group = ClassicGroup::new(id.as_str().into(), now.wall_ms);
+            self.groups.insert(group.id.clone(), group);
         }
+
         let step = |transition: &mut GroupTransition<'_>| {
             transition.join(request, token);
+
+            // A new group needs a record in the log, unless the join has already written one.
             if is_new_group && transition.out.records.is_empty() {
                 let record = transition.group.creation_record();
                 transition.resume_with(record, Resume::Created(transition.group.id.clone()));
@@ -154,31 +180,34 @@ impl GroupShard {
         self.with_group(&id, now, step).unwrap_or_default()
     }
 
+    /// Handles SyncGroup for a classic group, or for a classic member of a consumer group.
     fn sync(&mut self, request: SyncGroup, token: Token, now: Now) -> Outcome<Self> {
         if self.consumer.contains(&request.group_id) {
             return self.sync_consumer_group(request, token, now);
         }
+
         let id = request.group_id.clone();
         let outcome = self.with_group(&id, now, |transition| transition.sync(request, token));
         outcome.unwrap_or_else(|| {
-            Outcome::respond(
-                token,
-                Response::Synced(Synced::error(ErrorCode::UnknownMemberId)),
-            )
+            let synced = Synced::error(ErrorCode::UnknownMemberId);
+            Outcome::respond(token, Response::Synced(synced))
         })
     }
 
+    /// Handles Heartbeat for a classic group, or for a classic member of a consumer group.
     fn heartbeat(&mut self, request: &Heartbeat, token: Token, now: Now) -> Outcome<Self> {
         let mut result = Err(ErrorCode::UnknownMemberId);
-        let outcome = if self.consumer.contains(&request.group_id) {
+        let mut outcome = Outcome::default();
+        if self.consumer.contains(&request.group_id) {
             result = self.heartbeat_consumer_group(request, now);
-            None
         } else {
-            self.with_group(&request.group_id, now, |transition| {
-                result = transition.heartbeat(request)
-            })
-        };
-        let mut outcome = outcome.unwrap_or_default();
+            let step =
+                |transition: &mut GroupTransition<'_>| result = transition.heartbeat(request);
+            outcome = self
+                .with_group(&request.group_id, now, step)
+                .unwrap_or_default();
+        }
+
         let error = result.err().unwrap_or(ErrorCode::None);
         outcome.responses.push((token, Response::Heartbeat(error)));
         outcome
@@ -186,107 +215,111 @@ impl GroupShard {
 
     /// Handles LeaveGroup. If the removal must be persisted, the response is sent after the write.
     fn leave(&mut self, request: LeaveGroup, token: Token, now: Now) -> Outcome<Self> {
-        let unknown = |member: &crate::command::LeavingMember| LeftMember {
-            member_id: member.member_id.clone(),
-            group_instance_id: member.group_instance_id.clone(),
-            error: ErrorCode::UnknownMemberId,
-        };
         if self.consumer.contains(&request.group_id) {
             return self.leave_consumer_group(request, token, now);
         }
         if !self.groups.contains_key(request.group_id.as_str()) {
-            return Outcome::respond(
-                token,
-                Response::Left(request.members.iter().map(unknown).collect()),
-            );
+            let members = request.members.iter().map(unknown_member).collect();
+            return Outcome::respond(token, Response::Left(members));
         }
+
         let step = |transition: &mut GroupTransition<'_>| {
-            let response = Response::Left(transition.leave(request.members));
+            let members = transition.leave(request.members);
+
+            let response = Response::Left(members);
             if transition.out.records.is_empty() {
-                transition.respond(token, response)
+                transition.respond(token, response);
             } else {
-                transition.out.delayed_responses.push((token, response))
+                transition.out.delayed_responses.push((token, response));
             }
         };
         self.with_group(&request.group_id, now, step)
             .unwrap_or_default()
     }
 
+    /// Executes a command that does not have to wait for a write of its group.
     fn execute(&mut self, command: Command, token: Token, now: Now) -> Outcome<Self> {
+        let respond = |response| Outcome::respond(token, response);
+
         match command {
+            // Members that use the classic protocol.
             Command::Join(request) => self.join(request, token, now),
             Command::Sync(request) => self.sync(request, token, now),
             Command::Leave(request) => self.leave(request, token, now),
             Command::Heartbeat(request) => self.heartbeat(&request, token, now),
-            Command::Describe(ids) => {
-                Outcome::respond(token, Response::Described(self.describe(ids)))
-            }
-            Command::List(filter) => Outcome::respond(token, Response::Listed(self.list(&filter))),
-            Command::CountOffsets => {
-                Outcome::respond(token, Response::OffsetCount(self.offsets.count()))
-            }
-            Command::TakeRebalances => {
-                Outcome::respond(token, Response::Rebalances(self.rebalances.take()))
-            }
-            Command::DeleteGroups(ids) => self.delete_groups(ids, token),
-            Command::CommitOffsets(request) => self.commit_offsets(request, token, now),
-            Command::FetchOffsets(request) => Outcome::respond(token, self.fetch_offsets(request)),
-            Command::DeleteOffsets(request) => self.delete_offsets(request, token),
-            Command::TopicsDeleted(topics) => self.delete_offsets_of_topics(&topics, token),
-            Command::ExpireOffsets => self.expire_offsets(token, now),
+
+            // Consumer, streams and share groups.
             Command::ConsumerHeartbeat(request) => self.consumer_heartbeat(request, token, now),
-            Command::DescribeConsumerGroups(ids) => {
-                let default_assignor = self.config.managed.consumer.default_assignor;
-                let described = self.describe_each("consumer", ids, |id| {
-                    self.consumer.describe(id, &self.topics, default_assignor)
-                });
-                Outcome::respond(token, Response::DescribedConsumerGroups(described))
-            }
             Command::StreamsHeartbeat(request) => self.streams_heartbeat(&request, token, now),
-            Command::DescribeStreamsGroups(ids) => {
-                let described = self.describe_each("streams", ids, |id| self.streams.describe(id));
-                Outcome::respond(token, Response::DescribedStreamsGroups(described))
-            }
             Command::ShareHeartbeat(request) => self.share_heartbeat(&request, token, now),
-            Command::DescribeShareGroups(ids) => {
-                let described =
-                    self.describe_each("share", ids, |id| self.share.describe(id, &self.topics));
-                Outcome::respond(token, Response::DescribedShareGroups(described))
-            }
             Command::ShareStates(request) => self.share_states(request, token),
-            Command::SetTopics(topics) => {
-                self.set_topics(topics, now);
-                Outcome::respond(token, Response::Done)
-            }
-            Command::SetManagedConfig(config) => {
-                Arc::make_mut(&mut self.config).managed = Arc::new(config);
-                Outcome::respond(token, Response::Done)
-            }
-            Command::SetGroupConfig(group, config) => {
-                self.set_group_config(group, config);
-                Outcome::respond(token, Response::Done)
-            }
             Command::NextResolutions => {
                 self.resolutions.wait(token);
                 Outcome::default()
             }
             Command::RegexesResolved(resolved) => self.regexes_resolved(resolved, token, now),
+
+            // Committed offsets.
+            Command::CommitOffsets(request) => self.commit_offsets(request, token, now),
+            Command::FetchOffsets(request) => respond(self.fetch_offsets(request)),
+            Command::DeleteOffsets(request) => self.delete_offsets(request, token),
+            Command::TopicsDeleted(topics) => self.delete_offsets_of_topics(&topics, token),
+            Command::ExpireOffsets => self.expire_offsets(token, now),
+
+            // Administration and monitoring.
+            Command::List(filter) => respond(Response::Listed(self.list(&filter))),
+            Command::Describe(ids) => respond(Response::Described(self.describe(ids))),
+            Command::DescribeConsumerGroups(ids) => {
+                let default_assignor = self.config.managed.consumer.default_assignor;
+                let described = self.describe_each("consumer", ids, |id| {
+                    self.consumer.describe(id, &self.topics, default_assignor)
+                });
+                respond(Response::DescribedConsumerGroups(described))
+            }
+            Command::DescribeStreamsGroups(ids) => {
+                let described = self.describe_each("streams", ids, |id| self.streams.describe(id));
+                respond(Response::DescribedStreamsGroups(described))
+            }
+            Command::DescribeShareGroups(ids) => {
+                let described =
+                    self.describe_each("share", ids, |id| self.share.describe(id, &self.topics));
+                respond(Response::DescribedShareGroups(described))
+            }
+            Command::DeleteGroups(ids) => self.delete_groups(ids, token),
+            Command::CountOffsets => respond(Response::OffsetCount(self.offsets.count())),
+            Command::TakeRebalances => {
+                let rebalances = self.rebalances.take();
+                respond(Response::Rebalances(rebalances))
+            }
+
+            // Changes of the cluster metadata and of the settings.
+            Command::SetTopics(topics) => {
+                self.set_topics(topics, now);
+                respond(Response::Done)
+            }
+            Command::SetManagedConfig(config) => {
+                Arc::make_mut(&mut self.config).managed = Arc::new(config);
+                respond(Response::Done)
+            }
+            Command::SetGroupConfig(group, config) => {
+                self.set_group_config(group, config);
+                respond(Response::Done)
+            }
         }
     }
 
     /// Removes a group whose first record could not be written. Only the clients that are waiting
     /// to join know about it.
-    fn uncreate(&mut self, id: &str, error: ErrorCode) -> Outcome<Self> {
+    fn undo_creation(&mut self, id: &str, error: ErrorCode) -> Outcome<Self> {
         let mut outcome = Outcome::default();
         let Some(mut group) = self.groups.remove(id) else {
             return outcome;
         };
-        let ids: Vec<Arc<str>> = group.members().map(|member| member.id.clone()).collect();
-        for id in ids {
-            if let Some(token) = group.take_awaiting_join(&id) {
-                outcome
-                    .responses
-                    .push((token, Response::Joined(Joined::error("", error))));
+
+        for member_id in group.member_ids() {
+            if let Some(token) = group.take_awaiting_join(&member_id) {
+                let response = Response::Joined(Joined::error("", error));
+                outcome.responses.push((token, response));
             }
         }
         outcome
@@ -302,6 +335,7 @@ impl GroupShard {
         }
     }
 
+    /// Applies the record of a classic group, which contains its whole persistent state.
     pub(crate) fn replay_group(
         &mut self,
         key: GroupKey,
@@ -311,13 +345,19 @@ impl GroupShard {
         let id: Arc<str> = key.group.into();
         match value {
             Some(value) => {
-                self.groups.insert(
-                    id.clone(),
-                    ClassicGroup::from_record(id, value, now.wall_ms),
-                );
+                let group = ClassicGroup::from_record(id.clone(), value, now.wall_ms);
+                self.groups.insert(id, group);
             }
             None => self.remove_classic(&id),
         }
+    }
+
+    /// Returns the number of committed offsets of a group.
+    fn group_offset_count(&self, id: &str) -> usize {
+        let Some(topics) = self.offsets.of_group(id) else {
+            return 0;
+        };
+        topics.values().map(|partitions| partitions.len()).sum()
     }
 }
 
@@ -355,14 +395,9 @@ impl Machine for GroupShard {
     }
 
     fn is_long_running(&self, command: &Command) -> bool {
-        const QUICK_OFFSETS_MAX: usize = 500;
         match command {
             Command::FetchOffsets(fetch) if fetch.topics.is_none() => {
-                let topics = self.offsets.of_group(&fetch.group_id);
-                let counts = topics
-                    .into_iter()
-                    .flat_map(|topics| topics.values().map(|partitions| partitions.len()));
-                counts.sum::<usize>() > QUICK_OFFSETS_MAX
+                self.group_offset_count(&fetch.group_id) > QUICK_OFFSETS_MAX
             }
             _ => false,
         }
@@ -372,6 +407,7 @@ impl Machine for GroupShard {
         let Some((command, token)) = self.defer(command, token, now) else {
             return Outcome::default();
         };
+
         let mut outcome = self.execute(command, token, now);
         self.resolutions.deliver(&mut outcome);
         outcome
@@ -385,30 +421,33 @@ impl Machine for GroupShard {
         if !self.ready.is_empty() {
             return Some(NOW_MS);
         }
-        let (classic, modern) = (
-            self.timers.next_deadline_ms(),
-            self.member_timers.next_deadline_ms(),
-        );
-        [classic, modern].into_iter().flatten().min()
+
+        let classic_ms = self.timers.next_deadline_ms();
+        let modern_ms = self.member_timers.next_deadline_ms();
+        [classic_ms, modern_ms].into_iter().flatten().min()
     }
 
+    /// Executes a queued command if there is one, otherwise an expired timer of a classic group,
+    /// otherwise one of a modern group.
     fn expire(&mut self, now: Now) -> Option<Outcome<Self>> {
         if let Some((command, token)) = self.ready.pop_front() {
             return Some(self.handle(command, token, now));
         }
+
         let Some((key, action)) = self.timers.pop_due(now.uptime_ms) else {
             return self.expire_member(now);
         };
+
+        // The records in flight may convert the group to another type, so the timer waits for them.
         let id = key.group().clone();
         if self.is_writing(&id) {
-            self.timers
-                .schedule(key, now.uptime_ms + TIMER_RETRY_MS, action);
+            let retry_at_ms = now.uptime_ms + TIMER_RETRY_MS;
+            self.timers.schedule(key, retry_at_ms, action);
             return Some(Outcome::default());
         }
-        Some(
-            self.with_group(&id, now, |transition| transition.on_timer(key, action))
-                .unwrap_or_default(),
-        )
+
+        let outcome = self.with_group(&id, now, |transition| transition.on_timer(key, action));
+        Some(outcome.unwrap_or_default())
     }
 
     fn replay(&mut self, offset: i64, producer_id: i64, record: Record, now: Now) {
@@ -441,17 +480,26 @@ impl Machine for GroupShard {
         now: Now,
     ) -> Outcome<Self> {
         let appended = appended.map(|_| ());
-        let outcome = match resume {
-            Resume::Modern(id, written) => Some(self.write_completed(&id, *written, appended, now)),
-            Resume::Created(id) => appended.err().map(|error| self.uncreate(&id, error)),
-            Resume::Assigned(id, assignment) => self.with_group(&id, now, |transition| {
-                transition.assigned(assignment, appended)
-            }),
-            Resume::Replaced(id, replacement) => self.with_group(&id, now, |transition| {
-                transition.replaced(replacement, appended)
-            }),
-        };
-        outcome.unwrap_or_default()
+
+        match resume {
+            Resume::Modern(id, write) => self.write_completed(&id, *write, appended, now),
+            Resume::Created(id) => match appended {
+                Ok(()) => Outcome::default(),
+                Err(error) => self.undo_creation(&id, error),
+            },
+            Resume::Assigned(id, assignment) => {
+                let outcome = self.with_group(&id, now, |transition| {
+                    transition.complete_assignment(assignment, appended);
+                });
+                outcome.unwrap_or_default()
+            }
+            Resume::Replaced(id, replacement) => {
+                let outcome = self.with_group(&id, now, |transition| {
+                    transition.complete_replacement(replacement, appended);
+                });
+                outcome.unwrap_or_default()
+            }
+        }
     }
 
     /// Queued joins must not time out: they would still be executed and create members without a
@@ -464,64 +512,83 @@ impl Machine for GroupShard {
     }
 
     fn deferred_before(&self, uptime_ms: i64) -> Vec<Token> {
-        let late = DeferredRequest::expired_requests(self.writing.values(), uptime_ms);
-        let late = late.filter(|deferred| !Self::may_wait_indefinitely(&deferred.command));
-        late.map(|deferred| deferred.token).collect()
+        DeferredRequest::expired_requests(self.writing.values(), uptime_ms)
+            .filter(|deferred| !Self::may_wait_indefinitely(&deferred.command))
+            .map(|deferred| deferred.token)
+            .collect()
     }
 
     /// Restarts all sessions with the full timeout, because heartbeats could not be received while
     /// there was no coordinator.
     fn loaded(&mut self, now: Now) -> Outcome<Self> {
-        let ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
-        let max_size = self.config.max_size;
         self.restart_member_timers(now);
-        let mut all = Outcome {
+
+        let mut combined = Outcome {
             splittable: true,
+            then: AfterCommit::Nothing,
             ..Outcome::default()
         };
+        let ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
         for id in ids {
-            let outcome = self.with_group(&id, now, |transition| {
-                let members: Vec<Arc<str>> = transition
-                    .group
-                    .members()
-                    .map(|member| member.id.clone())
-                    .collect();
-                members
-                    .iter()
-                    .for_each(|member| transition.reset_session(member));
-                if std::mem::take(&mut transition.group.is_unassigned) {
-                    transition
-                        .prepare_rebalance("the group was downgraded to the classic protocol");
-                } else if members.len() > max_size && transition.group.is_in(State::Stable) {
-                    transition.prepare_rebalance("the group exceeds group.max.size");
-                }
-            });
-            let outcome = outcome.unwrap_or_default();
-            all.records.extend(outcome.records);
-            all.responses.extend(outcome.responses);
+            if let Some(outcome) = self.with_group(&id, now, restart_loaded_group) {
+                combined.records.extend(outcome.records);
+                combined.responses.extend(outcome.responses);
+            }
         }
-        all.then = AfterCommit::Nothing;
-        all
+
+        combined
     }
 
     fn unloaded(&mut self) -> Vec<(Token, Response)> {
-        let deferred = self.writing.drain().flat_map(|(_, deferred)| deferred);
+        let deferred = self.writing.drain().flat_map(|(_, queue)| queue);
         let mut waiting: Vec<Token> = deferred.map(|request| request.token).collect();
         waiting.extend(self.resolutions.unloaded());
         waiting.extend(self.ready.drain(..).map(|(_, token)| token));
+
         for group in self.groups.values_mut() {
-            let ids: Vec<Arc<str>> = group.members().map(|member| member.id.clone()).collect();
-            let joins = ids.iter().filter_map(|id| group.take_awaiting_join(id));
-            waiting.extend(joins);
-            waiting.extend(
-                group
-                    .members_mut()
-                    .filter_map(|member| member.awaiting_sync.take()),
-            );
+            for member_id in group.member_ids() {
+                waiting.extend(group.take_awaiting_join(&member_id));
+            }
+            for member in group.members_mut() {
+                waiting.extend(member.awaiting_sync.take());
+            }
         }
+
         waiting
             .into_iter()
             .map(|token| (token, Response::Failed(ErrorCode::NotCoordinator)))
             .collect()
+    }
+}
+
+/// Starts the sessions of a classic group after loading, and a rebalance if the group cannot
+/// continue with its stored assignment.
+fn restart_loaded_group(transition: &mut GroupTransition<'_>) {
+    transition.reset_all_sessions();
+
+    let is_unassigned = std::mem::take(&mut transition.group.is_unassigned);
+    let is_too_large = transition.group.members().len() > transition.config.max_size;
+    if is_unassigned {
+        transition.prepare_rebalance("the group was downgraded to the classic protocol");
+    } else if is_too_large && transition.group.is_in(State::Stable) {
+        transition.prepare_rebalance("the group exceeds group.max.size");
+    }
+}
+
+/// Keeps the first protocol of each name. A group counts the members that support a protocol, and a
+/// duplicate would count its member twice.
+fn remove_duplicate_protocols(protocols: &mut Vec<Protocol>) {
+    if protocols.len() > 1 {
+        let mut seen = HashSet::new();
+        protocols.retain(|protocol| seen.insert(protocol.name.clone()));
+    }
+}
+
+/// Returns the LeaveGroup result for a member of a group that does not exist.
+fn unknown_member(member: &LeavingMember) -> LeftMember {
+    LeftMember {
+        member_id: member.member_id.clone(),
+        group_instance_id: member.group_instance_id.clone(),
+        error: ErrorCode::UnknownMemberId,
     }
 }

@@ -7,12 +7,14 @@
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
 
+/// Timers by key `K`, each with an action `A` that is returned when it expires.
 #[derive(Debug)]
 pub struct Timers<K, A> {
     timers: HashMap<K, Timer<A>>,
     /// Timers sorted by their current deadline or an earlier one.
     order: BTreeMap<Deadline, K>,
-    scheduled: u64,
+    /// Sequence number of the latest deadline.
+    last_sequence: u64,
 }
 
 #[derive(Debug)]
@@ -23,21 +25,31 @@ struct Timer<A> {
     action: A,
 }
 
-/// Time, and a sequence number that orders timers with the same time.
-type Deadline = (i64, u64);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Deadline {
+    at_ms: i64,
+    /// Timers with the same time expire in the order in which they were scheduled.
+    sequence: u64,
+}
 
 impl<K: Clone + Eq + Hash, A> Timers<K, A> {
     pub fn new() -> Self {
         Self {
             timers: HashMap::new(),
             order: BTreeMap::new(),
-            scheduled: 0,
+            last_sequence: 0,
         }
     }
 
+    /// Starts a timer, or replaces the deadline and the action of a running one.
     pub fn schedule(&mut self, key: K, at_ms: i64, action: A) {
-        self.scheduled += 1;
-        let deadline = (at_ms, self.scheduled);
+        self.last_sequence += 1;
+        let deadline = Deadline {
+            at_ms,
+            sequence: self.last_sequence,
+        };
+
+        // An extended timer keeps its place in the queue until `pop_due` reaches it.
         if let Some(timer) = self.timers.get_mut(&key)
             && timer.queued_at <= deadline
         {
@@ -45,6 +57,7 @@ impl<K: Clone + Eq + Hash, A> Timers<K, A> {
             timer.action = action;
             return;
         }
+
         self.cancel(&key);
         self.order.insert(deadline, key.clone());
         let timer = Timer {
@@ -53,6 +66,11 @@ impl<K: Clone + Eq + Hash, A> Timers<K, A> {
             action,
         };
         self.timers.insert(key, timer);
+        debug_assert_eq!(
+            self.timers.len(),
+            self.order.len(),
+            "each timer is queued once"
+        );
     }
 
     pub fn cancel(&mut self, key: &K) {
@@ -68,24 +86,29 @@ impl<K: Clone + Eq + Hash, A> Timers<K, A> {
     /// Returns a lower bound for the next deadline. It is possible that no timer expires at that
     /// time.
     pub fn next_deadline_ms(&self) -> Option<i64> {
-        self.order.first_key_value().map(|((at_ms, _), _)| *at_ms)
+        self.order
+            .first_key_value()
+            .map(|(deadline, _)| deadline.at_ms)
     }
 
     /// Removes and returns the expired timer with the earliest deadline.
     pub fn pop_due(&mut self, now_ms: i64) -> Option<(K, A)> {
         loop {
-            let first = self
-                .order
-                .first_entry()
-                .filter(|entry| entry.key().0 <= now_ms)?;
-            let (queued_at, key) = first.remove_entry();
-            match self.timers.get_mut(&key) {
-                Some(timer) if timer.deadline != queued_at => {
-                    timer.queued_at = timer.deadline;
-                    self.order.insert(timer.deadline, key);
-                }
-                _ => return self.timers.remove(&key).map(|timer| (key, timer.action)),
+            let first = self.order.first_entry()?;
+            if first.key().at_ms > now_ms {
+                return None;
             }
+
+            let (queued_at, key) = first.remove_entry();
+            let timer = self.timers.get_mut(&key)?;
+            if timer.deadline == queued_at {
+                let timer = self.timers.remove(&key)?;
+                return Some((key, timer.action));
+            }
+
+            // The timer was extended after it was queued.
+            timer.queued_at = timer.deadline;
+            self.order.insert(timer.deadline, key);
         }
     }
 }
@@ -106,6 +129,7 @@ mod tests {
         timers.schedule("b", 20, 1);
         timers.schedule("a", 10, 2);
         timers.schedule("c", 20, 3);
+
         assert_eq!(timers.next_deadline_ms(), Some(10));
         assert_eq!(timers.pop_due(9), None);
         assert_eq!(timers.pop_due(20), Some(("a", 2)));
@@ -119,9 +143,11 @@ mod tests {
         let mut timers = Timers::new();
         timers.schedule("a", 10, 1);
         timers.schedule("a", 30, 2);
+
         assert_eq!(timers.pop_due(20), None);
         assert_eq!(timers.next_deadline_ms(), Some(30));
         assert_eq!(timers.pop_due(29), None);
+
         timers.cancel(&"a");
         assert_eq!(timers.next_deadline_ms(), None);
         assert_eq!(timers.pop_due(99), None);
@@ -141,6 +167,7 @@ mod tests {
         ] {
             timers.schedule(key, at_ms, ());
         }
+
         let due: Vec<&str> = std::iter::from_fn(|| timers.pop_due(40))
             .map(|(key, ())| key)
             .collect();

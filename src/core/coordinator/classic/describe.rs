@@ -11,13 +11,15 @@ use crate::command::{DescribedGroup, DescribedMember, ListedGroup};
 pub(crate) const GROUP_TYPE: &str = "classic";
 
 impl ClassicGroup {
-    /// The protocol and the member metadata are only returned for a stable group, because they can
-    /// change during a rebalance.
+    /// Returns the group's entry in a DescribeGroups response.
     pub fn described(&self) -> DescribedGroup {
-        let protocol = self
-            .protocol
-            .as_deref()
-            .filter(|_| self.is_in(State::Stable));
+        // The protocol and the member metadata can change during a rebalance, so only a stable
+        // group reports them.
+        let protocol = match self.state() {
+            State::Stable => self.protocol.as_deref(),
+            _ => None,
+        };
+
         let describe = |member: &Member| DescribedMember {
             member_id: member.id.to_string(),
             group_instance_id: member.instance_id.clone(),
@@ -26,6 +28,7 @@ impl ClassicGroup {
             metadata: protocol.map_or_else(Bytes::new, |protocol| member.metadata(protocol)),
             assignment: member.assignment.clone(),
         };
+
         DescribedGroup {
             group_id: self.id.to_string(),
             error: ErrorCode::None,
@@ -37,6 +40,7 @@ impl ClassicGroup {
         }
     }
 
+    /// Returns the group's entry in a ListGroups response.
     pub fn listed(&self) -> ListedGroup {
         ListedGroup {
             group_id: self.id.to_string(),

@@ -1,4 +1,8 @@
 //! State of a classic group and its invariants.
+//!
+//! The group maintains several counters and indexes over its members, so that a request does not
+//! have to visit all of them. Members are therefore added, updated and removed only by the methods
+//! in this file. The tests verify the invariants with `ClassicGroup::check`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -10,12 +14,17 @@ use crate::command::Protocol;
 use crate::consumer_protocol;
 use crate::machine::Token;
 
-/// Kafka has a fifth state, `Dead`. Here, dead groups are removed from the map.
+/// Phase of a classic group. Kafka has a fifth state, `Dead`; here, a dead group is removed from
+/// the shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
+    /// The group has no members, but may have committed offsets.
     Empty,
+    /// The group waits for the JoinGroup requests of its members.
     PreparingRebalance,
+    /// The group waits for the assignment of the leader.
     CompletingRebalance,
+    /// The assignment of the current generation is committed.
     Stable,
 }
 
@@ -30,6 +39,7 @@ impl State {
     }
 }
 
+/// A group whose leader, one of the members, computes the assignment.
 #[derive(Debug)]
 pub(crate) struct ClassicGroup {
     pub id: Arc<str>,
@@ -39,6 +49,7 @@ pub(crate) struct ClassicGroup {
     /// The assignor of this generation.
     pub protocol: Option<String>,
     pub leader: Option<Arc<str>>,
+
     /// A new member joined during the initial rebalance delay of an empty group, so the delay is
     /// extended.
     pub new_member_added: bool,
@@ -49,17 +60,21 @@ pub(crate) struct ClassicGroup {
     pub pending_sync: BTreeSet<Arc<str>>,
     /// Topics that the members subscribe to, as far as their metadata can be parsed.
     pub subscribed_topics: Option<BTreeSet<String>>,
+
     pub(super) state: State,
     pub(super) previous_state: Option<State>,
     /// Time of the last state change; `None` in records of very old releases.
     pub(super) state_since_ms: Option<i64>,
+
     members: BTreeMap<Arc<str>, Member>,
     static_members: HashMap<String, Arc<str>>,
     /// Ids that were returned to clients and have not been used to join yet.
     pending_members: BTreeSet<Arc<str>>,
+
     /// Total size of the data that clients sent: the members with their metadata, and the pending
     /// ids.
     size_bytes: usize,
+    /// Number of members with a pending JoinGroup request.
     awaiting_join: usize,
     /// Number of members that support each protocol.
     supported_protocols: HashMap<String, usize>,
@@ -107,16 +122,23 @@ impl ClassicGroup {
         self.state_since_ms = Some(now_ms);
     }
 
+    /// Returns whether the group was empty before its current state.
     pub fn is_initial_rebalance(&self) -> bool {
         self.previous_state == Some(State::Empty)
     }
 
+    /// Returns whether a new rebalance can start, which is the case outside of the join phase.
     pub fn can_rebalance(&self) -> bool {
         self.state != State::PreparingRebalance
     }
 
     pub fn members(&self) -> impl ExactSizeIterator<Item = &Member> {
         self.members.values()
+    }
+
+    /// Returns a copy of the member ids, for loops that change the group.
+    pub fn member_ids(&self) -> Vec<Arc<str>> {
+        self.members.keys().cloned().collect()
     }
 
     pub fn members_mut(&mut self) -> impl Iterator<Item = &mut Member> {
@@ -143,10 +165,11 @@ impl ClassicGroup {
         self.leader.as_deref() == Some(id)
     }
 
+    /// Remembers an id that was returned with MEMBER_ID_REQUIRED, until the client joins with it.
     pub fn add_pending_member(&mut self, id: Arc<str>) {
         self.size_bytes += id.len();
-        if let Some(before) = self.pending_members.replace(id) {
-            self.size_bytes -= before.len();
+        if let Some(duplicate) = self.pending_members.replace(id) {
+            self.size_bytes -= duplicate.len();
         }
     }
 
@@ -168,18 +191,18 @@ impl ClassicGroup {
         self.awaiting_join
     }
 
+    /// Returns whether the join phase has nothing to wait for: neither a member nor a pending id.
     pub fn all_members_joined(&self) -> bool {
         self.awaiting_join == self.members.len() && self.pending_members.is_empty()
     }
 
-    /// Returns the longest rebalance timeout of the members.
+    /// Returns the longest rebalance timeout of the members. The result is never negative.
     pub fn rebalance_timeout_ms(&self) -> i32 {
-        self.members
-            .values()
+        let longest_ms = self
+            .members()
             .map(|member| member.rebalance_timeout_ms)
-            .max()
-            .unwrap_or(0)
-            .max(0)
+            .max();
+        longest_ms.unwrap_or(0).max(0)
     }
 
     pub fn uses_consumer_protocol(&self) -> bool {
@@ -207,9 +230,10 @@ impl ClassicGroup {
         if self.leader.is_none() {
             self.leader = Some(member.id.clone());
         }
+
         self.remove_pending_member(&member.id);
         self.size_bytes += member.size_bytes();
-        count_protocols(&mut self.supported_protocols, &member.protocols, true);
+        count_protocols(&mut self.supported_protocols, &member.protocols);
         self.awaiting_join += usize::from(member.is_awaiting_join());
         self.members.insert(member.id.clone(), member);
     }
@@ -219,25 +243,26 @@ impl ClassicGroup {
         let removed = self.members.remove(id);
         if let Some(member) = &removed {
             self.size_bytes -= member.size_bytes();
-            count_protocols(&mut self.supported_protocols, &member.protocols, false);
+            uncount_protocols(&mut self.supported_protocols, &member.protocols);
             self.awaiting_join -= usize::from(member.is_awaiting_join());
             if let Some(instance_id) = &member.instance_id {
                 self.static_members.remove(instance_id);
             }
         }
+
         if self.is_leader(id) {
             self.leader = self.members.keys().next().cloned();
         }
+
         self.remove_pending_member(id);
         self.pending_sync.remove(id);
         removed
     }
 
-    /// Replaces the id of a static member. The caller must answer the pending requests of the old
-    /// id; the new id has none yet.
+    /// Replaces the id of a static member and returns the old member. The caller must answer its
+    /// pending requests; the new id has none yet.
     pub fn replace_static_member(&mut self, old_id: &str, new_id: Arc<str>) -> Option<Member> {
         let old = self.members.remove(old_id)?;
-        self.awaiting_join -= usize::from(old.is_awaiting_join());
         let new = Member {
             id: new_id.clone(),
             awaiting_join: None,
@@ -245,7 +270,10 @@ impl ClassicGroup {
             is_new: false,
             ..old.clone()
         };
+
+        self.awaiting_join -= usize::from(old.is_awaiting_join());
         self.size_bytes = self.size_bytes + new.size_bytes() - old.size_bytes();
+
         if self.is_leader(old_id) {
             self.leader = Some(new_id.clone());
         }
@@ -258,6 +286,7 @@ impl ClassicGroup {
             self.static_members
                 .insert(instance_id.clone(), new_id.clone());
         }
+
         self.members.insert(new_id, new);
         Some(old)
     }
@@ -267,31 +296,37 @@ impl ClassicGroup {
     pub fn update_member(
         &mut self,
         id: &str,
-        terms: MemberProperties,
-        awaiting: Option<Token>,
+        properties: MemberProperties,
+        join_token: Option<Token>,
     ) -> Option<Token> {
         let member = self.members.get_mut(id)?;
+
         self.awaiting_join -= usize::from(member.is_awaiting_join());
-        self.awaiting_join += usize::from(awaiting.is_some());
-        let replaced = std::mem::replace(&mut member.awaiting_join, awaiting);
-        member.rebalance_timeout_ms = terms.rebalance_timeout_ms;
-        member.session_timeout_ms = terms.session_timeout_ms;
-        let names_before = member.protocols.iter().map(|protocol| &protocol.name);
-        if !names_before.eq(terms.protocols.iter().map(|protocol| &protocol.name)) {
-            count_protocols(&mut self.supported_protocols, &member.protocols, false);
-            count_protocols(&mut self.supported_protocols, &terms.protocols, true);
+        self.awaiting_join += usize::from(join_token.is_some());
+        let replaced = std::mem::replace(&mut member.awaiting_join, join_token);
+
+        member.rebalance_timeout_ms = properties.rebalance_timeout_ms;
+        member.session_timeout_ms = properties.session_timeout_ms;
+
+        let old_names = member.protocols.iter().map(|protocol| &protocol.name);
+        let new_names = properties.protocols.iter().map(|protocol| &protocol.name);
+        if !old_names.eq(new_names) {
+            uncount_protocols(&mut self.supported_protocols, &member.protocols);
+            count_protocols(&mut self.supported_protocols, &properties.protocols);
         }
+
         self.size_bytes -= member.size_bytes();
-        member.protocols = terms.protocols;
+        member.protocols = properties.protocols;
         self.size_bytes += member.size_bytes();
+
         replaced
     }
 
     /// Takes the pending JoinGroup request of a member. The caller must answer it.
     pub fn take_awaiting_join(&mut self, id: &str) -> Option<Token> {
-        let taken = self.members.get_mut(id)?.awaiting_join.take();
-        self.awaiting_join -= usize::from(taken.is_some());
-        taken
+        let token = self.members.get_mut(id)?.awaiting_join.take()?;
+        self.awaiting_join -= 1;
+        Some(token)
     }
 
     /// Ensures that the leader is one of the members that joined. Returns false if no member
@@ -300,24 +335,15 @@ impl ClassicGroup {
         let Some(leader) = &self.leader else {
             return false;
         };
-        if self
-            .members
-            .get(leader)
-            .is_some_and(Member::is_awaiting_join)
-        {
+        if self.member(leader).is_some_and(Member::is_awaiting_join) {
             return true;
         }
-        match self
-            .members
-            .values()
-            .find(|member| member.is_awaiting_join())
-        {
-            Some(member) => {
-                self.leader = Some(member.id.clone());
-                true
-            }
-            None => false,
-        }
+
+        let Some(successor) = self.members().find(|member| member.is_awaiting_join()) else {
+            return false;
+        };
+        self.leader = Some(successor.id.clone());
+        true
     }
 
     /// Returns whether the group can accept a member with this protocol type and these protocols.
@@ -325,8 +351,11 @@ impl ClassicGroup {
         if self.is_in(State::Empty) {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }
-        let by_all = |protocol: &Protocol| self.is_supported_by_all(&protocol.name);
-        self.protocol_type.as_deref() == Some(protocol_type) && protocols.iter().any(by_all)
+
+        self.protocol_type.as_deref() == Some(protocol_type)
+            && protocols
+                .iter()
+                .any(|protocol| self.is_supported_by_all(&protocol.name))
     }
 
     /// Returns the assignor that most members prefer, among the assignors that all members support.
@@ -341,6 +370,7 @@ impl ClassicGroup {
                 *votes.entry(&protocol.name).or_default() += 1;
             }
         }
+
         // `max_by_key` returns the last maximum. The order is reversed, so that the alphabetically
         // first name wins a tie.
         let winner = votes.into_iter().rev().max_by_key(|(_, count)| *count);
@@ -354,14 +384,14 @@ impl ClassicGroup {
         instance_id: Option<&str>,
     ) -> Result<(), ErrorCode> {
         if let Some(instance_id) = instance_id {
-            match self.static_members.get(instance_id) {
-                None => return Err(ErrorCode::UnknownMemberId),
-                Some(current) if current.as_ref() != member_id => {
-                    return Err(ErrorCode::FencedInstanceId);
-                }
-                Some(_) => {}
+            let current_id = self
+                .static_member_id(instance_id)
+                .ok_or(ErrorCode::UnknownMemberId)?;
+            if current_id.as_ref() != member_id {
+                return Err(ErrorCode::FencedInstanceId);
             }
         }
+
         if self.has_member(member_id) {
             Ok(())
         } else {
@@ -374,18 +404,22 @@ impl ClassicGroup {
     }
 }
 
-fn count_protocols(counts: &mut HashMap<String, usize>, protocols: &[Protocol], added: bool) {
+/// Adds a member's protocols to the number of members that support each protocol.
+fn count_protocols(counts: &mut HashMap<String, usize>, protocols: &[Protocol]) {
     for protocol in protocols {
-        let before = counts.get(&protocol.name).copied().unwrap_or_default();
-        let after = if added {
-            before + 1
-        } else {
-            before.saturating_sub(1)
-        };
-        match after {
-            0 => counts.remove(&protocol.name),
-            count => counts.insert(protocol.name.clone(), count),
-        };
+        *counts.entry(protocol.name.clone()).or_default() += 1;
+    }
+}
+
+/// Reverts [`count_protocols`]. A protocol that no member supports has no entry.
+fn uncount_protocols(counts: &mut HashMap<String, usize>, protocols: &[Protocol]) {
+    for protocol in protocols {
+        match counts.get_mut(&protocol.name) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => {
+                counts.remove(&protocol.name);
+            }
+        }
     }
 }
 
@@ -402,50 +436,40 @@ impl ClassicGroup {
     /// Checks the invariants of the group.
     pub fn check(&self) {
         let awaiting = self
-            .members
-            .values()
+            .members()
             .filter(|member| member.is_awaiting_join())
             .count();
         assert_eq!(self.awaiting_join, awaiting);
+
         let pending_bytes: usize = self.pending_members.iter().map(|id| id.len()).sum();
         let members_bytes: usize = self.members.values().map(Member::size_bytes).sum();
         assert_eq!(self.size_bytes, pending_bytes + members_bytes);
+
         let mut supported = HashMap::new();
         for protocol in self.members.values().flat_map(|member| &member.protocols) {
             *supported.entry(protocol.name.clone()).or_insert(0usize) += 1;
         }
         assert_eq!(self.supported_protocols, supported);
+
         for (instance_id, member_id) in &self.static_members {
             assert_eq!(
                 self.members[member_id].instance_id.as_ref(),
                 Some(instance_id)
             );
         }
-        let static_members = self
-            .members
-            .values()
-            .filter(|member| member.is_static())
-            .count();
+        let static_members = self.members().filter(|member| member.is_static()).count();
         assert_eq!(self.static_members.len(), static_members);
-        assert!(
-            self.leader
-                .as_ref()
-                .is_none_or(|leader| self.members.contains_key(leader))
-        );
-        assert!(self.leader.is_some() || self.members.is_empty());
-        assert!(
-            self.pending_members
-                .iter()
-                .all(|pending| !self.members.contains_key(pending))
-        );
+
+        match &self.leader {
+            Some(leader) => assert!(self.has_member(leader)),
+            None => assert!(self.members.is_empty()),
+        }
+        assert!(self.pending_members.iter().all(|id| !self.has_member(id)));
+
         match self.state {
             State::Empty => assert!(self.members.is_empty()),
             State::PreparingRebalance => {
-                assert!(
-                    self.members
-                        .values()
-                        .all(|member| member.awaiting_sync.is_none())
-                )
+                assert!(self.members().all(|member| member.awaiting_sync.is_none()));
             }
             State::CompletingRebalance => assert_eq!(awaiting, 0),
             State::Stable => assert!(!self.members.is_empty()),

@@ -7,16 +7,20 @@ use super::transitions::GroupTransition;
 use crate::command::{CommitOffsets, Heartbeat};
 
 impl GroupTransition<'_> {
+    /// Extends the member's session. During the join phase, the error tells the member to rejoin.
     pub fn heartbeat(&mut self, request: &Heartbeat) -> Result<(), ErrorCode> {
+        let instance_id = request.group_instance_id.as_deref();
         self.group
-            .validate_member(&request.member_id, request.group_instance_id.as_deref())?;
+            .validate_member(&request.member_id, instance_id)?;
         if request.generation_id != self.group.generation {
             return Err(ErrorCode::IllegalGeneration);
         }
         if self.group.is_in(State::Empty) {
             return Err(ErrorCode::UnknownMemberId);
         }
+
         self.reset_session(&request.member_id);
+
         match self.group.state() {
             State::PreparingRebalance => Err(ErrorCode::RebalanceInProgress),
             _ => Ok(()),
@@ -27,15 +31,14 @@ impl GroupTransition<'_> {
     /// heartbeat.
     pub fn accept_commit(&mut self, request: &CommitOffsets) -> Result<(), ErrorCode> {
         self.group.validate_commit(request)?;
+
+        // A transactional commit comes from the producer, so it does not count as a heartbeat of
+        // the member.
         if request.is_transactional {
-            // A transactional commit comes from the producer, so it does not count as a heartbeat
-            // of the member.
             return Ok(());
         }
-        if matches!(
-            self.group.state(),
-            State::Stable | State::PreparingRebalance
-        ) {
+
+        if let State::Stable | State::PreparingRebalance = self.group.state() {
             self.reset_session(&request.member_id);
         }
         Ok(())
@@ -43,17 +46,18 @@ impl GroupTransition<'_> {
 }
 
 impl ClassicGroup {
+    /// Checks that a commit comes from a member of the current generation, or needs no member.
     fn validate_commit(&self, request: &CommitOffsets) -> Result<(), ErrorCode> {
-        let is_empty = self.is_in(State::Empty);
-        if request.generation_id < 0 && is_empty {
-            // The commit comes from an administrator, or from a consumer that assigns its
-            // partitions itself.
+        // Administrators, and consumers that assign their partitions themselves, have no
+        // generation.
+        if request.generation_id < 0 && self.is_in(State::Empty) {
             return Ok(());
         }
-        let names_member = request.generation_id >= 0
+
+        let identifies_member = request.generation_id >= 0
             || !request.member_id.is_empty()
             || request.group_instance_id.is_some();
-        if !names_member {
+        if !identifies_member {
             // TxnOffsetCommit requests of old producers contain no member id.
             return if request.is_transactional {
                 Ok(())
@@ -61,16 +65,18 @@ impl ClassicGroup {
                 Err(ErrorCode::UnknownMemberId)
             };
         }
+
         self.validate_member(&request.member_id, request.group_instance_id.as_deref())?;
         if request.generation_id != self.generation {
             return Err(ErrorCode::IllegalGeneration);
         }
+
+        // The member has joined this generation but has no assignment yet. The offsets belong to
+        // its previous assignment, which it is about to lose.
         if self.is_in(State::CompletingRebalance) && !request.is_transactional {
-            // The member has joined this generation but has no assignment yet. The offsets belong
-            // to its previous assignment, which it is about to lose.
-            Err(ErrorCode::RebalanceInProgress)
-        } else {
-            Ok(())
+            return Err(ErrorCode::RebalanceInProgress);
         }
+
+        Ok(())
     }
 }

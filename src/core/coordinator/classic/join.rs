@@ -13,18 +13,22 @@ use crate::command::{JoinGroup, Joined};
 use crate::machine::Token;
 
 impl GroupTransition<'_> {
+    /// Handles JoinGroup. If the member takes part in a rebalance, the response is sent at the end
+    /// of the join phase.
     pub fn join(&mut self, request: JoinGroup, token: Token) {
         if !self.has_capacity_for(&request.member_id) || !self.has_memory_for(&request) {
             self.remove_member(&request.member_id);
             return self.respond_joined(token, Joined::error("", ErrorCode::GroupMaxSizeReached));
         }
-        if !self
+
+        let is_supported = self
             .group
-            .supports(&request.protocol_type, &request.protocols)
-        {
-            let error = Joined::error(&request.member_id, ErrorCode::InconsistentGroupProtocol);
-            return self.respond_joined(token, error);
+            .supports(&request.protocol_type, &request.protocols);
+        if !is_supported {
+            let joined = Joined::error(&request.member_id, ErrorCode::InconsistentGroupProtocol);
+            return self.respond_joined(token, joined);
         }
+
         if request.member_id.is_empty() {
             self.join_new_member(request, token)
         } else {
@@ -40,10 +44,9 @@ impl GroupTransition<'_> {
         match self.group.state() {
             State::Empty => true,
             State::PreparingRebalance => {
-                self.group
-                    .member(member_id)
-                    .is_some_and(Member::is_awaiting_join)
-                    || self.group.awaiting_join_count() < max_size
+                let member = self.group.member(member_id);
+                let has_joined = member.is_some_and(Member::is_awaiting_join);
+                has_joined || self.group.awaiting_join_count() < max_size
             }
             State::CompletingRebalance | State::Stable => {
                 self.group.has_member(member_id) || self.group.members().len() < max_size
@@ -51,8 +54,8 @@ impl GroupTransition<'_> {
         }
     }
 
-    /// Members and pending ids stay in memory for minutes after their connection is closed, so
-    /// their total size is limited.
+    /// Checks that the group stays within its memory limit. Members and pending ids stay in memory
+    /// for minutes after their connection is closed.
     fn has_memory_for(&self, request: &JoinGroup) -> bool {
         let existing = self.group.member(&request.member_id);
         let others_bytes = self.group.size_bytes() - existing.map_or(0, Member::size_bytes);
@@ -60,12 +63,15 @@ impl GroupTransition<'_> {
         others_bytes + new_bytes <= self.config.size_bytes_max
     }
 
+    /// Handles a request without a member id. A known instance id identifies a static member that
+    /// has restarted.
     fn join_new_member(&mut self, request: JoinGroup, token: Token) {
         let prefix = request
             .group_instance_id
             .as_ref()
             .unwrap_or(&request.client_id);
         let new_id: Arc<str> = format!("{prefix}-{}", request.fresh_id.hyphenated()).into();
+
         let Some(instance_id) = &request.group_instance_id else {
             return self.join_new_dynamic_member(request, new_id, token);
         };
@@ -75,6 +81,8 @@ impl GroupTransition<'_> {
         }
     }
 
+    /// Adds a dynamic member, or only returns its id.
+    ///
     /// A client that disconnects before it receives its id would leave a member without a client
     /// behind. The client therefore receives the id first, and becomes a member when it joins again
     /// with this id (KIP-394).
@@ -82,76 +90,90 @@ impl GroupTransition<'_> {
         if !request.requires_known_member_id {
             return self.add_member(request, new_id, token);
         }
+
         self.group.add_pending_member(new_id.clone());
         self.schedule_session(&new_id, request.session_timeout_ms);
         self.respond_joined(token, Joined::error(&new_id, ErrorCode::MemberIdRequired));
     }
 
+    /// Handles a request with a member id, which belongs to a member or was returned with
+    /// MEMBER_ID_REQUIRED.
     fn join_existing_member(&mut self, request: JoinGroup, token: Token) {
-        let existing_id = self
-            .group
-            .member(&request.member_id)
-            .map(|member| member.id.clone());
-        let id = existing_id.unwrap_or_else(|| request.member_id.as_str().into());
+        // The id of a known member is shared instead of being allocated again.
+        let id: Arc<str> = match self.group.member(&request.member_id) {
+            Some(member) => member.id.clone(),
+            None => request.member_id.as_str().into(),
+        };
         if self.group.is_pending_member(&id) {
-            // Only dynamic members receive an id before they join.
-            return match request.group_instance_id {
-                None => self.add_member(request, id, token),
-                Some(_) => {
-                    self.respond_joined(token, Joined::error("", ErrorCode::UnknownServerError))
-                }
-            };
+            return self.join_pending_member(request, id, token);
         }
-        if let Err(error) = self
-            .group
-            .validate_member(&id, request.group_instance_id.as_deref())
-        {
+
+        let instance_id = request.group_instance_id.as_deref();
+        if let Err(error) = self.group.validate_member(&id, instance_id) {
             return self.respond_joined(token, Joined::error(&id, error));
         }
-        let is_unchanged = self
-            .group
-            .member(&id)
-            .is_some_and(|member| member.protocols == request.protocols);
+
+        let member = self.group.member(&id);
+        let is_unchanged = member.is_some_and(|member| member.protocols == request.protocols);
         match self.group.state() {
-            State::PreparingRebalance => self.update_member(&id, request, token),
+            State::PreparingRebalance => self.rejoin(&id, request, token),
+
             // The member may not have received the response to its earlier JoinGroup request, so
             // the response is sent again.
             State::CompletingRebalance if is_unchanged => {
-                let joined = self.joined(&id, self.members_for(&id));
+                let joined = self.join_response(&id, self.members_if_leader(&id));
                 self.respond_joined(token, joined);
             }
+
             // If the leader joins again, it has detected a change that only it can see, such as new
             // partitions of a topic. This requires a rebalance.
             State::Stable if is_unchanged && !self.group.is_leader(&id) => {
-                let joined = self.joined(&id, Vec::new());
+                let joined = self.join_response(&id, Vec::new());
                 self.respond_joined(token, joined);
             }
-            State::CompletingRebalance | State::Stable => self.update_member(&id, request, token),
+
+            State::CompletingRebalance | State::Stable => self.rejoin(&id, request, token),
             State::Empty => {
                 self.respond_joined(token, Joined::error(&id, ErrorCode::UnknownMemberId))
             }
         }
     }
 
-    fn update_member(&mut self, id: &str, request: JoinGroup, token: Token) {
-        let reason = self.reason("member rejoined", &request);
-        self.set_terms(id, request.into(), token);
+    /// Adds a member that joins with the id that it received with MEMBER_ID_REQUIRED.
+    fn join_pending_member(&mut self, request: JoinGroup, id: Arc<str>, token: Token) {
+        // Only dynamic members receive an id before they join.
+        if request.group_instance_id.is_some() {
+            return self.respond_joined(token, Joined::error("", ErrorCode::UnknownServerError));
+        }
+
+        self.add_member(request, id, token);
+    }
+
+    /// Adds an existing member to the join phase, and starts a rebalance if necessary.
+    fn rejoin(&mut self, id: &str, request: JoinGroup, token: Token) {
+        let reason = self.rebalance_reason("member rejoined", &request);
+        self.update_member(id, request.into(), token);
         self.rebalance_or_complete_join(&reason);
     }
 
-    pub(super) fn set_terms(&mut self, id: &str, terms: MemberProperties, token: Token) {
-        if let Some(replaced) = self.group.update_member(id, terms, Some(token)) {
-            // The client has sent a new request and ignores this response, but its connection may
-            // still wait for it.
+    /// Updates the properties of a member and makes `token` its pending JoinGroup request.
+    pub(super) fn update_member(&mut self, id: &str, properties: MemberProperties, token: Token) {
+        let replaced = self.group.update_member(id, properties, Some(token));
+
+        // The client ignores the response to its earlier request, but its connection may still wait
+        // for it.
+        if let Some(replaced) = replaced {
             self.respond_joined(replaced, Joined::error(id, ErrorCode::RebalanceInProgress));
         }
     }
 
+    /// Adds a new member to the join phase, and starts a rebalance if necessary.
     fn add_member(&mut self, request: JoinGroup, id: Arc<str>, token: Token) {
         if self.group.is_in(State::PreparingRebalance) && self.group.is_initial_rebalance() {
             self.group.new_member_added = true;
         }
-        let reason = self.reason("new member joined", &request);
+
+        let reason = self.rebalance_reason("new member joined", &request);
         let member = Member {
             id: id.clone(),
             instance_id: request.group_instance_id,
@@ -166,22 +188,24 @@ impl GroupTransition<'_> {
             is_new: true,
         };
         self.group.add(member, &request.protocol_type);
+
         // A new member sends no heartbeats before the join completes, and a disconnect may not be
         // detected. It therefore has a separate timeout.
         self.schedule_session(&id, self.config.new_member_join_timeout_ms);
+
         self.rebalance_or_complete_join(&reason);
     }
 
     /// Returns the reason of a rebalance for the log, including the reason that the client sent.
-    fn reason(&self, what: &'static str, request: &JoinGroup) -> Cow<'static, str> {
-        let client_reason = request
-            .reason
-            .as_deref()
-            .filter(|reason| !reason.is_empty());
-        match client_reason.filter(|_| self.group.can_rebalance()) {
-            Some(client_reason) => format!("{what}: {client_reason}").into(),
-            None => what.into(),
+    fn rebalance_reason(&self, cause: &'static str, request: &JoinGroup) -> Cow<'static, str> {
+        let client_reason = request.reason.as_deref().unwrap_or_default();
+
+        // During the join phase no rebalance starts, so the text would not be used.
+        if client_reason.is_empty() || !self.group.can_rebalance() {
+            return cause.into();
         }
+
+        format!("{cause}: {client_reason}").into()
     }
 }
 

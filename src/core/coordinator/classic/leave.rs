@@ -8,12 +8,15 @@ use super::transitions::GroupTransition;
 use crate::command::{LeavingMember, LeftMember};
 
 impl GroupTransition<'_> {
+    /// Removes the members and returns a result for each. The remaining members rebalance once.
     pub fn leave(&mut self, members: Vec<LeavingMember>) -> Vec<LeftMember> {
-        let left: Vec<LeftMember> = members
+        let results: Vec<LeftMember> = members
             .into_iter()
             .map(|member| self.leave_one(member))
             .collect();
-        if left.iter().any(|member| member.error == ErrorCode::None) {
+
+        let any_left = results.iter().any(|result| result.error == ErrorCode::None);
+        if any_left {
             match self.group.state() {
                 State::Stable | State::CompletingRebalance => {
                     self.rebalance_or_complete_join("members left")
@@ -22,7 +25,8 @@ impl GroupTransition<'_> {
                 State::Empty => {}
             }
         }
-        left
+
+        results
     }
 
     fn leave_one(&mut self, member: LeavingMember) -> LeftMember {
@@ -40,6 +44,7 @@ impl GroupTransition<'_> {
             }
             Err(error) => error,
         };
+
         LeftMember {
             member_id: member.member_id,
             group_instance_id: member.group_instance_id,
@@ -47,14 +52,17 @@ impl GroupTransition<'_> {
         }
     }
 
+    /// Returns the id of the member or pending member to remove. Administrators identify a static
+    /// member by its instance id only.
     fn leaving_id(&self, member: &LeavingMember) -> Result<String, ErrorCode> {
         let instance_id = member.group_instance_id.as_deref();
         if member.member_id.is_empty() {
-            let id = instance_id.and_then(|instance_id| self.group.static_member_id(instance_id));
-            return id
+            return instance_id
+                .and_then(|instance_id| self.group.static_member_id(instance_id))
                 .map(|id| id.to_string())
                 .ok_or(ErrorCode::UnknownMemberId);
         }
+
         if !self.group.is_pending_member(&member.member_id) {
             self.group.validate_member(&member.member_id, instance_id)?;
         }

@@ -7,6 +7,8 @@ use bytes::Bytes;
 use crate::command::Protocol;
 use crate::machine::Token;
 
+/// A member with the properties from its last JoinGroup request, and its pending requests.
+///
 /// The default has no id and is not a valid member. It only serves to fill in the remaining fields.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Member {
@@ -14,10 +16,14 @@ pub(crate) struct Member {
     pub instance_id: Option<String>,
     pub client_id: String,
     pub client_host: String,
+
     pub rebalance_timeout_ms: i32,
     pub session_timeout_ms: i32,
+    /// Supported assignors, in the member's order of preference.
     pub protocols: Vec<Protocol>,
+    /// The member's part of the leader's assignment, in the format of the clients.
     pub assignment: Bytes,
+
     /// Pending JoinGroup request, answered at the end of the join phase. Only the group sets it,
     /// because the group counts these requests.
     pub(crate) awaiting_join: Option<Token>,
@@ -34,8 +40,8 @@ impl Member {
 
     /// Total size of the member's ids and protocols.
     pub fn size_bytes(&self) -> usize {
-        let instance_id = self.instance_id.as_ref().map_or(0, String::len);
-        self.id.len() + instance_id + self.client_id.len() + protocols_bytes(&self.protocols)
+        let instance_id_bytes = self.instance_id.as_ref().map_or(0, String::len);
+        self.id.len() + instance_id_bytes + self.client_id.len() + protocols_bytes(&self.protocols)
     }
 
     pub fn is_awaiting_join(&self) -> bool {
@@ -52,14 +58,15 @@ impl Member {
     /// Returns the member's metadata for an assignor, or empty bytes if the member does not support
     /// the assignor.
     pub fn metadata(&self, protocol: &str) -> Bytes {
-        let found = self
-            .protocols
+        self.protocols
             .iter()
-            .find(|candidate| candidate.name == protocol);
-        found.map_or_else(Bytes::new, |protocol| protocol.metadata.clone())
+            .find(|supported| supported.name == protocol)
+            .map(|supported| supported.metadata.clone())
+            .unwrap_or_default()
     }
 }
 
+/// Returns the total size of the names and the metadata.
 pub(super) fn protocols_bytes(protocols: &[Protocol]) -> usize {
     let size_bytes = |protocol: &Protocol| protocol.name.len() + protocol.metadata.len();
     protocols.iter().map(size_bytes).sum()

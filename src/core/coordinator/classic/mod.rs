@@ -2,10 +2,17 @@
 //! sync.
 //!
 //! ```text
-//!                 join                      all joined, or timeout             leader syncs, committed
-//!   Empty ───────────────► PreparingRebalance ──────────────► CompletingRebalance ──────────────► Stable
-//!     ▲                        │        ▲                             │                              │
-//!     └── no members left ─────┘        └── join, leave, failure ─────┴──────────────────────────────┘
+//!                   Empty ◄──────────────────────┐
+//!                     │ a member joins           │ no members are left
+//!                     ▼                          │
+//!   ┌───────► PreparingRebalance ────────────────┘
+//!   │                 │ all members have joined, or the rebalance timeout expires
+//!   │                 ▼
+//!   ├──────── CompletingRebalance
+//!   │                 │ the leader's assignment is committed
+//!   │                 ▼
+//!   └───────────── Stable
+//!   a member joins, leaves or fails
 //! ```
 //!
 //! [`group`] contains the state and its invariants. [`transitions`] contains the transitions

@@ -12,10 +12,24 @@ use crate::command::Protocol;
 use crate::consumer_protocol::{PROTOCOL_TYPE, Subscription};
 use crate::records::{GroupKey, GroupMetadataValue, MemberMetadata, Record};
 
+/// Value of a timestamp that the version of the record does not have.
+const NO_TIMESTAMP: i64 = -1;
+
+/// Value of a rebalance timeout that the version of the record does not have.
+const NO_TIMEOUT: i32 = -1;
+
 impl ClassicGroup {
+    pub fn key(&self) -> GroupKey {
+        GroupKey {
+            group: self.id.to_string(),
+        }
+    }
+
+    /// Returns the record of the group. The caller supplies the assignment of each member, because
+    /// a new assignment is only stored in the members after its record is committed.
     pub fn metadata_record(&self, assignment: impl Fn(&Member) -> Bytes) -> Record {
         let protocol = self.protocol.as_deref().unwrap_or_default();
-        let member = |member: &Member| MemberMetadata {
+        let member_metadata = |member: &Member| MemberMetadata {
             member_id: member.id.to_string(),
             group_instance_id: member.instance_id.clone(),
             client_id: member.client_id.clone(),
@@ -25,35 +39,26 @@ impl ClassicGroup {
             subscription: member.metadata(protocol),
             assignment: assignment(member),
         };
+
         let value = GroupMetadataValue {
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
             generation: self.generation,
             protocol: self.protocol.clone(),
             leader: self.leader.as_deref().map(str::to_owned),
-            current_state_timestamp: self.state_since_ms.unwrap_or(-1),
-            members: self.members().map(member).collect(),
+            current_state_timestamp: self.state_since_ms.unwrap_or(NO_TIMESTAMP),
+            members: self.members().map(member_metadata).collect(),
         };
-        Record::GroupMetadata(
-            GroupKey {
-                group: self.id.to_string(),
-            },
-            Some(value),
-        )
+        Record::GroupMetadata(self.key(), Some(value))
     }
 
     /// Returns the first record of a group. It contains no members, even if some have joined:
     /// members are only persisted with an assignment.
     pub fn creation_record(&self) -> Record {
         let value = GroupMetadataValue {
-            current_state_timestamp: self.state_since_ms.unwrap_or(-1),
+            current_state_timestamp: self.state_since_ms.unwrap_or(NO_TIMESTAMP),
             ..GroupMetadataValue::default()
         };
-        Record::GroupMetadata(
-            GroupKey {
-                group: self.id.to_string(),
-            },
-            Some(value),
-        )
+        Record::GroupMetadata(self.key(), Some(value))
     }
 
     /// Restores the group from its record. A group with members is stable.
@@ -63,33 +68,45 @@ impl ClassicGroup {
         for member in value.members {
             group.add(loaded_member(member, &protocol), &value.protocol_type);
         }
+
         group.state = if group.members().len() == 0 {
             State::Empty
         } else {
             State::Stable
         };
+        group.state_since_ms = match value.current_state_timestamp {
+            NO_TIMESTAMP => None,
+            timestamp_ms => Some(timestamp_ms),
+        };
+
         group.generation = value.generation;
         group.protocol_type = Some(value.protocol_type).filter(|name| !name.is_empty());
         group.protocol = value.protocol;
+
         match value.leader {
             Some(leader) => group.leader = Some(leader.into()),
             // A record with members but without a leader was written when a consumer group was
             // converted to a classic group. Its members must rejoin to receive an assignment.
             None => group.is_unassigned = group.is_in(State::Stable),
         }
-        group.state_since_ms =
-            Some(value.current_state_timestamp).filter(|timestamp| *timestamp != -1);
+
         group.subscribed_topics = group.parse_subscribed_topics();
         group
     }
 
     /// Creates a classic group from a consumer group. It is stable, and the group epoch becomes its
     /// generation.
-    pub fn of_consumers(id: Arc<str>, generation: i32, members: Vec<Member>, now_ms: i64) -> Self {
+    pub fn from_consumer_group(
+        id: Arc<str>,
+        generation: i32,
+        members: Vec<Member>,
+        now_ms: i64,
+    ) -> Self {
         let mut group = Self::new(id, now_ms);
         for member in members {
             group.add(member, PROTOCOL_TYPE);
         }
+
         group.state = State::Stable;
         group.generation = generation;
         group.protocol = group.select_protocol();
@@ -100,43 +117,48 @@ impl ClassicGroup {
     /// Starts the next generation. Without members, the group becomes empty.
     pub fn init_next_generation(&mut self, now_ms: i64) {
         self.generation += 1;
-        let is_empty = self.members().len() == 0;
-        self.protocol = if is_empty {
-            None
+
+        if self.members().len() == 0 {
+            self.protocol = None;
+            self.transition_to(State::Empty, now_ms);
         } else {
-            self.select_protocol()
-        };
+            self.protocol = self.select_protocol();
+            self.transition_to(State::CompletingRebalance, now_ms);
+        }
+
         self.subscribed_topics = self.parse_subscribed_topics();
-        let state = if is_empty {
-            State::Empty
-        } else {
-            State::CompletingRebalance
-        };
-        self.transition_to(state, now_ms);
         self.pending_sync.clear();
     }
 
+    /// Returns the topics of all members, or `None` if the group does not use the consumer protocol
+    /// or a subscription cannot be parsed.
     fn parse_subscribed_topics(&self) -> Option<BTreeSet<String>> {
         if !self.uses_consumer_protocol() {
             return None;
         }
+
         if self.members().len() == 0 {
             return Some(BTreeSet::new());
         }
+
         let protocol = self.protocol.as_deref()?;
         let mut topics = BTreeSet::new();
         for member in self.members() {
-            topics.extend(subscribed_topics(&member.metadata(protocol)).ok()?);
+            let member_topics = subscribed_topics(&member.metadata(protocol)).ok()?;
+            topics.extend(member_topics);
         }
         Some(topics)
     }
 }
 
+/// Restores a member. The record has only its metadata for the selected protocol, so the member
+/// supports no other protocol until it rejoins.
 fn loaded_member(member: MemberMetadata, protocol: &str) -> Member {
     let rebalance_timeout_ms = match member.rebalance_timeout {
-        -1 => member.session_timeout,
+        NO_TIMEOUT => member.session_timeout,
         timeout_ms => timeout_ms,
     };
+
     Member {
         id: member.member_id.into(),
         instance_id: member.group_instance_id,
@@ -155,7 +177,8 @@ fn loaded_member(member: MemberMetadata, protocol: &str) -> Member {
     }
 }
 
-/// All versions of the subscription start with the topics, so the remaining fields can be ignored.
+/// Returns the topics of a subscription. All versions start with the topics, so it is decoded as
+/// version 0.
 fn subscribed_topics(metadata: &[u8]) -> Result<Vec<String>, SchemaError> {
     let mut reader = Reader::new(metadata);
     let _version = reader.i16()?;

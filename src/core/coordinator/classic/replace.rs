@@ -1,4 +1,8 @@
 //! Replacement of a static member that rejoins without its member id (KIP-345).
+//!
+//! The member receives a new id, which fences its previous instance. A stable group continues
+//! without a rebalance: it writes the new id and then responds, or restores the old id if the write
+//! fails.
 
 use std::sync::Arc;
 
@@ -16,12 +20,13 @@ use crate::shard::Resume;
 pub struct Replacement {
     pub(super) old_id: Arc<str>,
     pub(super) new_id: Arc<str>,
-    pub(super) old_terms: MemberProperties,
+    pub(super) old_properties: MemberProperties,
     pub(super) old_leader: Option<Arc<str>>,
     pub(super) supports_skipping_assignment: bool,
 }
 
 impl GroupTransition<'_> {
+    /// Replaces the static member `old_id` by the sender of the request.
     pub(super) fn replace_static_member(
         &mut self,
         request: JoinGroup,
@@ -31,17 +36,20 @@ impl GroupTransition<'_> {
     ) {
         let old_leader = self.group.leader.clone();
         let supports_skipping_assignment = request.supports_skipping_assignment;
+
         let Some(old) = self.group.replace_static_member(old_id, new_id.clone()) else {
             return;
         };
         self.fail_requests(&old, old_id, ErrorCode::FencedInstanceId);
         self.reset_session(&new_id);
-        let old_terms = MemberProperties {
+
+        let old_properties = MemberProperties {
             protocols: old.protocols,
             rebalance_timeout_ms: old.rebalance_timeout_ms,
             session_timeout_ms: old.session_timeout_ms,
         };
-        self.set_terms(&new_id, request.into(), token);
+        self.update_member(&new_id, request.into(), token);
+
         match self.group.state() {
             State::Stable if self.group.select_protocol() == self.group.protocol => {
                 // The other members are not affected, so no rebalance is necessary. The new id must
@@ -52,7 +60,7 @@ impl GroupTransition<'_> {
                 let replacement = Replacement {
                     old_id: old_id.clone(),
                     new_id,
-                    old_terms,
+                    old_properties,
                     old_leader,
                     supports_skipping_assignment,
                 };
@@ -68,52 +76,62 @@ impl GroupTransition<'_> {
         }
     }
 
-    pub fn replaced(&mut self, replacement: Replacement, appended: Result<(), ErrorCode>) {
+    /// Responds to the JoinGroup request of a replacement after its record was written or failed.
+    pub fn complete_replacement(
+        &mut self,
+        replacement: Replacement,
+        appended: Result<(), ErrorCode>,
+    ) {
+        // The request may have been answered while the record was being written.
         let Some(token) = self.group.take_awaiting_join(&replacement.new_id) else {
             return;
         };
-        let id = replacement.new_id.clone();
+
         let joined = match appended {
+            Ok(()) => self.replacement_response(&replacement),
             Err(error) => self.undo_replacement(replacement, error),
-            // Clients that do not support `skip_assignment` must not see themselves as the leader,
-            // because they would compute a new assignment.
-            Ok(()) if !replacement.supports_skipping_assignment => {
-                let leader = replacement
-                    .old_leader
-                    .as_deref()
-                    .unwrap_or_default()
-                    .to_owned();
-                Joined {
-                    leader,
-                    ..self.joined(&id, Vec::new())
-                }
-            }
-            Ok(()) => {
-                let skip_assignment = self.group.is_leader(&id);
-                Joined {
-                    skip_assignment,
-                    ..self.joined(&id, self.members_for(&id))
-                }
-            }
         };
         self.respond_joined(token, joined);
     }
 
+    /// Returns the response to a successful replacement. The group is stable, so a leader must not
+    /// compute a new assignment.
+    fn replacement_response(&self, replacement: &Replacement) -> Joined {
+        let id = &replacement.new_id;
+        if replacement.supports_skipping_assignment {
+            return Joined {
+                skip_assignment: self.group.is_leader(id),
+                ..self.join_response(id, self.members_if_leader(id))
+            };
+        }
+
+        // Clients without `skip_assignment` (KIP-814) must not see themselves as the leader, so
+        // they receive the previous leader id.
+        let old_leader = replacement.old_leader.as_deref().unwrap_or_default();
+        Joined {
+            leader: old_leader.to_owned(),
+            ..self.join_response(id, Vec::new())
+        }
+    }
+
+    /// Restores the old id and properties of the member, and returns the error response.
     fn undo_replacement(&mut self, replacement: Replacement, error: ErrorCode) -> Joined {
         let Replacement {
             old_id,
             new_id,
-            old_terms,
+            old_properties,
             old_leader,
             ..
         } = replacement;
-        self.group.update_member(&new_id, old_terms, None);
+
+        self.group.update_member(&new_id, old_properties, None);
         self.group.replace_static_member(&new_id, old_id.clone());
         self.reset_session(&old_id);
+
         Joined {
             error,
             leader: old_leader.as_deref().unwrap_or_default().to_owned(),
-            ..self.joined("", Vec::new())
+            ..self.join_response("", Vec::new())
         }
     }
 }

@@ -19,21 +19,27 @@ use crate::records::Record;
 use crate::shard::{GroupShard, Resume};
 use crate::timers::Timers;
 
+/// Identifies a timer of a classic group. The first field is the group id.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum TimerKey {
-    /// Group and member.
+    /// Session timeout of the member or pending member with the given id.
     Session(Arc<str>, Arc<str>),
+    /// End of the join phase.
     Join(Arc<str>),
+    /// Deadline for the SyncGroup requests of a generation.
     Sync(Arc<str>),
 }
 
+/// Step that runs when a timer expires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TimerAction {
     EndSession,
     CompleteJoin,
     /// The first rebalance of a group waits for more members, up to a limit.
     CompleteInitialJoin {
+        /// Duration of this timer.
         delay_ms: i32,
+        /// Time by which the delay may still be extended.
         remaining_ms: i32,
     },
     /// Removes the members that have not sent SyncGroup in time. Applies only to the generation for
@@ -64,12 +70,14 @@ impl TimerKey {
 
 pub(crate) type GroupTimers = Timers<TimerKey, TimerAction>;
 
+/// Context of one step of a classic group: a request, an expired timer, or a completed write.
 pub(crate) struct GroupTransition<'a> {
     pub group: &'a mut ClassicGroup,
     pub timers: &'a mut GroupTimers,
     pub rebalances: &'a mut Rebalances,
     pub config: &'a GroupConfig,
     pub now: Now,
+    /// Records and responses that the step has produced so far.
     pub out: Outcome<GroupShard>,
 }
 
@@ -80,6 +88,10 @@ impl GroupTransition<'_> {
 
     pub fn respond_joined(&mut self, token: Token, joined: Joined) {
         self.respond(token, Response::Joined(joined));
+    }
+
+    pub fn fail_sync(&mut self, token: Token, error: ErrorCode) {
+        self.respond(token, Response::Synced(Synced::error(error)));
     }
 
     /// Appends a record. One step appends at most one record of a classic group.
@@ -94,23 +106,24 @@ impl GroupTransition<'_> {
         self.write(record, AfterCommit::Resume(resume));
     }
 
+    /// Runs the action of an expired timer.
     pub fn on_timer(&mut self, key: TimerKey, action: TimerAction) {
-        match (key, action) {
-            (TimerKey::Session(_, member_id), _) => self.end_session(&member_id),
-            (
-                _,
-                TimerAction::CompleteInitialJoin {
-                    delay_ms,
-                    remaining_ms,
-                },
-            ) => {
-                self.complete_initial_join(delay_ms, remaining_ms);
-            }
-            (_, TimerAction::ExpireSync { generation }) => self.expire_pending_sync(generation),
-            (_, TimerAction::CompleteJoin | TimerAction::EndSession) => self.complete_join(),
+        if let TimerKey::Session(_, member_id) = key {
+            return self.end_session(&member_id);
+        }
+
+        match action {
+            TimerAction::CompleteJoin | TimerAction::EndSession => self.complete_join(),
+            TimerAction::CompleteInitialJoin {
+                delay_ms,
+                remaining_ms,
+            } => self.complete_initial_join(delay_ms, remaining_ms),
+            TimerAction::ExpireSync { generation } => self.expire_pending_sync(generation),
         }
     }
 
+    /// Starts a rebalance. If the group is already in the join phase, checks whether that phase can
+    /// end.
     pub fn rebalance_or_complete_join(&mut self, reason: &str) {
         if self.group.can_rebalance() {
             self.prepare_rebalance(reason);
@@ -122,14 +135,16 @@ impl GroupTransition<'_> {
     /// Ends the join phase if all members have joined. The first rebalance of a group waits for its
     /// initial delay instead.
     pub fn maybe_complete_join(&mut self) {
-        let preparing = self.group.is_in(State::PreparingRebalance);
-        if preparing && !self.group.is_initial_rebalance() && self.group.all_members_joined() {
+        let is_join_phase = self.group.is_in(State::PreparingRebalance);
+        if is_join_phase && !self.group.is_initial_rebalance() && self.group.all_members_joined() {
             self.complete_join();
         }
     }
 
+    /// Starts the join phase. It ends at once if all members have already joined.
     pub fn prepare_rebalance(&mut self, reason: &str) {
-        let (generation, members) = (self.group.generation, self.group.members().len());
+        let generation = self.group.generation;
+        let members = self.group.members().len();
         info!(
             group = &*self.group.id,
             generation, members, reason, "rebalance started"
@@ -139,24 +154,24 @@ impl GroupTransition<'_> {
             time_ms: self.now.wall_ms,
             reason: reason.to_owned(),
         });
+
+        // The current generation ends, so the group no longer waits for its SyncGroup requests.
         if self.group.is_in(State::CompletingRebalance) {
             self.fail_assignment(ErrorCode::RebalanceInProgress);
         }
         self.group.pending_sync.clear();
         self.timers.cancel(&TimerKey::Sync(self.group.id.clone()));
+
         let is_initial = self.group.is_in(State::Empty);
         self.group
             .transition_to(State::PreparingRebalance, self.now.wall_ms);
+
         if is_initial {
+            // The members of an application start at about the same time. The delay lets them join
+            // in one rebalance instead of one each (KIP-134).
             let delay_ms = self.config.initial_rebalance_delay_ms;
             let remaining_ms = (self.group.rebalance_timeout_ms() - delay_ms).max(0);
-            self.schedule_join(
-                delay_ms,
-                TimerAction::CompleteInitialJoin {
-                    delay_ms,
-                    remaining_ms,
-                },
-            );
+            self.schedule_initial_join(delay_ms, remaining_ms);
         } else if self.group.all_members_joined() {
             self.complete_join();
         } else {
@@ -172,6 +187,7 @@ impl GroupTransition<'_> {
             "member session expired"
         );
         self.remove_member(id);
+
         match self.group.state() {
             State::Stable | State::CompletingRebalance => {
                 self.rebalance_or_complete_join("a member failed")
@@ -184,54 +200,59 @@ impl GroupTransition<'_> {
     /// Removes a member. Its pending requests fail with UNKNOWN_MEMBER_ID, so a client that is
     /// still alive joins again.
     pub fn remove_member(&mut self, id: &str) {
-        self.timers
-            .cancel(&TimerKey::Session(self.group.id.clone(), id.into()));
-        let Some(member) = self.group.remove(id) else {
-            return;
-        };
-        self.fail_requests(&member, "", ErrorCode::UnknownMemberId);
+        let session = TimerKey::Session(self.group.id.clone(), id.into());
+        self.timers.cancel(&session);
+
+        if let Some(member) = self.group.remove(id) {
+            self.fail_requests(&member, "", ErrorCode::UnknownMemberId);
+        }
     }
 
+    /// Fails the pending requests of a member that was removed or replaced. `member_id` is the id
+    /// in the JoinGroup response.
     pub fn fail_requests(&mut self, member: &Member, member_id: &str, error: ErrorCode) {
         if let Some(token) = member.awaiting_join {
             self.respond_joined(token, Joined::error(member_id, error));
         }
         if let Some(token) = member.awaiting_sync {
-            self.respond(token, Response::Synced(Synced::error(error)));
+            self.fail_sync(token, error);
         }
     }
 
     /// Fails all pending requests of the group.
     pub fn fail_all_requests(&mut self, error: ErrorCode) {
         self.propagate_assignment(error);
-        let ids: Vec<Arc<str>> = self
-            .group
-            .members()
-            .map(|member| member.id.clone())
-            .collect();
-        for id in ids {
+
+        for id in self.group.member_ids() {
             if let Some(token) = self.group.take_awaiting_join(&id) {
                 self.respond_joined(token, Joined::error(&id, error));
             }
         }
     }
 
+    /// Restarts the session timeout of a member. Does nothing if the member does not exist.
     pub fn reset_session(&mut self, member_id: &str) {
         let Some(member) = self.group.member(member_id) else {
             return;
         };
-        let (id, timeout_ms) = (member.id.clone(), member.session_timeout_ms);
-        self.schedule_session(&id, timeout_ms);
+
+        let id = member.id.clone();
+        self.schedule_session(&id, member.session_timeout_ms);
+    }
+
+    pub fn reset_all_sessions(&mut self) {
+        for id in self.group.member_ids() {
+            self.reset_session(&id);
+        }
     }
 
     pub fn schedule_session(&mut self, member_id: &Arc<str>, timeout_ms: i32) {
         let key = TimerKey::Session(self.group.id.clone(), member_id.clone());
-        self.timers
-            .schedule(key, self.at(timeout_ms), TimerAction::EndSession);
+        self.schedule(key, timeout_ms, TimerAction::EndSession);
     }
 
     /// Returns the JoinGroup response for a member.
-    pub fn joined(&self, member_id: &str, members: Vec<JoinedMember>) -> Joined {
+    pub fn join_response(&self, member_id: &str, members: Vec<JoinedMember>) -> Joined {
         Joined {
             error: ErrorCode::None,
             member_id: member_id.to_owned(),
@@ -246,10 +267,11 @@ impl GroupTransition<'_> {
 
     /// Returns the metadata of all members for the selected protocol if the member is the leader,
     /// which needs it to compute the assignment.
-    pub fn members_for(&self, member_id: &str) -> Vec<JoinedMember> {
+    pub fn members_if_leader(&self, member_id: &str) -> Vec<JoinedMember> {
         if !self.group.is_leader(member_id) {
             return Vec::new();
         }
+
         let protocol = self.group.protocol.as_deref().unwrap_or_default();
         let describe = |member: &Member| JoinedMember {
             member_id: member.id.to_string(),
@@ -269,19 +291,19 @@ impl GroupTransition<'_> {
 
     /// Responds to all pending SyncGroup requests.
     pub fn propagate_assignment(&mut self, error: ErrorCode) {
-        let (protocol_type, protocol_name) = match error {
-            ErrorCode::None => (
-                self.group.protocol_type.clone(),
-                self.group.protocol.clone(),
-            ),
-            _ => (None, None),
-        };
+        let mut protocol_type = None;
+        let mut protocol_name = None;
+        if error == ErrorCode::None {
+            protocol_type = self.group.protocol_type.clone();
+            protocol_name = self.group.protocol.clone();
+        }
+
         let mut responded = Vec::new();
         for member in self.group.members_mut() {
             let Some(token) = member.awaiting_sync.take() else {
                 continue;
             };
-            responded.push(member.id.clone());
+
             let synced = Synced {
                 error,
                 protocol_type: protocol_type.clone(),
@@ -289,7 +311,9 @@ impl GroupTransition<'_> {
                 assignment: member.assignment.clone(),
             };
             self.out.responses.push((token, Response::Synced(synced)));
+            responded.push(member.id.clone());
         }
+
         // No heartbeats were expected while the requests were pending. The session timeouts start
         // now.
         for id in responded {
@@ -297,6 +321,7 @@ impl GroupTransition<'_> {
         }
     }
 
+    /// Handles the session timeout of a member, or of an id with which no client has joined.
     fn end_session(&mut self, member_id: &Arc<str>) {
         if self.group.is_pending_member(member_id) {
             self.group.remove(member_id);
@@ -305,11 +330,9 @@ impl GroupTransition<'_> {
             }
             return;
         }
-        let failed = self
-            .group
-            .member(member_id)
-            .is_some_and(|member| !member.has_satisfied_heartbeat());
-        if failed {
+
+        let member = self.group.member(member_id);
+        if member.is_some_and(|member| !member.has_satisfied_heartbeat()) {
             self.fail_member(member_id);
         }
     }
@@ -318,23 +341,26 @@ impl GroupTransition<'_> {
     /// generation.
     pub fn complete_join(&mut self) {
         self.timers.cancel(&TimerKey::Join(self.group.id.clone()));
-        let missing = |member: &&Member| !member.is_awaiting_join() && !member.is_static();
+
         let missing: Vec<Arc<str>> = self
             .group
             .members()
-            .filter(missing)
+            .filter(|member| !member.is_awaiting_join() && !member.is_static())
             .map(|member| member.id.clone())
             .collect();
         for id in missing {
             self.remove_member(&id);
         }
+
         let has_members = self.group.members().len() > 0;
-        if !self.group.elect_joined_leader() && has_members {
+        let has_leader = self.group.elect_joined_leader();
+        if has_members && !has_leader {
             // Only static members are left and none of them has joined. The group waits until their
             // sessions expire.
             self.schedule_join(self.group.rebalance_timeout_ms(), TimerAction::CompleteJoin);
             return;
         }
+
         self.group.init_next_generation(self.now.wall_ms);
         if has_members {
             self.announce_generation();
@@ -349,21 +375,21 @@ impl GroupTransition<'_> {
         }
     }
 
+    /// Responds to the pending JoinGroup requests, and starts to wait for SyncGroup from all
+    /// members.
     fn announce_generation(&mut self) {
-        let (generation, members) = (self.group.generation, self.group.members().len());
-        let (leader, protocol) = (self.group.leader.as_deref(), self.group.protocol.as_deref());
+        let generation = self.group.generation;
+        let members = self.group.members().len();
+        let leader = self.group.leader.as_deref();
+        let protocol = self.group.protocol.as_deref();
         info!(
             group = &*self.group.id,
             generation, members, leader, protocol, "rebalance completed"
         );
-        let ids: Vec<Arc<str>> = self
-            .group
-            .members()
-            .map(|member| member.id.clone())
-            .collect();
-        for id in ids {
+
+        for id in self.group.member_ids() {
             if let Some(token) = self.group.take_awaiting_join(&id) {
-                let joined = self.joined(&id, self.members_for(&id));
+                let joined = self.join_response(&id, self.members_if_leader(&id));
                 self.respond_joined(token, joined);
             }
             self.reset_session(&id);
@@ -372,55 +398,57 @@ impl GroupTransition<'_> {
             }
             self.group.pending_sync.insert(id);
         }
+        debug_assert_eq!(self.group.awaiting_join_count(), 0);
+
         let key = TimerKey::Sync(self.group.id.clone());
-        let action = TimerAction::ExpireSync {
-            generation: self.group.generation,
-        };
-        self.timers
-            .schedule(key, self.at(self.group.rebalance_timeout_ms()), action);
+        let timeout_ms = self.group.rebalance_timeout_ms();
+        self.schedule(key, timeout_ms, TimerAction::ExpireSync { generation });
     }
 
+    /// Ends the initial rebalance delay, or extends it if another member has joined during
+    /// `delay_ms`.
     fn complete_initial_join(&mut self, delay_ms: i32, remaining_ms: i32) {
         if !self.group.new_member_added || remaining_ms == 0 {
             return self.complete_join();
         }
+
         self.group.new_member_added = false;
-        let next_ms = self.config.initial_rebalance_delay_ms.min(remaining_ms);
-        let left_ms = (remaining_ms - delay_ms).max(0);
-        self.schedule_join(
-            next_ms,
-            TimerAction::CompleteInitialJoin {
-                delay_ms: next_ms,
-                remaining_ms: left_ms,
-            },
-        );
+        let next_delay_ms = self.config.initial_rebalance_delay_ms.min(remaining_ms);
+        let next_remaining_ms = (remaining_ms - delay_ms).max(0);
+        self.schedule_initial_join(next_delay_ms, next_remaining_ms);
     }
 
     /// Removes the members that joined but did not send SyncGroup in time.
     fn expire_pending_sync(&mut self, generation: i32) {
-        let is_waiting = matches!(
+        let is_current = generation == self.group.generation;
+        let expects_sync = matches!(
             self.group.state(),
             State::CompletingRebalance | State::Stable
         );
-        if generation != self.group.generation || !is_waiting || self.group.pending_sync.is_empty()
-        {
+        if !is_current || !expects_sync || self.group.pending_sync.is_empty() {
             return;
         }
+
         for id in std::mem::take(&mut self.group.pending_sync) {
             self.remove_member(&id);
         }
         self.prepare_rebalance("members did not send SyncGroup in time");
     }
 
-    fn schedule_join(&mut self, delay_ms: i32, action: TimerAction) {
-        self.timers.schedule(
-            TimerKey::Join(self.group.id.clone()),
-            self.at(delay_ms),
-            action,
-        );
+    fn schedule_initial_join(&mut self, delay_ms: i32, remaining_ms: i32) {
+        let action = TimerAction::CompleteInitialJoin {
+            delay_ms,
+            remaining_ms,
+        };
+        self.schedule_join(delay_ms, action);
     }
 
-    fn at(&self, delay_ms: i32) -> i64 {
-        self.now.uptime_ms + i64::from(delay_ms)
+    fn schedule_join(&mut self, delay_ms: i32, action: TimerAction) {
+        self.schedule(TimerKey::Join(self.group.id.clone()), delay_ms, action);
+    }
+
+    fn schedule(&mut self, key: TimerKey, delay_ms: i32, action: TimerAction) {
+        let at_ms = self.now.uptime_ms + i64::from(delay_ms);
+        self.timers.schedule(key, at_ms, action);
     }
 }

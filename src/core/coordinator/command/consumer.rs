@@ -2,9 +2,10 @@
 
 use ottla_base::{ErrorCode, Uuid};
 
-use super::{HeartbeatError, VisibleTopics};
+use super::{HeartbeatError, TIMEOUT_UNCHANGED, VisibleTopics, invalid_request};
 use crate::consumer::Assignor;
 use crate::modern_group::assignment::Partitions;
+use crate::modern_group::{JOIN_EPOCH, LEAVE_STATIC_EPOCH};
 
 /// ConsumerGroupHeartbeat request. Omitted fields have not changed since the last heartbeat.
 #[derive(Clone, Debug)]
@@ -14,10 +15,12 @@ pub struct ConsumerHeartbeat {
     pub member_id: String,
     /// 0 to join, -1 to leave, -2 for a static member that leaves temporarily.
     pub member_epoch: i32,
+
     pub instance_id: Option<String>,
     pub rack_id: Option<String>,
     pub client_id: String,
     pub client_host: String,
+
     /// -1 if unchanged.
     pub rebalance_timeout_ms: i32,
     pub topic_names: Option<Vec<String>>,
@@ -33,53 +36,73 @@ impl ConsumerHeartbeat {
     /// Returns whether the request contains all fields. Members send such a request when they do
     /// not know which state the coordinator has received.
     pub fn is_full(&self) -> bool {
-        self.rebalance_timeout_ms != -1
+        self.rebalance_timeout_ms != TIMEOUT_UNCHANGED
             && (self.topic_names.is_some() || self.topic_regex.is_some())
             && self.owned.is_some()
     }
 
     /// Checks the parts of a heartbeat that do not depend on the group.
     pub fn validate(&self, assignors: &[Assignor]) -> Result<(), HeartbeatError> {
-        let invalid = |message: &str| Err(HeartbeatError::new(ErrorCode::InvalidRequest, message));
         HeartbeatError::check_ids(
             &self.member_id,
             &self.group_id,
             self.instance_id.as_deref(),
             self.rack_id.as_deref(),
         )?;
-        let is_joining = self.member_epoch == 0;
-        if self.member_epoch < -2 {
-            return invalid("MemberEpoch is invalid.");
+
+        match self.member_epoch {
+            JOIN_EPOCH => self.validate_join()?,
+            LEAVE_STATIC_EPOCH if self.instance_id.is_none() => {
+                return invalid_request("InstanceId can't be null.");
+            }
+            epoch if epoch < LEAVE_STATIC_EPOCH => {
+                return invalid_request("MemberEpoch is invalid.");
+            }
+            _ => {}
         }
-        if is_joining && self.rebalance_timeout_ms == -1 {
-            return invalid("RebalanceTimeoutMs must be provided in first request.");
+
+        self.validate_assignor(assignors)
+    }
+
+    /// Checks that a joining member sends its complete state and owns no partitions.
+    fn validate_join(&self) -> Result<(), HeartbeatError> {
+        if self.rebalance_timeout_ms == TIMEOUT_UNCHANGED {
+            return invalid_request("RebalanceTimeoutMs must be provided in first request.");
         }
-        if is_joining && self.owned.as_ref().is_none_or(|owned| !owned.is_empty()) {
-            return invalid("TopicPartitions must be empty when (re-)joining.");
+
+        let owns_nothing = self.owned.as_ref().is_some_and(Partitions::is_empty);
+        if !owns_nothing {
+            return invalid_request("TopicPartitions must be empty when (re-)joining.");
         }
-        if is_joining && self.topic_names.is_none() && self.topic_regex.is_none() {
-            return invalid(
+
+        if self.topic_names.is_none() && self.topic_regex.is_none() {
+            return invalid_request(
                 "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when \
                  (re-)joining.",
             );
         }
-        if self.member_epoch == -2 && self.instance_id.is_none() {
-            return invalid("InstanceId can't be null.");
+
+        Ok(())
+    }
+
+    /// Checks that the requested assignor, if any, is one of `group.consumer.assignors`.
+    fn validate_assignor(&self, assignors: &[Assignor]) -> Result<(), HeartbeatError> {
+        let Some(name) = self.server_assignor.as_deref() else {
+            return Ok(());
+        };
+        if assignors.iter().any(|assignor| assignor.name() == name) {
+            return Ok(());
         }
-        let supported = || assignors.iter().map(|assignor| assignor.name());
-        match self.server_assignor.as_deref() {
-            Some(name) if !supported().any(|known| known == name) => {
-                let names = supported().collect::<Vec<_>>().join(", ");
-                let message = format!(
-                    "ServerAssignor {name} is not supported. Supported assignors: {names}."
-                );
-                Err(HeartbeatError::new(ErrorCode::UnsupportedAssignor, message))
-            }
-            _ => Ok(()),
-        }
+
+        let supported: Vec<&str> = assignors.iter().map(|assignor| assignor.name()).collect();
+        let names = supported.join(", ");
+        let message =
+            format!("ServerAssignor {name} is not supported. Supported assignors: {names}.");
+        Err(HeartbeatError::new(ErrorCode::UnsupportedAssignor, message))
     }
 }
 
+/// ConsumerGroupHeartbeat response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsumerHeartbeatResponse {
     pub member_id: String,
@@ -89,6 +112,7 @@ pub struct ConsumerHeartbeatResponse {
     pub assignment: Option<Partitions>,
 }
 
+/// A group in a ConsumerGroupDescribe response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribedConsumerGroup {
     pub group_id: String,
@@ -111,6 +135,7 @@ pub struct DescribedConsumerMember {
     pub topic_regex: Option<String>,
     pub assignment: Vec<DescribedTopic>,
     pub target_assignment: Vec<DescribedTopic>,
+    /// The member uses the classic protocol.
     pub is_classic: bool,
 }
 

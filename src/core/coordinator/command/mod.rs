@@ -22,15 +22,20 @@ pub use consumer::*;
 pub use share::*;
 pub use streams::*;
 
+/// Rebalance timeout of a request that keeps the member's previous value.
+pub(crate) const TIMEOUT_UNCHANGED: i32 = -1;
+
 /// Group ids, each with its description or with the message of GROUP_ID_NOT_FOUND.
 pub type Descriptions<T> = Vec<(String, Result<T, String>)>;
 
+/// Input of the group coordinator: a request of a client, or an event in the broker.
 #[derive(Clone, Debug)]
 pub enum Command {
     Join(JoinGroup),
     Sync(SyncGroup),
     Heartbeat(Heartbeat),
     Leave(LeaveGroup),
+
     Describe(Vec<String>),
     /// In an `Arc`, because the command is sent to all coordinator partitions, and the filters can
     /// be as large as a request.
@@ -40,6 +45,7 @@ pub enum Command {
     /// Returns the rebalances since the last such command, for monitoring.
     TakeRebalances,
     DeleteGroups(Vec<String>),
+
     CommitOffsets(CommitOffsets),
     FetchOffsets(FetchOffsets),
     DeleteOffsets(DeleteOffsets),
@@ -47,6 +53,7 @@ pub enum Command {
     TopicsDeleted(Vec<(Uuid, String)>),
     /// Deletes offsets that have exceeded the retention time.
     ExpireOffsets,
+
     ConsumerHeartbeat(ConsumerHeartbeat),
     DescribeConsumerGroups(Vec<String>),
     StreamsHeartbeat(StreamsHeartbeat),
@@ -54,12 +61,14 @@ pub enum Command {
     ShareHeartbeat(ShareHeartbeat),
     DescribeShareGroups(Vec<String>),
     ShareStates(ShareStates),
+
     /// Updates the topic metadata of the groups.
     SetTopics(Arc<Topics>),
     /// Updates the broker's group settings. They apply to groups without their own settings.
     SetManagedConfig(ManagedConfig),
     /// Updates the settings of a group. With `None`, the broker's settings apply.
     SetGroupConfig(String, Option<ManagedConfig>),
+
     /// Responds with [`Response::ResolveRegexes`] as soon as a regular expression must be resolved.
     NextResolutions,
     /// The result of a [`RegexResolution`].
@@ -85,20 +94,24 @@ impl Command {
     }
 }
 
+/// Result of a [`Command`]. The tables in [`request`](crate::request) pair the variants.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Response {
     Joined(Joined),
     Synced(Synced),
     Heartbeat(ErrorCode),
     Left(Vec<LeftMember>),
+
     Described(Vec<DescribedGroup>),
     Listed(Vec<ListedGroup>),
     OffsetCount(usize),
     Rebalances(Vec<Rebalance>),
     DeletedGroups(Vec<(String, ErrorCode)>),
+
     /// Response to offset commits and deletions: one error per partition.
     Offsets(Vec<TopicErrors>),
     FetchedOffsets(Vec<FetchedTopic>),
+
     ConsumerHeartbeat(Result<ConsumerHeartbeatResponse, HeartbeatError>),
     DescribedConsumerGroups(Descriptions<DescribedConsumerGroup>),
     StreamsHeartbeat(Result<Box<StreamsHeartbeatResponse>, HeartbeatError>),
@@ -106,11 +119,14 @@ pub enum Response {
     ShareHeartbeat(Result<ShareHeartbeatResponse, HeartbeatError>),
     DescribedShareGroups(Descriptions<DescribedShareGroup>),
     ShareStates(ShareStatesResponse),
+
     /// Resolutions to run on a blocking thread. The result of each is returned with
     /// [`Command::RegexesResolved`].
     ResolveRegexes(Vec<RegexResolution>),
+
     /// Response to internal commands, which have no pending request.
     Done,
+    /// The command failed as a whole, for example because its records could not be written.
     Failed(ErrorCode),
 }
 
@@ -146,14 +162,18 @@ impl HeartbeatError {
             ("InstanceId", instance_id),
             ("RackId", rack_id),
         ];
+
+        // Kafka trims the ids with Java's `String.trim`, which removes all characters up to the
+        // space.
         let is_blank = |id: &str| id.bytes().all(|byte| byte <= b' ');
-        match ids.into_iter().find(|(_, id)| id.is_some_and(is_blank)) {
-            Some((field, _)) => Err(Self::new(
-                ErrorCode::InvalidRequest,
-                format!("{field} can't be empty."),
-            )),
-            None => Ok(()),
+        for (field, id) in ids {
+            if id.is_some_and(is_blank) {
+                let message = format!("{field} can't be empty.");
+                return Err(Self::new(ErrorCode::InvalidRequest, message));
+            }
         }
+
+        Ok(())
     }
 
     /// Returns the error with which a consumer or share group rejects a member.
@@ -181,10 +201,17 @@ impl HeartbeatError {
             ),
             _ => error.message().to_owned(),
         };
+
         Self { error, message }
     }
 }
 
+/// Rejects a heartbeat with INVALID_REQUEST.
+fn invalid_request(message: &str) -> Result<(), HeartbeatError> {
+    Err(HeartbeatError::new(ErrorCode::InvalidRequest, message))
+}
+
+/// JoinGroup request.
 #[derive(Clone, Debug)]
 pub struct JoinGroup {
     pub group_id: String,
@@ -193,12 +220,14 @@ pub struct JoinGroup {
     pub group_instance_id: Option<String>,
     pub client_id: String,
     pub client_host: String,
+
     pub protocol_type: String,
     /// In the member's order of preference.
     pub protocols: Vec<Protocol>,
     pub session_timeout_ms: i32,
     pub rebalance_timeout_ms: i32,
     pub reason: Option<String>,
+
     /// Set since version 4: the member must obtain an id before it joins (KIP-394).
     pub requires_known_member_id: bool,
     /// Set since version 9: the response can instruct a static leader to keep the current
@@ -216,6 +245,7 @@ pub struct Protocol {
     pub metadata: Bytes,
 }
 
+/// JoinGroup response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Joined {
     pub error: ErrorCode,
@@ -229,6 +259,8 @@ pub struct Joined {
     pub members: Vec<JoinedMember>,
 }
 
+/// A member and its metadata for the selected protocol, from which the leader computes the
+/// assignment.
 #[derive(Clone, Debug, PartialEq)]
 pub struct JoinedMember {
     pub member_id: String,
@@ -251,6 +283,7 @@ impl Joined {
     }
 }
 
+/// SyncGroup request.
 #[derive(Clone, Debug)]
 pub struct SyncGroup {
     pub group_id: String,
@@ -263,6 +296,7 @@ pub struct SyncGroup {
     pub assignments: Vec<(String, Bytes)>,
 }
 
+/// SyncGroup response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Synced {
     pub error: ErrorCode,
@@ -282,6 +316,7 @@ impl Synced {
     }
 }
 
+/// Heartbeat request of the classic protocol.
 #[derive(Clone, Debug)]
 pub struct Heartbeat {
     pub group_id: String,
@@ -290,6 +325,7 @@ pub struct Heartbeat {
     pub generation_id: i32,
 }
 
+/// LeaveGroup request.
 #[derive(Clone, Debug)]
 pub struct LeaveGroup {
     pub group_id: String,
@@ -304,6 +340,7 @@ pub struct LeavingMember {
     pub reason: Option<String>,
 }
 
+/// Result of LeaveGroup for one member.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LeftMember {
     pub member_id: String,
@@ -311,6 +348,7 @@ pub struct LeftMember {
     pub error: ErrorCode,
 }
 
+/// A classic group in a DescribeGroups response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribedGroup {
     pub group_id: String,
@@ -319,6 +357,7 @@ pub struct DescribedGroup {
     pub message: Option<String>,
     pub state: &'static str,
     pub protocol_type: String,
+    /// Name of the selected assignor; empty unless the group is stable.
     pub protocol_data: String,
     pub members: Vec<DescribedMember>,
 }
@@ -353,6 +392,7 @@ impl ListGroups {
     }
 }
 
+/// A group in a ListGroups response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ListedGroup {
     pub group_id: String,
@@ -361,6 +401,7 @@ pub struct ListedGroup {
     pub group_type: &'static str,
 }
 
+/// OffsetCommit or TxnOffsetCommit request.
 #[derive(Clone, Debug)]
 pub struct CommitOffsets {
     pub group_id: String,
@@ -394,6 +435,7 @@ pub struct CommitPartition {
     pub metadata: Option<String>,
 }
 
+/// Error code of each partition of a topic, after a commit or a deletion of offsets.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicErrors {
     pub topic_id: Uuid,
@@ -401,6 +443,7 @@ pub struct TopicErrors {
     pub partitions: Vec<(i32, ErrorCode)>,
 }
 
+/// OffsetFetch request for one group.
 #[derive(Clone, Debug)]
 pub struct FetchOffsets {
     pub group_id: String,
@@ -420,6 +463,7 @@ pub struct FetchTopic {
     pub partitions: Vec<i32>,
 }
 
+/// A topic in an OffsetFetch response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FetchedTopic {
     pub topic_id: Uuid,
@@ -437,8 +481,10 @@ pub struct FetchedOffset {
     pub error: ErrorCode,
 }
 
+/// OffsetDelete request.
 #[derive(Clone, Debug)]
 pub struct DeleteOffsets {
     pub group_id: String,
+    /// Topic names and their partitions.
     pub topics: Vec<(String, Vec<i32>)>,
 }

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_base::{ErrorCode, Uuid};
 
-use super::{DescribedTopic, HeartbeatError};
+use super::{DescribedTopic, HeartbeatError, invalid_request};
 pub use crate::modern_group::assignment::Partitions;
+use crate::modern_group::{JOIN_EPOCH, LEAVE_EPOCH};
 
 /// ShareGroupHeartbeat request. Omitted fields have not changed since the last heartbeat.
 #[derive(Clone, Debug)]
@@ -23,28 +24,27 @@ pub struct ShareHeartbeat {
 impl ShareHeartbeat {
     /// Checks the parts of a heartbeat that do not depend on the group.
     pub fn validate(&self) -> Result<(), HeartbeatError> {
-        let invalid = |message: &str| Err(HeartbeatError::new(ErrorCode::InvalidRequest, message));
         HeartbeatError::check_ids(
             &self.member_id,
             &self.group_id,
             None,
             self.rack_id.as_deref(),
         )?;
-        if self.member_epoch < -1 {
-            return invalid("MemberEpoch is invalid.");
+
+        if self.member_epoch < LEAVE_EPOCH {
+            return invalid_request("MemberEpoch is invalid.");
         }
-        let subscribes = self
-            .topic_names
-            .as_ref()
-            .is_some_and(|names| !names.is_empty());
-        if self.member_epoch == 0 && !subscribes {
-            invalid("SubscribedTopicNames must be set in first request.")
-        } else {
-            Ok(())
+
+        let has_no_topics = self.topic_names.as_ref().is_none_or(Vec::is_empty);
+        if self.member_epoch == JOIN_EPOCH && has_no_topics {
+            return invalid_request("SubscribedTopicNames must be set in first request.");
         }
+
+        Ok(())
     }
 }
 
+/// ShareGroupHeartbeat response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ShareHeartbeatResponse {
     pub member_epoch: i32,
@@ -66,10 +66,12 @@ pub struct NewStates {
 }
 
 impl NewStates {
+    /// Returns the partitions without their start offsets.
     pub fn partitions(&self) -> Partitions {
-        let partitions = |of: &BTreeMap<i32, i64>| of.keys().copied().collect();
-        let topics = self.start_offsets.iter();
-        topics.map(|(topic, of)| (*topic, partitions(of))).collect()
+        self.start_offsets
+            .iter()
+            .map(|(topic, offsets)| (*topic, offsets.keys().copied().collect()))
+            .collect()
     }
 }
 
@@ -99,6 +101,7 @@ pub enum ShareStatesStep {
     Deleted(BTreeSet<Uuid>),
 }
 
+/// New start offsets for the partitions of a topic.
 #[derive(Clone, Debug)]
 pub struct AlterTopic {
     pub name: String,
@@ -120,12 +123,15 @@ pub enum ShareStatesResponse {
     Deleting(Vec<NothingToDelete>, Partitions),
 }
 
+/// A topic of a deletion for which the group has no state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NothingToDelete {
     pub topic: String,
+    /// The topic does not exist.
     pub is_unknown: bool,
 }
 
+/// A group in a ShareGroupDescribe response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribedShareGroup {
     pub group_id: String,

@@ -2,10 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ottla_base::ErrorCode;
-
-use super::HeartbeatError;
-use crate::modern_group::LEAVE_STATIC_EPOCH;
+use super::{HeartbeatError, TIMEOUT_UNCHANGED, invalid_request};
+use crate::modern_group::{JOIN_EPOCH, LEAVE_STATIC_EPOCH};
 use crate::records::{
     InternalTopic, KeyValue, StreamsGroupTopologyValue, Subtopology, UserEndpoint,
 };
@@ -22,9 +20,11 @@ pub struct StreamsHeartbeat {
     pub instance_id: Option<String>,
     /// Epoch of the endpoint information that the member last received.
     pub endpoint_epoch: i32,
+
     pub rack_id: Option<String>,
     pub client_id: String,
     pub client_host: String,
+
     /// -1 if unchanged.
     pub rebalance_timeout_ms: i32,
     /// Sent when the member joins.
@@ -34,10 +34,12 @@ pub struct StreamsHeartbeat {
     pub process_id: Option<String>,
     pub user_endpoint: Option<UserEndpoint>,
     pub client_tags: Option<BTreeMap<String, String>>,
+
     /// Sum of the changelog offsets of each task for which the member has local state.
     pub task_offsets: Option<Vec<(TaskId, i64)>>,
     /// Sum of the changelog end offsets of each task.
     pub task_end_offsets: Option<Vec<(TaskId, i64)>>,
+
     /// The member requests a shutdown of the whole application.
     pub shutdown_application: bool,
 }
@@ -45,43 +47,53 @@ pub struct StreamsHeartbeat {
 impl StreamsHeartbeat {
     /// Checks the parts of a heartbeat that do not depend on the group.
     pub fn validate(&self) -> Result<(), HeartbeatError> {
-        let invalid = |message: &str| Err(HeartbeatError::new(ErrorCode::InvalidRequest, message));
-        let is_joining = self.member_epoch == 0;
         HeartbeatError::check_ids(
             &self.member_id,
             &self.group_id,
             self.instance_id.as_deref(),
             self.rack_id.as_deref(),
         )?;
-        if self.member_epoch < LEAVE_STATIC_EPOCH {
-            return invalid(&format!(
-                "MemberEpoch is {}, but must be greater than or equal to -2.",
-                self.member_epoch
-            ));
+
+        match self.member_epoch {
+            JOIN_EPOCH => self.validate_join(),
+            epoch if epoch < LEAVE_STATIC_EPOCH => invalid_request(&format!(
+                "MemberEpoch is {epoch}, but must be greater than or equal to -2."
+            )),
+            LEAVE_STATIC_EPOCH if self.instance_id.is_none() => {
+                invalid_request("InstanceId can't be null.")
+            }
+            _ if self.topology.is_some() => {
+                invalid_request("Topology can only be provided when (re-)joining.")
+            }
+            _ => Ok(()),
         }
-        if self.member_epoch == LEAVE_STATIC_EPOCH && self.instance_id.is_none() {
-            return invalid("InstanceId can't be null.");
+    }
+
+    /// Checks that a joining member sends its complete state and owns no tasks.
+    fn validate_join(&self) -> Result<(), HeartbeatError> {
+        if self.rebalance_timeout_ms == TIMEOUT_UNCHANGED {
+            return invalid_request("RebalanceTimeoutMs must be provided in first request.");
         }
-        if is_joining && self.rebalance_timeout_ms == -1 {
-            return invalid("RebalanceTimeoutMs must be provided in first request.");
-        }
-        if is_joining && self.owned.as_ref().is_none_or(|owned| !owned.is_empty()) {
+
+        let owns_nothing = self.owned.as_ref().is_some_and(TaskSets::is_empty);
+        if !owns_nothing {
+            // The message names the first list that is missing or not empty.
             let role = match &self.owned {
                 Some(owned) if owned.active.is_empty() && owned.standby.is_empty() => "Warmup",
                 Some(owned) if owned.active.is_empty() => "Standby",
                 _ => "Active",
             };
-            return invalid(&format!("{role}Tasks must be empty when (re-)joining."));
+            return invalid_request(&format!("{role}Tasks must be empty when (re-)joining."));
         }
+
         match &self.topology {
-            Some(topology) if is_joining => crate::streams::check_topology(topology),
-            None if is_joining => invalid("Topology must be non-null when (re-)joining."),
-            Some(_) => invalid("Topology can only be provided when (re-)joining."),
-            None => Ok(()),
+            Some(topology) => crate::streams::check_topology(topology),
+            None => invalid_request("Topology must be non-null when (re-)joining."),
         }
     }
 }
 
+/// StreamsGroupHeartbeat response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StreamsHeartbeatResponse {
     pub member_epoch: i32,
@@ -112,6 +124,7 @@ pub struct StreamsStatus {
     pub detail: String,
 }
 
+/// Kind of a [`StreamsStatus`]. The values are those of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 pub enum StreamsStatusCode {
@@ -133,6 +146,7 @@ impl StreamsStatusCode {
     }
 }
 
+/// A group in a StreamsGroupDescribe response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribedStreamsGroup {
     pub group_id: String,

@@ -1,5 +1,9 @@
 //! Description of a consumer group for administrators.
 
+use std::collections::BTreeSet;
+
+use ottla_base::Uuid;
+
 use super::assignor::Assignor;
 use super::group::{Consumer, ConsumerGroup};
 use super::member::Member;
@@ -9,36 +13,43 @@ use crate::modern_group::assignment::{self, Partitions};
 use crate::modern_group::topics::Topics;
 
 impl ModernGroups<Consumer> {
+    /// Returns the group's entry in a ConsumerGroupDescribe response, or `None` if it does not
+    /// exist.
     pub fn describe(
         &self,
         id: &str,
         topics: &Topics,
         default_assignor: Assignor,
     ) -> Option<DescribedConsumerGroup> {
-        Some(self.groups.get(id)?.described(topics, default_assignor))
+        let group = self.groups.get(id)?;
+        Some(group.described(topics, default_assignor))
     }
 }
 
 impl ConsumerGroup {
     fn described(&self, topics: &Topics, default_assignor: Assignor) -> DescribedConsumerGroup {
+        let assignor = self
+            .preferred_assignor(None)
+            .unwrap_or(default_assignor.name());
+        let members = self
+            .members()
+            .map(|member| self.described_member(member, topics))
+            .collect();
+
         DescribedConsumerGroup {
             group_id: self.id.to_string(),
             state: self.state().name(),
             epoch: self.epoch,
             assignment_epoch: self.assignment_epoch,
-            assignor: self
-                .preferred_assignor(None)
-                .unwrap_or(default_assignor.name())
-                .to_owned(),
-            members: self
-                .members()
-                .map(|member| self.described_member(member, topics))
-                .collect(),
+            assignor: assignor.to_owned(),
+            members,
         }
     }
 
     fn described_member(&self, member: &Member, topics: &Topics) -> DescribedConsumerMember {
+        // The member owns a partition until it has confirmed the revocation.
         let current = assignment::partitions(&[&member.assigned, &member.pending_revocation]);
+
         DescribedConsumerMember {
             member_id: member.id.to_string(),
             instance_id: member.instance_id.clone(),
@@ -57,12 +68,13 @@ impl ConsumerGroup {
 
 /// Returns the partitions with topic names. Deleted topics have no name and are omitted.
 pub(crate) fn named(partitions: Partitions, topics: &Topics) -> Vec<DescribedTopic> {
-    let topic = |(topic_id, partitions): (ottla_base::Uuid, std::collections::BTreeSet<i32>)| {
+    let with_name = |(topic_id, partitions): (Uuid, BTreeSet<i32>)| {
+        let topic = topics.by_id(topic_id)?;
         Some(DescribedTopic {
             topic_id,
-            name: topics.by_id(topic_id)?.name.to_string(),
+            name: topic.name.to_string(),
             partitions: partitions.into_iter().collect(),
         })
     };
-    partitions.into_iter().filter_map(topic).collect()
+    partitions.into_iter().filter_map(with_name).collect()
 }

@@ -1,12 +1,15 @@
-//! Consumer group: what it has in addition to other modern groups. The state is derived from
-//! records.
+//! State that a consumer group has in addition to that of other modern groups: the owner of each
+//! partition, the resolved regular expressions, and counts of the members that use the classic
+//! protocol.
+//!
+//! Unless a field says otherwise, the state is derived from records.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use ottla_base::Uuid;
 
 use super::member::{ConsumerMemberDetails, Member};
-use super::regex::{Matches, ResolvedRegex, regex_key};
+use super::regex::{Matches, ResolvedRegex, regex_tombstone};
 use crate::command::Protocol;
 use crate::consumer_protocol::PROTOCOL_TYPE;
 use crate::modern_group::assignment::{self, Owned, Partitions};
@@ -22,6 +25,7 @@ pub struct Consumer;
 
 pub type ConsumerGroup = ModernGroup<Consumer>;
 
+/// Group state that only consumer groups have.
 #[derive(Debug, Default)]
 pub struct ConsumerGroupDetails {
     /// The log contains a `ConsumerGroupPartitionMetadata` record of the group. This record type is
@@ -30,6 +34,8 @@ pub struct ConsumerGroupDetails {
     /// Version of the topic metadata for which the metadata hash was last confirmed. Kept in memory
     /// only.
     pub hash_checked_at: Option<i64>,
+
+    /// Topics of each resolved regular expression.
     pub regexes: BTreeMap<String, ResolvedRegex>,
     /// Last result of matching each regular expression against the topic names; kept in memory
     /// only.
@@ -37,9 +43,11 @@ pub struct ConsumerGroupDetails {
     /// Time when the last resolution of regular expressions ended, even if its records could not be
     /// written; kept in memory only.
     pub regexes_tried_at_ms: Option<i64>,
+
     /// Epoch of the owner of each partition. While a partition has an entry, it cannot be assigned
     /// to another member.
     partition_epochs: HashMap<(Uuid, i32), i32>,
+
     /// Number of members that use the classic protocol.
     classic_members: usize,
     /// Number of members of the classic protocol that support each assignor.
@@ -57,11 +65,10 @@ impl GroupType for Consumer {
     type Target = Partitions;
 
     fn target_record(key: MemberKey, target: &Partitions) -> Record {
-        let topic_partitions = assignment::to_record(target);
-        Record::ConsumerGroupTargetAssignmentMember(
-            key,
-            Some(TargetAssignmentMemberValue { topic_partitions }),
-        )
+        let value = TargetAssignmentMemberValue {
+            topic_partitions: assignment::to_record(target),
+        };
+        Record::ConsumerGroupTargetAssignmentMember(key, Some(value))
     }
 
     fn target_metadata_record(
@@ -80,9 +87,11 @@ impl GroupType for Consumer {
     }
 
     fn group_tombstones(group: &ConsumerGroup) -> Vec<Record> {
-        let regexes = group.details.regexes.keys();
-        regexes
-            .map(|regex| Record::ConsumerGroupRegularExpression(regex_key(&group.id, regex), None))
+        group
+            .details
+            .regexes
+            .keys()
+            .map(|regex| regex_tombstone(&group.id, regex))
             .chain([
                 Record::ConsumerGroupPartitionMetadata(group.key(), None),
                 Record::ConsumerGroupMetadata(group.key(), None),
@@ -93,17 +102,18 @@ impl GroupType for Consumer {
     fn member_added(group: &mut ConsumerGroupDetails, member: &Member) {
         group.claim(&member.assigned, member.epoch);
         group.claim(&member.pending_revocation, member.epoch);
-        group.count_classic(member, true);
+        group.count_classic(member, |count| count + 1);
     }
 
     fn member_removed(group: &mut ConsumerGroupDetails, member: &Member) {
         group.release(&member.assigned, member.epoch);
         group.release(&member.pending_revocation, member.epoch);
-        group.count_classic(member, false);
+        group.count_classic(member, |count| count.saturating_sub(1));
     }
 }
 
 impl ConsumerGroup {
+    /// Returns whether a member owns the partition or has not finished revoking it.
     pub fn is_owned(&self, topic: Uuid, partition: i32) -> bool {
         self.details
             .partition_epochs
@@ -116,34 +126,37 @@ impl ConsumerGroup {
 
     /// Returns whether all members of the classic protocol support one of these protocols.
     pub fn supports_classic(&self, protocols: &[Protocol]) -> bool {
-        let count = |protocol: &Protocol| self.details.classic_protocols.get(&protocol.name);
+        let details = &self.details;
         protocols.iter().any(|protocol| {
-            count(protocol).copied().unwrap_or_default() == self.details.classic_members
+            let supporters = details.classic_protocols.get(&protocol.name);
+            supporters.copied().unwrap_or(0) == details.classic_members
         })
     }
 
     /// Returns whether other members still own partitions of the member's target assignment.
     pub fn waits_for_others(&self, member: &Member) -> bool {
-        let target = self.targets.get(&member.id).into_iter().flatten();
-        let mut missing = target
-            .flat_map(|(topic, partitions)| partitions.iter().map(|partition| (*topic, *partition)))
-            .filter(|(topic, partition)| {
-                !assignment::contains(&member.assigned, *topic, *partition)
-            });
-        missing.any(|(topic, partition)| self.is_owned(topic, partition))
+        let Some(target) = self.targets.get(&member.id) else {
+            return false;
+        };
+
+        assignment::pairs(target).any(|(topic, partition)| {
+            !assignment::contains(&member.assigned, topic, partition)
+                && self.is_owned(topic, partition)
+        })
     }
 
+    /// Returns the number of partitions that have an owner.
     pub fn owned_count(&self) -> usize {
         self.details.partition_epochs.len()
     }
 
     /// Returns the topics that a member subscribes to, by name and by resolved regular expression.
     pub fn subscribed_names<'a>(&'a self, member: &'a Member) -> impl Iterator<Item = &'a str> {
-        let resolved = member
+        let by_regex = member
             .regex()
-            .and_then(|regex| self.details.regexes.get(regex));
-        let by_regex = resolved.into_iter().flat_map(|resolved| &resolved.topics);
-        member.topics.iter().chain(by_regex).map(String::as_str)
+            .into_iter()
+            .flat_map(|regex| self.topics_of_regex(regex));
+        member.topics.iter().map(String::as_str).chain(by_regex)
     }
 
     /// Returns all topic names that these members subscribe to. Members share expressions, so each
@@ -152,46 +165,59 @@ impl ConsumerGroup {
         &'a self,
         members: impl Iterator<Item = &'a Member>,
     ) -> BTreeSet<&'a str> {
-        let (mut names, mut regexes) = (BTreeSet::new(), BTreeSet::new());
+        let mut names = BTreeSet::new();
+        let mut regexes = BTreeSet::new();
         for member in members {
             names.extend(member.topics.iter().map(String::as_str));
             regexes.extend(member.regex());
         }
-        let resolved = regexes
-            .into_iter()
-            .filter_map(|regex| self.details.regexes.get(regex));
-        names.extend(
-            resolved
-                .flat_map(|resolved| &resolved.topics)
-                .map(String::as_str),
-        );
+
+        for regex in regexes {
+            names.extend(self.topics_of_regex(regex));
+        }
         names
     }
 
-    pub fn count_regex(&self, regex: &str) -> usize {
+    /// Returns the topics that match a regular expression; none if it is not resolved yet.
+    fn topics_of_regex<'a>(&'a self, regex: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+        let resolved = self.details.regexes.get(regex);
+        resolved
+            .into_iter()
+            .flat_map(|resolved| &resolved.topics)
+            .map(String::as_str)
+    }
+
+    /// Returns the number of members that subscribe to this regular expression.
+    pub fn regex_subscriber_count(&self, regex: &str) -> usize {
         self.members()
             .filter(|member| member.regex() == Some(regex))
             .count()
     }
 
-    /// Returns the assignor that most members prefer. `changed` replaces the stored version of that
+    /// Returns the assignor that most members prefer. `updated` replaces the stored version of that
     /// member.
-    pub fn preferred_assignor<'a>(&'a self, changed: Option<&'a Member>) -> Option<&'a str> {
-        let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
-        let members: Vec<&Member> = match changed {
-            Some(changed) => self.other_members(changed).chain([changed]).collect(),
+    pub fn preferred_assignor<'a>(&'a self, updated: Option<&'a Member>) -> Option<&'a str> {
+        let members: Vec<&Member> = match updated {
+            Some(updated) => self.other_members(updated).chain([updated]).collect(),
             None => self.members().collect(),
         };
-        for assignor in members.iter().filter_map(|m| m.details.assignor.as_deref()) {
-            *votes.entry(assignor).or_default() += 1;
+
+        let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
+        for member in members {
+            if let Some(assignor) = &member.details.assignor {
+                *votes.entry(assignor).or_default() += 1;
+            }
         }
-        let most = votes.values().max().copied()?;
+
+        // The alphabetically first name wins a tie.
+        let most_votes = votes.values().max().copied()?;
         votes
             .into_iter()
-            .find(|(_, count)| *count == most)
+            .find(|(_, count)| *count == most_votes)
             .map(|(name, _)| name)
     }
 
+    /// Returns the record of a group epoch, with the hash of the topics that are subscribed in it.
     pub fn epoch_record(&self, epoch: i32, metadata_hash: i64) -> Record {
         let value = ConsumerGroupMetadataValue {
             epoch,
@@ -202,34 +228,33 @@ impl ConsumerGroup {
 }
 
 impl ConsumerGroupDetails {
-    fn count_classic(&mut self, member: &Member, is_added: bool) {
+    /// Applies `change` to all counts that include this member. Ignores members of the consumer
+    /// protocol.
+    fn count_classic(&mut self, member: &Member, change: impl Fn(usize) -> usize) {
         let Some(classic) = &member.details.classic else {
             return;
         };
-        let step = |count: usize| {
-            if is_added {
-                count + 1
-            } else {
-                count.saturating_sub(1)
-            }
-        };
-        self.classic_members = step(self.classic_members);
+
+        self.classic_members = change(self.classic_members);
+
         for protocol in &classic.supported_protocols {
-            let count = self.classic_protocols.get(&protocol.name).copied();
-            match step(count.unwrap_or_default()) {
+            let supporters = self.classic_protocols.get(&protocol.name).copied();
+            match change(supporters.unwrap_or(0)) {
                 0 => self.classic_protocols.remove(&protocol.name),
                 count => self.classic_protocols.insert(protocol.name.clone(), count),
             };
         }
     }
 
+    /// Registers the owner of partitions. If two members own a partition during replay, the higher
+    /// epoch wins.
     fn claim(&mut self, owned: &Owned, epoch: i32) {
         for (topic, partition, _) in assignment::iter(owned) {
-            let owner = self
+            let owner_epoch = self
                 .partition_epochs
                 .entry((topic, partition))
                 .or_insert(epoch);
-            *owner = epoch.max(*owner);
+            *owner_epoch = epoch.max(*owner_epoch);
         }
     }
 

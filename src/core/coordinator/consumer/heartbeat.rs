@@ -5,45 +5,59 @@ use ottla_base::ErrorCode;
 
 use super::member::Member;
 use super::member_update::MemberUpdate;
-use crate::command::{ConsumerHeartbeat, ConsumerHeartbeatResponse};
-use crate::modern_group::LEAVE_STATIC_EPOCH;
+use crate::command::{ConsumerHeartbeat, ConsumerHeartbeatResponse, TIMEOUT_UNCHANGED};
 use crate::modern_group::assignment::{self, Owned, Partitions};
+use crate::modern_group::{JOIN_EPOCH, LEAVE_STATIC_EPOCH};
 use crate::records::Record;
 
 /// Result of a heartbeat.
 pub(super) struct HeartbeatResult {
     pub records: Vec<Record>,
     pub response: ConsumerHeartbeatResponse,
+    /// The member as it is once the records are committed.
     pub member: Member,
     /// The member has a new assignment, so its revocation timeout must be started or stopped.
     pub reconciled: bool,
 }
 
 impl MemberUpdate<'_> {
+    /// Handles the heartbeat of a member that joins or stays in the group.
     pub fn heartbeat(mut self, request: &ConsumerHeartbeat) -> Result<HeartbeatResult, ErrorCode> {
         let instance_id = request.instance_id.as_deref();
+        let max_size = self.config.max_size;
         if self
             .group
-            .is_full_for(&request.member_id, instance_id, self.config.max_size)
+            .is_full_for(&request.member_id, instance_id, max_size)
         {
             return Err(ErrorCode::GroupMaxSizeReached);
         }
-        let member = self.member(request)?;
-        let mut updated = member.clone();
+
+        let old = if request.member_epoch == JOIN_EPOCH {
+            self.joining_member(request)?
+        } else {
+            self.existing_member(request)?
+        };
+
+        let mut updated = old.clone();
         apply_request(&mut updated, request);
-        let mut subscribed = self.subscribe(&member, updated)?;
-        let before = subscribed.member.clone();
+        let mut subscribed = self.subscribe(&old, updated)?;
+
+        let before_assignment = subscribed.member.clone();
         self.assign(&mut subscribed, request.owned.as_ref())?;
-        let updated = subscribed.member;
-        let has_assignment =
-            request.member_epoch == 0 || request.is_full() || updated.assigned != member.assigned;
-        let assignment = has_assignment.then(|| assignment::partitions(&[&updated.assigned]));
-        let response = self.response(&updated, assignment);
+        let member = subscribed.member;
+
+        // A member that joins or sends a full request may not know its assignment.
+        let sends_assignment = request.member_epoch == JOIN_EPOCH
+            || request.is_full()
+            || member.assigned != old.assigned;
+        let assignment = sends_assignment.then(|| assignment::partitions(&[&member.assigned]));
+        let response = self.response(&member, assignment);
+
         Ok(HeartbeatResult {
             records: self.records,
             response,
-            reconciled: updated != before,
-            member: updated,
+            reconciled: member != before_assignment,
+            member,
         })
     }
 
@@ -55,14 +69,18 @@ impl MemberUpdate<'_> {
     ) -> Option<(&Member, ConsumerHeartbeatResponse)> {
         let group = self.group;
         let member = group.member(&request.member_id)?;
-        let group_is_quiet = group.assignment_epoch >= group.epoch
+
+        let is_target_current = group.assignment_epoch >= group.epoch
             && group.details.hash_checked_at == Some(self.topics.version());
-        let member_is_quiet = member.details.classic.is_none()
-            && member.epoch > 0
+        let is_member_current = member.details.classic.is_none()
+            && member.epoch > JOIN_EPOCH
             && member.epoch == request.member_epoch
             && member.is_reconciled_to(group.assignment_epoch);
-        let is_quiet = group_is_quiet && member_is_quiet && is_unchanged(member, request);
-        is_quiet.then(|| (member, self.response(member, None)))
+        if !is_target_current || !is_member_current || !is_unchanged(member, request) {
+            return None;
+        }
+
+        Some((member, self.response(member, None)))
     }
 
     fn response(
@@ -78,45 +96,51 @@ impl MemberUpdate<'_> {
         }
     }
 
-    /// Returns the member as it was before this heartbeat. A joining static member replaces its
+    /// Returns the stored member that sent the heartbeat, unless its epoch is fenced.
+    fn existing_member(&self, request: &ConsumerHeartbeat) -> Result<Member, ErrorCode> {
+        let member = self
+            .group
+            .sender(&request.member_id, request.instance_id.as_deref())?;
+        validate_epoch(member, request)?;
+        Ok(member.clone())
+    }
+
+    /// Returns a joining member as it was before this heartbeat. A static member replaces its
     /// previous instance and keeps its assignment.
-    fn member(&mut self, request: &ConsumerHeartbeat) -> Result<Member, ErrorCode> {
+    fn joining_member(&mut self, request: &ConsumerHeartbeat) -> Result<Member, ErrorCode> {
+        let group = self.group;
+        let member_id = request.member_id.as_str();
         let instance_id = request.instance_id.as_deref();
-        if request.member_epoch != 0 {
-            let member = self.group.sender(&request.member_id, instance_id)?;
-            validate_epoch(member, request)?;
-            return Ok(member.clone());
-        }
-        let existing = instance_id.and_then(|id| self.group.static_member(id));
-        let Some(existing) = existing else {
-            let member = self.group.member(&request.member_id).cloned();
-            return Ok(member.unwrap_or_else(|| Member::new(request.member_id.as_str().into())));
+        let Some(previous) = instance_id.and_then(|id| group.static_member(id)) else {
+            let stored = group.member(member_id).cloned();
+            return Ok(stored.unwrap_or_else(|| Member::new(member_id.into())));
         };
+
         // The coordinator cannot determine whether a member of the classic protocol is still
         // running, so the new instance replaces it.
-        if existing.epoch != LEAVE_STATIC_EPOCH && existing.details.classic.is_none() {
+        let is_replaceable =
+            previous.epoch == LEAVE_STATIC_EPOCH || previous.details.classic.is_some();
+        if !is_replaceable {
             return Err(ErrorCode::UnreleasedInstanceId);
         }
-        if self
-            .group
-            .is_id_of_other_member(&request.member_id, existing)
-        {
+        if group.is_id_of_other_member(member_id, previous) {
             return Err(ErrorCode::FencedInstanceId);
         }
-        Ok(self.replace(existing, request.member_id.as_str().into()))
+
+        Ok(self.replace(previous, member_id.into()))
     }
 }
 
+/// Returns whether the request changes none of the member's properties.
 fn is_unchanged(member: &Member, request: &ConsumerHeartbeat) -> bool {
-    let is_known = |requested: &Option<String>, current: &Option<String>| {
-        requested.is_none() || requested == current
-    };
-    request.rebalance_timeout_ms == -1
+    let keeps_rack = request.rack_id.is_none() || request.rack_id == member.rack_id;
+
+    request.rebalance_timeout_ms == TIMEOUT_UNCHANGED
         && request.topic_names.is_none()
         && request.topic_regex.is_none()
         && request.server_assignor.is_none()
         && request.instance_id == member.instance_id
-        && is_known(&request.rack_id, &member.rack_id)
+        && keeps_rack
         && request.client_id == member.client_id
         && request.client_host == member.client_host
 }
@@ -132,20 +156,26 @@ fn apply_request(member: &mut Member, request: &ConsumerHeartbeat) {
     replace(&mut member.rack_id, &request.rack_id);
     replace(&mut member.details.assignor, &request.server_assignor);
     replace(&mut member.details.regex, &request.topic_regex);
-    if request.rebalance_timeout_ms != -1 {
+
+    if request.rebalance_timeout_ms != TIMEOUT_UNCHANGED {
         member.rebalance_timeout_ms = request.rebalance_timeout_ms;
     }
     if let Some(topics) = &request.topic_names {
         member.topics = topics.iter().cloned().collect();
     }
+
     member.client_id.clone_from(&request.client_id);
     member.client_host.clone_from(&request.client_host);
+
+    // The member may have replaced a static member of the classic protocol.
     member.details.classic = None;
 }
 
+/// Fences a member whose epoch is neither the current one nor explained by a lost response.
 fn validate_epoch(member: &Member, request: &ConsumerHeartbeat) -> Result<(), ErrorCode> {
     let owned = request.owned.as_ref();
     let owns_only_assigned = || owned.is_some_and(|owned| is_subset(owned, &member.assigned));
+
     if member.accepts_epoch(request.member_epoch, owns_only_assigned) {
         Ok(())
     } else {
@@ -154,9 +184,6 @@ fn validate_epoch(member: &Member, request: &ConsumerHeartbeat) -> Result<(), Er
 }
 
 fn is_subset(partitions: &Partitions, owned: &Owned) -> bool {
-    partitions.iter().all(|(topic, partitions)| {
-        partitions
-            .iter()
-            .all(|partition| assignment::contains(owned, *topic, *partition))
-    })
+    assignment::pairs(partitions)
+        .all(|(topic, partition)| assignment::contains(owned, topic, partition))
 }

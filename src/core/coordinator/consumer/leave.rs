@@ -6,26 +6,30 @@ use ottla_base::ErrorCode;
 
 use super::group::ConsumerGroup;
 use super::member::Member;
-use super::regex::regex_key;
+use super::regex::regex_tombstone;
 use crate::command::{ConsumerHeartbeat, ConsumerHeartbeatResponse};
 use crate::modern_group::topics::Topics;
 use crate::modern_group::{LEAVE_STATIC_EPOCH, assignment, metadata_hash};
 use crate::records::Record;
 
+/// A member that leaves its group.
 pub(super) enum Leaving<'a> {
-    ForGood(&'a Member),
-    /// A static member that will rejoin.
-    ForAWhile(&'a Member),
+    Permanently(&'a Member),
+    /// A static member that keeps its assignment, because it will rejoin.
+    Temporarily(&'a Member),
 }
 
+/// Returns the sender of a heartbeat with a negative epoch, and how it leaves.
 pub(super) fn leaving<'a>(
     group: &'a ConsumerGroup,
     request: &ConsumerHeartbeat,
 ) -> Result<Leaving<'a>, ErrorCode> {
     let member = group.sender(&request.member_id, request.instance_id.as_deref())?;
-    match request.member_epoch {
-        LEAVE_STATIC_EPOCH if request.instance_id.is_some() => Ok(Leaving::ForAWhile(member)),
-        _ => Ok(Leaving::ForGood(member)),
+
+    if request.member_epoch == LEAVE_STATIC_EPOCH && request.instance_id.is_some() {
+        Ok(Leaving::Temporarily(member))
+    } else {
+        Ok(Leaving::Permanently(member))
     }
 }
 
@@ -40,6 +44,7 @@ pub(super) fn after_static_leave(member: &Member) -> Member {
     }
 }
 
+/// Returns the response that confirms a leave by repeating the epoch of the request.
 pub(super) fn response(request: &ConsumerHeartbeat) -> ConsumerHeartbeatResponse {
     ConsumerHeartbeatResponse {
         member_epoch: request.member_epoch,
@@ -49,31 +54,40 @@ pub(super) fn response(request: &ConsumerHeartbeat) -> ConsumerHeartbeatResponse
     }
 }
 
-/// Removes members. The group epoch is incremented, so the partitions are assigned to other
-/// members.
+/// Returns the records that remove members. They increment the group epoch, so the partitions are
+/// assigned to other members.
 pub(super) fn remove(group: &ConsumerGroup, leaving: &[&Member], topics: &Topics) -> Vec<Record> {
     let mut records: Vec<Record> = leaving
         .iter()
         .flat_map(|member| group.member_tombstones(&member.id))
         .collect();
-    let mut regexes: BTreeMap<&str, usize> = BTreeMap::new();
-    for regex in leaving.iter().filter_map(|member| member.regex()) {
-        *regexes.entry(regex).or_default() += 1;
-    }
-    for (regex, count) in regexes {
-        if group.count_regex(regex) == count {
-            let key = regex_key(&group.id, regex);
-            records.push(Record::ConsumerGroupRegularExpression(key, None));
-        }
-    }
-    let leaving: BTreeSet<&str> = leaving.iter().map(|member| &*member.id).collect();
+    records.extend(unused_regex_tombstones(group, leaving));
+
+    let leaving_ids: BTreeSet<&str> = leaving.iter().map(|member| &*member.id).collect();
     let staying = group
         .members()
-        .filter(|member| !leaving.contains(&*member.id));
+        .filter(|member| !leaving_ids.contains(&*member.id));
     let names = group.names_subscribed_by(staying);
     let hash = metadata_hash::of_topics(names, topics);
+
     let epoch = group.epoch.saturating_add(1);
     records.push(group.epoch_record(epoch, hash));
-    records.extend(group.empty_assignment_record(leaving.len(), epoch));
+    records.extend(group.empty_assignment_record(leaving_ids.len(), epoch));
     records
+}
+
+/// Returns the tombstones of the regular expressions to which only the leaving members subscribe.
+fn unused_regex_tombstones(
+    group: &ConsumerGroup,
+    leaving: &[&Member],
+) -> impl Iterator<Item = Record> {
+    let mut leaving_subscribers: BTreeMap<&str, usize> = BTreeMap::new();
+    for regex in leaving.iter().filter_map(|member| member.regex()) {
+        *leaving_subscribers.entry(regex).or_default() += 1;
+    }
+
+    leaving_subscribers
+        .into_iter()
+        .filter(|(regex, count)| group.regex_subscriber_count(regex) == *count)
+        .map(|(regex, _)| regex_tombstone(&group.id, regex))
 }

@@ -13,9 +13,12 @@ const STABLE: i8 = 0;
 
 pub type Member = modern_group::Member<Consumer>;
 
+/// Member properties that only consumer groups have.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsumerMemberDetails {
+    /// Subscription by regular expression, as the client sent it; see [`Member::regex`].
     pub regex: Option<String>,
+    /// Name of the assignor that the member prefers.
     pub assignor: Option<String>,
     /// Only set for members that use the classic protocol.
     pub classic: Option<ClassicMemberMetadata>,
@@ -41,6 +44,8 @@ impl Member {
             .filter(|regex| !regex.is_empty())
     }
 
+    /// Returns the session timeout that a member of the classic protocol has requested. Other
+    /// members use the timeout of the group.
     pub fn classic_session_timeout_ms(&self) -> Option<i32> {
         self.details
             .classic
@@ -48,6 +53,7 @@ impl Member {
             .map(|classic| classic.session_timeout_ms)
     }
 
+    /// Returns the record of the member's subscription and other properties.
     pub fn metadata_record(&self, group: &str) -> Record {
         let value = ConsumerGroupMemberMetadataValue {
             instance_id: self.instance_id.clone(),
@@ -63,6 +69,7 @@ impl Member {
         Record::ConsumerGroupMemberMetadata(member_key(group, &self.id), Some(value))
     }
 
+    /// Returns the record of the member's epoch and the partitions that it owns.
     pub fn current_assignment_record(&self, group: &str) -> Record {
         let value = ConsumerGroupCurrentMemberAssignmentValue {
             member_epoch: self.epoch,
@@ -74,6 +81,7 @@ impl Member {
         Record::ConsumerGroupCurrentMemberAssignment(member_key(group, &self.id), Some(value))
     }
 
+    /// Applies the value of [`Member::metadata_record`].
     pub fn replay_metadata(&mut self, value: ConsumerGroupMemberMetadataValue) {
         self.instance_id = value.instance_id;
         self.rack_id = value.rack_id;
@@ -86,10 +94,12 @@ impl Member {
         self.details.classic = value.classic_member_metadata;
     }
 
+    /// Applies the value of [`Member::current_assignment_record`].
     pub fn replay_current_assignment(&mut self, value: ConsumerGroupCurrentMemberAssignmentValue) {
         self.epoch = value.member_epoch;
         self.previous_epoch = value.previous_member_epoch;
         self.state = MemberState::from_code(value.state, STABLE);
+
         self.assigned =
             assignment::owned_from_record(value.assigned_partitions, value.member_epoch);
         self.pending_revocation =

@@ -13,23 +13,27 @@ use ottla_pattern::Re2Pattern;
 use super::assignor::{Assignor, MemberSpec, Members};
 use super::group::ConsumerGroup;
 use super::member::Member;
-use super::reconcile::Reconciliation;
-use super::regex::regex_key;
+use super::reconcile::{MustRejoin, Reconciliation};
+use super::regex::regex_tombstone;
 use crate::config::ConsumerGroupConfig;
 use crate::modern_group::assignment::Partitions;
 use crate::modern_group::topics::Topics;
 use crate::modern_group::{AssignorExecutor, metadata_hash};
 use crate::records::Record;
 
+/// Context of the step. Callers run [`MemberUpdate::subscribe`], then [`MemberUpdate::assign`], and
+/// write the collected records.
 pub(super) struct MemberUpdate<'a> {
     pub group: &'a ConsumerGroup,
     pub topics: &'a Topics,
     pub config: &'a ConsumerGroupConfig,
     pub executor: AssignorExecutor,
+    /// Wall clock time, which is stored with the target assignment.
     pub now_ms: i64,
     /// The last target assignment was too large to be written, so the previous one stays in use for
     /// now.
     pub is_oversized: bool,
+    /// Records that the step has produced so far.
     pub records: Vec<Record>,
 }
 
@@ -38,23 +42,35 @@ pub(super) struct Subscribed {
     pub member: Member,
     /// The new group epoch.
     pub epoch: i32,
+    /// The member's topic names or its regular expression have changed.
     has_changed: bool,
 }
 
 impl MemberUpdate<'_> {
-    /// Applies the subscription of a member. `before` is the stored member.
-    pub fn subscribe(&mut self, before: &Member, member: Member) -> Result<Subscribed, ErrorCode> {
-        if member != *before {
+    /// Applies the new properties of a member and determines the group epoch. `old` is the stored
+    /// member.
+    pub fn subscribe(&mut self, old: &Member, member: Member) -> Result<Subscribed, ErrorCode> {
+        if member != *old {
             self.records.push(member.metadata_record(&self.group.id));
         }
-        let has_new_topics = before.topics != member.topics;
-        let has_new_regex = before.regex() != member.regex();
+
+        let has_new_topics = old.topics != member.topics;
+        let has_new_regex = old.regex() != member.regex();
+
         // A new regular expression does not change the assignment until its matching topics are
         // known.
-        let is_resolved = has_new_regex && self.change_regex(before, &member)?;
-        let has_new_assignor = before.details.assignor != member.details.assignor
+        let mut has_new_regex_topics = false;
+        if has_new_regex {
+            has_new_regex_topics = self.change_regex(old, &member)?;
+        }
+
+        // The member's preference only matters if it changes the majority.
+        let has_new_assignor = old.details.assignor != member.details.assignor
             && self.assignor_name(None) != self.assignor_name(Some(&member));
-        let epoch = self.update_epoch(&member, has_new_topics || is_resolved || has_new_assignor);
+
+        let needs_new_epoch = has_new_topics || has_new_regex_topics || has_new_assignor;
+        let epoch = self.update_epoch(&member, needs_new_epoch);
+
         Ok(Subscribed {
             member,
             epoch,
@@ -91,14 +107,18 @@ impl MemberUpdate<'_> {
 
     /// Replaces the previous instance of a static member and keeps its assignment.
     pub fn replace(&mut self, old: &Member, new_id: Arc<str>) -> Member {
-        let (group, member) = (self.group, old.successor(new_id));
+        let group = self.group;
+        let member = old.successor(new_id);
+
         let metadata = member.metadata_record(&group.id);
         let current = member.current_assignment_record(&group.id);
-        self.records
-            .extend(group.replacement_records(&old.id, &member.id, metadata, current));
+        let records = group.replacement_records(&old.id, &member.id, metadata, current);
+        self.records.extend(records);
+
         member
     }
 
+    /// Moves the member one step towards `target`, and adds a record if the member has changed.
     fn reconcile(
         &mut self,
         subscribed: &mut Subscribed,
@@ -107,16 +127,20 @@ impl MemberUpdate<'_> {
         owned: Option<&Partitions>,
     ) -> Result<(), ErrorCode> {
         let before = subscribed.member.clone();
-        Reconciliation {
+        let topic_ids = self.topics.ids(self.group.subscribed_names(&before));
+
+        let reconciliation = Reconciliation {
             group: self.group,
             target_epoch,
             target,
-            subscribed: &self.topics.ids(self.group.subscribed_names(&before)),
+            subscribed: &topic_ids,
             subscription_changed: subscribed.has_changed,
             owned,
-        }
-        .apply(&mut subscribed.member)
-        .map_err(|_| ErrorCode::FencedMemberEpoch)?;
+        };
+        reconciliation
+            .apply(&mut subscribed.member)
+            .map_err(|MustRejoin| ErrorCode::FencedMemberEpoch)?;
+
         if subscribed.member != before {
             let record = subscribed.member.current_assignment_record(&self.group.id);
             self.records.push(record);
@@ -128,95 +152,119 @@ impl MemberUpdate<'_> {
     /// validates the new one if the group does not have it yet. Returns whether the matching topics
     /// of the new one are already known.
     fn change_regex(&mut self, old: &Member, new: &Member) -> Result<bool, ErrorCode> {
-        if let Some(left) = old.regex()
-            && self.group.count_regex(left) == 1
+        if let Some(old_regex) = old.regex()
+            && self.group.regex_subscriber_count(old_regex) == 1
         {
-            let key = regex_key(&self.group.id, left);
             self.records
-                .push(Record::ConsumerGroupRegularExpression(key, None));
+                .push(regex_tombstone(&self.group.id, old_regex));
         }
+
+        // Without an expression, there is nothing to resolve.
         let Some(regex) = new.regex() else {
             return Ok(true);
         };
+
         let is_resolved = self.group.details.regexes.contains_key(regex);
-        if !is_resolved && self.group.count_regex(regex) == 0 {
+        if !is_resolved && self.group.regex_subscriber_count(regex) == 0 {
             Re2Pattern::for_topics(regex).map_err(|_| ErrorCode::InvalidRegularExpression)?;
         }
         Ok(is_resolved)
     }
 
-    /// Returns the group epoch after this heartbeat.
-    fn update_epoch(&mut self, updated: &Member, bumps: bool) -> i32 {
+    /// Returns the group epoch after this step. It is incremented if `needs_new_epoch` is set or
+    /// the metadata of the subscribed topics has changed.
+    fn update_epoch(&mut self, updated: &Member, needs_new_epoch: bool) -> i32 {
         let group = self.group;
-        if !bumps && group.details.hash_checked_at == Some(self.topics.version()) {
+
+        // The hash covers the subscriptions of all members, so it is not computed again for the
+        // same topic metadata.
+        let is_hash_current = group.details.hash_checked_at == Some(self.topics.version());
+        if !needs_new_epoch && is_hash_current {
             return group.epoch;
         }
-        let others = group.other_members(updated);
-        let names = group.names_subscribed_by(others.chain([updated]));
+
+        let members = group.other_members(updated).chain([updated]);
+        let names = group.names_subscribed_by(members);
         let hash = metadata_hash::of_topics(names, self.topics);
-        if !bumps && hash == group.metadata_hash {
+        if !needs_new_epoch && hash == group.metadata_hash {
             return group.epoch;
         }
+
         let epoch = group.epoch.saturating_add(1);
         self.records.push(group.epoch_record(epoch, hash));
+
+        // The hash replaces the partition metadata that older releases of Kafka wrote.
         if group.details.has_partition_metadata {
-            let key = group.key();
-            self.records
-                .push(Record::ConsumerGroupPartitionMetadata(key, None));
+            let tombstone = Record::ConsumerGroupPartitionMetadata(group.key(), None);
+            self.records.push(tombstone);
         }
+
         epoch
     }
 
     /// Returns the target assignment of the member and its epoch. Recomputes it if the group epoch
     /// has advanced and the assignment interval has passed.
     fn update_target(&mut self, subscribed: &Subscribed) -> Result<(i32, Partitions), ErrorCode> {
-        let Subscribed {
-            member: updated,
-            epoch,
-            ..
-        } = subscribed;
-        let (group, epoch) = (self.group, *epoch);
+        let group = self.group;
+        let updated = &subscribed.member;
+        let epoch = subscribed.epoch;
+
+        let is_current = group.assignment_epoch >= epoch;
         let is_too_early =
             group.is_assignment_recent(self.now_ms, self.config.assignment_interval_ms);
-        if group.assignment_epoch >= epoch || is_too_early || self.is_oversized {
+        if is_current || is_too_early || self.is_oversized {
             return Ok((group.assignment_epoch, group.inherited_target(updated)));
         }
-        let assignor = Assignor::by_name(self.assignor_name(Some(updated)));
-        let assignor = assignor.ok_or(ErrorCode::UnknownServerError)?;
+
+        let assignor_name = self.assignor_name(Some(updated));
+        let assignor = Assignor::by_name(assignor_name).ok_or(ErrorCode::UnknownServerError)?;
+        let size = self.assignment_size(updated);
+        let target = self
+            .executor
+            .run(size, || self.compute_target(assignor, updated, epoch));
+
+        Ok((epoch, target))
+    }
+
+    /// Computes the target assignment of the whole group and adds its records. Returns the target
+    /// of `updated`.
+    fn compute_target(&mut self, assignor: Assignor, updated: &Member, epoch: i32) -> Partitions {
+        let group = self.group;
+
         let mut subscriptions = Subscriptions::new(group, self.topics);
-        Ok(self.executor.run(self.assignment_size(updated), || {
-            let mut members: Members = group
-                .other_members(updated)
-                .map(|member| {
-                    let spec = subscriptions.spec(member, group.target_assignment(&member.id));
-                    (member.id.clone(), spec)
-                })
-                .collect();
-            let spec = subscriptions.spec(updated, group.inherited_target(updated));
-            members.insert(updated.id.clone(), spec);
-            let assignment = assignor.assign(&members, self.topics);
-            self.records
-                .extend(group.assignment_records(&assignment, epoch, self.now_ms));
-            (
-                epoch,
-                assignment.get(&updated.id).cloned().unwrap_or_default(),
-            )
-        }))
+        let mut members: Members = group
+            .other_members(updated)
+            .map(|member| {
+                let spec = subscriptions.spec(member, group.target_assignment(&member.id));
+                (member.id.clone(), spec)
+            })
+            .collect();
+        let spec = subscriptions.spec(updated, group.inherited_target(updated));
+        members.insert(updated.id.clone(), spec);
+
+        let assignment = assignor.assign(&members, self.topics);
+        let records = group.assignment_records(&assignment, epoch, self.now_ms);
+        self.records.extend(records);
+
+        assignment.get(&updated.id).cloned().unwrap_or_default()
     }
 
     /// Estimates the number of members plus partitions, without reading the subscriptions of all
     /// members.
     fn assignment_size(&self, updated: &Member) -> usize {
-        let topics = self
-            .group
+        let group = self.group;
+        let subscribed_partitions: usize = group
             .subscribed_names(updated)
-            .filter_map(|name| self.topics.by_name(name));
-        let subscribed: usize = topics.map(|topic| topic.partition_racks.len()).sum();
-        let assigned = self
-            .group
+            .filter_map(|name| self.topics.by_name(name))
+            .map(|topic| topic.partition_racks.len())
+            .sum();
+        let assigned_partitions: usize = group
             .members()
-            .flat_map(|member| member.assigned.values());
-        self.group.members().count() + subscribed.max(assigned.map(BTreeMap::len).sum())
+            .flat_map(|member| member.assigned.values())
+            .map(BTreeMap::len)
+            .sum();
+
+        group.members().len() + subscribed_partitions.max(assigned_partitions)
     }
 }
 
@@ -240,10 +288,14 @@ impl<'a> Subscriptions<'a> {
         }
     }
 
+    /// Returns the assignor's input for a member whose previous target assignment is `target`.
     fn spec(&mut self, member: &'a Member, target: Partitions) -> MemberSpec {
-        let (group, topics) = (self.group, self.topics);
-        let ids = self.ids.entry((&member.topics, member.regex()));
-        let ids = ids.or_insert_with(|| Arc::new(topics.ids(group.subscribed_names(member))));
+        let subscription = (&member.topics, member.regex());
+        let ids = self.ids.entry(subscription).or_insert_with(|| {
+            let names = self.group.subscribed_names(member);
+            Arc::new(self.topics.ids(names))
+        });
+
         MemberSpec {
             instance_id: member.instance_id.clone(),
             subscribed: ids.clone(),

@@ -10,6 +10,7 @@ use super::member::Member;
 use crate::modern_group::MemberState;
 use crate::modern_group::assignment::{self, Owned, Partitions};
 
+/// Inputs for the next step of one member, like Kafka's `CurrentAssignmentBuilder`.
 pub struct Reconciliation<'a> {
     pub group: &'a ConsumerGroup,
     pub target_epoch: i32,
@@ -26,26 +27,34 @@ pub struct Reconciliation<'a> {
 pub struct MustRejoin;
 
 impl Reconciliation<'_> {
+    /// Updates the state, the epoch and the partitions of the member.
     pub fn apply(&self, member: &mut Member) -> Result<(), MustRejoin> {
         if !self.subscription_changed && member.is_reconciled_to(self.target_epoch) {
             return Ok(());
         }
+
         match member.state {
             MemberState::Stable if member.epoch != self.target_epoch => {
                 self.advance(member, member.epoch)
             }
             MemberState::Stable => self.drop_unsubscribed(member),
+
+            // The member receives nothing new until it has confirmed the revocation.
             MemberState::UnrevokedPartitions if self.may_own(&member.pending_revocation) => {
                 self.drop_unsubscribed(member);
             }
+
             MemberState::UnrevokedPartitions | MemberState::UnreleasedPartitions => {
                 self.advance(member, member.epoch);
             }
+
+            // The state cannot be interpreted, so the member starts again once it owns nothing.
             MemberState::Unknown if self.owned.is_some_and(Partitions::is_empty) => {
                 self.advance(member, self.target_epoch);
             }
             MemberState::Unknown => return Err(MustRejoin),
         }
+
         Ok(())
     }
 
@@ -53,11 +62,8 @@ impl Reconciliation<'_> {
     /// does not contain the owned partitions.
     fn may_own(&self, revoked: &Owned) -> bool {
         let Some(owned) = self.owned else { return true };
-        owned.iter().any(|(topic, partitions)| {
-            partitions
-                .iter()
-                .any(|partition| assignment::contains(revoked, *topic, *partition))
-        })
+        assignment::pairs(owned)
+            .any(|(topic, partition)| assignment::contains(revoked, topic, partition))
     }
 
     /// Immediately revokes topics that the member no longer subscribes to, before a new target
@@ -66,6 +72,7 @@ impl Reconciliation<'_> {
         if !self.subscription_changed {
             return;
         }
+
         let (retained, dropped): (Owned, Owned) = member
             .assigned
             .clone()
@@ -74,8 +81,10 @@ impl Reconciliation<'_> {
         if dropped.is_empty() {
             return;
         }
+
         let mut revoked = member.pending_revocation.clone();
         assignment::merge(&mut revoked, &dropped);
+
         member.assigned = retained;
         member.advance_to(member.epoch);
         if self.may_own(&revoked) {
@@ -87,48 +96,58 @@ impl Reconciliation<'_> {
     /// Moves the member towards its target. It stays in `epoch` while it has partitions to revoke,
     /// and otherwise advances to the target epoch.
     fn advance(&self, member: &mut Member, epoch: i32) {
-        let is_target = |topic: Uuid, partition: i32| {
-            let partitions = self.target.get(&topic);
-            self.subscribed.contains(&topic)
-                && partitions.is_some_and(|partitions| partitions.contains(&partition))
-        };
-        let (mut retained, mut revoked) = (Owned::new(), Owned::new());
-        for (topic, partition, assigned_in) in assignment::iter(&member.assigned) {
-            let part = if is_target(topic, partition) {
-                &mut retained
+        let mut retained = Owned::new();
+        let mut revoked = Owned::new();
+        for (topic, partition, assigned_epoch) in assignment::iter(&member.assigned) {
+            if self.is_in_target(topic, partition) {
+                assignment::insert(&mut retained, topic, partition, assigned_epoch);
             } else {
-                &mut revoked
-            };
-            assignment::insert(part, topic, partition, assigned_in);
+                assignment::insert(&mut revoked, topic, partition, assigned_epoch);
+            }
         }
+
+        // A member that has already released these partitions can skip the revocation.
         if !revoked.is_empty() && self.may_own(&revoked) {
             return member.start_revocation(epoch, retained, revoked);
         }
+
         let is_complete = self.add_free_partitions(member, &mut retained);
         member.assign(self.target_epoch, retained, is_complete);
     }
 
+    /// Returns whether the partition is in the target assignment and its topic is still subscribed.
+    fn is_in_target(&self, topic: Uuid, partition: i32) -> bool {
+        let partitions = self.target.get(&topic);
+        self.subscribed.contains(&topic)
+            && partitions.is_some_and(|partitions| partitions.contains(&partition))
+    }
+
     /// Adds the target partitions that no other member owns. Returns whether the target is
     /// complete.
-    fn add_free_partitions(&self, member: &Member, retained: &mut Owned) -> bool {
+    fn add_free_partitions(&self, member: &Member, assigned: &mut Owned) -> bool {
         let mut is_complete = true;
-        let subscribed = self
-            .target
-            .iter()
-            .filter(|(topic, _)| self.subscribed.contains(topic));
-        for (topic, partitions) in subscribed {
-            for partition in partitions {
-                if assignment::contains(retained, *topic, *partition) {
+        for (&topic, partitions) in self.target {
+            if !self.subscribed.contains(&topic) {
+                continue;
+            }
+
+            for &partition in partitions {
+                if assignment::contains(assigned, topic, partition) {
                     continue;
                 }
-                let is_own = assignment::contains(&member.pending_revocation, *topic, *partition);
-                if is_own || !self.group.is_owned(*topic, *partition) {
-                    assignment::insert(retained, *topic, *partition, self.target_epoch);
+
+                // The group still lists the member as the owner of the partitions that it has just
+                // revoked.
+                let was_revoked_by_member =
+                    assignment::contains(&member.pending_revocation, topic, partition);
+                if was_revoked_by_member || !self.group.is_owned(topic, partition) {
+                    assignment::insert(assigned, topic, partition, self.target_epoch);
                 } else {
                     is_complete = false;
                 }
             }
         }
+
         is_complete
     }
 }

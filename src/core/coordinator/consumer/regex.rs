@@ -21,20 +21,22 @@ use crate::records::{ConsumerGroupRegularExpressionValue, Record, RegularExpress
 pub struct VisibleTopics(Option<Arc<IsVisible>>);
 
 impl VisibleTopics {
-    pub fn filtered(are_visible: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
-        Self(Some(Arc::new(are_visible)))
+    pub fn filtered(is_visible: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
+        Self(Some(Arc::new(is_visible)))
     }
 
-    pub fn contain(&self, topic: &str) -> bool {
+    pub fn contains(&self, topic: &str) -> bool {
         self.0.as_ref().is_none_or(|is_visible| is_visible(topic))
     }
 }
 
 impl PartialEq for VisibleTopics {
     fn eq(&self, other: &Self) -> bool {
+        // Functions cannot be compared, so filters are only equal to their own clones.
         match (&self.0, &other.0) {
-            (Some(one), Some(other)) => Arc::ptr_eq(one, other),
-            (one, other) => one.is_none() && other.is_none(),
+            (Some(left), Some(right)) => Arc::ptr_eq(left, right),
+            (None, None) => true,
+            _ => false,
         }
     }
 }
@@ -75,7 +77,12 @@ impl ResolvedRegex {
     }
 }
 
-pub fn regex_key(group: &str, regex: &str) -> RegularExpressionKey {
+/// Returns the record that deletes an expression without subscribers.
+pub(super) fn regex_tombstone(group: &str, regex: &str) -> Record {
+    Record::ConsumerGroupRegularExpression(regex_key(group, regex), None)
+}
+
+fn regex_key(group: &str, regex: &str) -> RegularExpressionKey {
     RegularExpressionKey {
         group: group.to_owned(),
         regular_expression: regex.to_owned(),
@@ -85,11 +92,15 @@ pub fn regex_key(group: &str, regex: &str) -> RegularExpressionKey {
 /// Result of matching an expression against the names of all topics, regardless of permissions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Matches {
-    /// The matching names, and the version of the topic metadata that was used.
-    Names(Arc<BTreeSet<Arc<str>>>, i64),
+    Names {
+        names: Arc<BTreeSet<Arc<str>>>,
+        /// Version of the topic metadata that was used.
+        version: i64,
+    },
     Failed(MatchError),
 }
 
+/// Reason why an expression could not be matched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MatchError {
     /// Invalid on this broker, although another broker accepted the expression.
@@ -123,10 +134,12 @@ pub struct RegexResolution {
 pub struct ResolvedRegexes {
     pub group_id: Arc<str>,
     pub regexes: BTreeMap<String, Resolved>,
+    /// Version of the topic metadata against which the expressions were resolved.
     pub version: i64,
     pub timestamp_ms: i64,
 }
 
+/// The result for one expression.
 #[derive(Clone, Debug)]
 pub struct Resolved {
     pub matches: Matches,
@@ -140,55 +153,75 @@ impl RegexResolution {
     /// Matches all expressions. `has_time` is called before each name; once it returns false,
     /// expressions that are not finished fail.
     pub fn run(self, mut has_time: impl FnMut() -> bool) -> ResolvedRegexes {
-        let version = self.topics.version();
-        let resolve = |(regex, known): (String, Option<Matches>)| {
-            let had_failed = matches!(known, Some(Matches::Failed(_)));
-            let matches = match known {
-                Some(Matches::Failed(error)) => Matches::Failed(error),
-                Some(Matches::Names(names, since)) => {
-                    self.matches(&regex, &names, since, &mut has_time)
-                }
-                None => self.matches(&regex, &BTreeSet::new(), i64::MIN, &mut has_time),
-            };
-            let topics = match &matches {
-                Matches::Failed(_) => None,
-                Matches::Names(names, _) => {
-                    let visible = names.iter().filter(|name| self.visible.contain(name));
-                    Some(visible.map(|name| name.to_string()).collect())
-                }
-            };
-            let resolved = Resolved {
-                has_just_failed: topics.is_none() && !had_failed,
-                matches,
-                topics,
-            };
-            (regex, resolved)
-        };
+        let mut regexes = BTreeMap::new();
+        for (regex, previous) in &self.regexes {
+            let resolved = self.resolve(regex, previous.as_ref(), &mut has_time);
+            regexes.insert(regex.clone(), resolved);
+        }
+
         ResolvedRegexes {
-            regexes: self.regexes.clone().into_iter().map(resolve).collect(),
-            version,
-            timestamp_ms: self.timestamp_ms,
             group_id: self.group_id,
+            regexes,
+            version: self.topics.version(),
+            timestamp_ms: self.timestamp_ms,
         }
     }
 
-    /// Matches the topic names that were added after version `since`. `known` contains the earlier
-    /// matches.
-    fn matches(
+    /// Updates the previous matches of one expression. An expression that has failed before is not
+    /// matched again.
+    fn resolve(
         &self,
         regex: &str,
-        known: &BTreeSet<Arc<str>>,
-        since: i64,
+        previous: Option<&Matches>,
+        has_time: impl FnMut() -> bool,
+    ) -> Resolved {
+        let matches = match previous {
+            None => self.match_new_names(regex, &BTreeSet::new(), i64::MIN, has_time),
+            Some(Matches::Names { names, version }) => {
+                self.match_new_names(regex, names, *version, has_time)
+            }
+            Some(Matches::Failed(error)) => Matches::Failed(*error),
+        };
+
+        let topics = match &matches {
+            Matches::Names { names, .. } => {
+                let visible = names.iter().filter(|name| self.visible.contains(name));
+                Some(visible.map(|name| name.to_string()).collect())
+            }
+            Matches::Failed(_) => None,
+        };
+
+        let had_failed = matches!(previous, Some(Matches::Failed(_)));
+        Resolved {
+            has_just_failed: topics.is_none() && !had_failed,
+            matches,
+            topics,
+        }
+    }
+
+    /// Matches the topic names that were added after `since_version`, and adds the `previous`
+    /// matches that still exist.
+    fn match_new_names(
+        &self,
+        regex: &str,
+        previous: &BTreeSet<Arc<str>>,
+        since_version: i64,
         mut has_time: impl FnMut() -> bool,
     ) -> Matches {
         let topics = &self.topics;
-        let exists = |name: &&Arc<str>| topics.by_name(name).is_some();
-        let mut names: BTreeSet<Arc<str>> = known.iter().filter(exists).cloned().collect();
-        if topics.last_topic_added_version() > since {
+        let mut names: BTreeSet<Arc<str>> = previous
+            .iter()
+            .filter(|name| topics.by_name(name).is_some())
+            .cloned()
+            .collect();
+
+        // The expression is only compiled if there are new names.
+        if topics.last_topic_added_version() > since_version {
             let Ok(pattern) = Re2Pattern::for_topics(regex) else {
                 return Matches::Failed(MatchError::Invalid);
             };
-            for name in topics.names_since(since) {
+
+            for name in topics.names_since(since_version) {
                 if !has_time() {
                     return Matches::Failed(MatchError::OutOfTime);
                 }
@@ -197,7 +230,11 @@ impl RegexResolution {
                 }
             }
         }
-        Matches::Names(Arc::new(names), topics.version())
+
+        Matches::Names {
+            names: Arc::new(names),
+            version: topics.version(),
+        }
     }
 }
 
@@ -215,14 +252,12 @@ impl ResolvedRegexes {
 
     /// Returns the expressions for which matching failed in this resolution.
     pub fn new_failures(&self) -> impl Iterator<Item = (&str, MatchError)> {
-        let failed = self
-            .regexes
+        self.regexes
             .iter()
-            .filter(|(_, resolved)| resolved.has_just_failed);
-        failed.filter_map(|(regex, resolved)| match resolved.matches {
-            Matches::Failed(error) => Some((regex.as_str(), error)),
-            Matches::Names(..) => None,
-        })
+            .filter_map(|(regex, resolved)| match resolved.matches {
+                Matches::Failed(error) if resolved.has_just_failed => Some((regex.as_str(), error)),
+                _ => None,
+            })
     }
 }
 
@@ -241,10 +276,10 @@ mod tests {
         }
     }
 
-    fn resolution(topics: &Topics, known: Option<Matches>) -> RegexResolution {
+    fn resolution(topics: &Topics, previous: Option<Matches>) -> RegexResolution {
         RegexResolution {
             group_id: "g".into(),
-            regexes: BTreeMap::from([("a.*".to_owned(), known)]),
+            regexes: BTreeMap::from([("a.*".to_owned(), previous)]),
             topics: Arc::new(topics.clone()),
             visible: VisibleTopics::default(),
             timestamp_ms: 0,
@@ -259,11 +294,14 @@ mod tests {
             names += 1;
             true
         };
+
         let first = resolution(&topics, None).run(&mut count);
         let first = first.regexes["a.*"].matches.clone();
+
         let gone = topics.by_name("a1").map(|topic| topic.id);
         let topics = topics.changed(2, gone, ["a3", "b2"].map(topic));
         let second = resolution(&topics, Some(first)).run(&mut count);
+
         assert_eq!(names, 3 + 2);
         let expected = ["a2", "a3"].map(str::to_owned);
         assert_eq!(second.regexes["a.*"].topics, Some(BTreeSet::from(expected)));
@@ -279,14 +317,10 @@ mod tests {
         });
         let failures: Vec<_> = resolved.new_failures().collect();
         assert_eq!(failures, [("a.*", MatchError::OutOfTime)]);
+
         let failed = resolved.regexes["a.*"].matches.clone();
         let again = resolution(&topics, Some(failed)).run(|| panic!("it is not tried again"));
-        assert_eq!(
-            (
-                again.regexes["a.*"].topics.as_ref(),
-                again.new_failures().count()
-            ),
-            (None, 0)
-        );
+        assert_eq!(again.regexes["a.*"].topics, None);
+        assert_eq!(again.new_failures().count(), 0);
     }
 }

@@ -1,4 +1,8 @@
 //! Schedule for resolving the regular expressions of a group, and processing of the results.
+//!
+//! There is no timer: each heartbeat checks whether a resolution is due. All expressions of a group
+//! are resolved together. [`Resolutions`] passes the work to the runtime, and `regexes_resolved`
+//! writes the result.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -21,12 +25,14 @@ const INTERVAL_MIN_MS: i64 = 10_000;
 pub(crate) struct Resolutions {
     /// Groups with a queued or running resolution. Each group has at most one.
     running: HashSet<Arc<str>>,
+    /// Resolutions that the runtime has not received yet.
     ready: Vec<RegexResolution>,
     /// Pending request of the runtime for the next resolutions.
     worker: Option<Token>,
 }
 
 impl Resolutions {
+    /// Stores the runtime's request for the next resolutions.
     pub fn wait(&mut self, worker: Token) {
         self.worker = Some(worker);
     }
@@ -38,12 +44,12 @@ impl Resolutions {
             && let Some(worker) = self.worker.take()
         {
             let ready = std::mem::take(&mut self.ready);
-            outcome
-                .responses
-                .push((worker, Response::ResolveRegexes(ready)));
+            let response = Response::ResolveRegexes(ready);
+            outcome.responses.push((worker, response));
         }
     }
 
+    /// Takes the pending request of the runtime, which the caller must answer.
     pub fn unloaded(&mut self) -> Option<Token> {
         self.worker.take()
     }
@@ -55,24 +61,26 @@ impl GroupShard {
         if self.resolutions.running.contains(id) {
             return;
         }
+
+        // The heartbeat's records are not replayed yet, so the request takes precedence over the
+        // stored member.
         let group = self.consumer.groups.get(id);
         let member = group.and_then(|group| group.member(&request.member_id));
-        let known_regex = member.and_then(|member| member.details.regex.as_deref());
-        let regex = request.topic_regex.as_deref().or(known_regex);
+        let stored_regex = member.and_then(|member| member.details.regex.as_deref());
+        let regex = request.topic_regex.as_deref().or(stored_regex);
+
+        let refresh_interval_ms = self.managed_config(id).consumer.regex_refresh_interval_ms;
         let schedule = Schedule {
             group,
             member_regex: regex.filter(|regex| !regex.is_empty()),
             topics: &self.topics,
-            refresh_interval_ms: self
-                .managed_config(id)
-                .consumer
-                .regex_refresh_interval_ms
-                .into(),
+            refresh_interval_ms: refresh_interval_ms.into(),
             now_ms: now.wall_ms,
         };
         let Some(regexes) = schedule.expressions_to_resolve() else {
             return;
         };
+
         let resolution = RegexResolution {
             group_id: id.clone(),
             regexes,
@@ -94,6 +102,7 @@ impl GroupShard {
     ) -> Outcome<Self> {
         let id = resolved.group_id.clone();
         self.resolutions.running.remove(&id);
+
         let Some(group) = self.consumer.groups.get_mut(&id) else {
             return Outcome::respond(token, Response::Done);
         };
@@ -101,8 +110,10 @@ impl GroupShard {
         if resolved.regexes.is_empty() {
             return Outcome::respond(token, Response::Done);
         }
+
+        let records = store_matches(group, resolved, &self.topics);
         let step = GroupOutcome {
-            records: store_matches(group, resolved, &self.topics),
+            records,
             response: Some((token, Response::Done)),
             ..GroupOutcome::default()
         };
@@ -122,68 +133,87 @@ struct Schedule<'a> {
 }
 
 impl Schedule<'_> {
-    /// Returns all expressions of the group with their known matches if a resolution is due: the
-    /// member's expression is unresolved, a topic was created, or the last resolution has expired.
+    /// Returns all expressions of the group with their previous matches if a resolution is due.
     fn expressions_to_resolve(&self) -> Option<BTreeMap<String, Option<Matches>>> {
-        let last = self
-            .group
-            .and_then(|group| group.details.regexes.values().next());
-        let resolved_ms_ago = last.map(|last| self.now_ms.saturating_sub(last.timestamp_ms));
-        let is_expired = resolved_ms_ago.is_some_and(|age_ms| age_ms > self.refresh_interval_ms);
-        if !self.has_new_regex() {
-            let tried_at_ms = self
-                .group
-                .and_then(|group| group.details.regexes_tried_at_ms);
-            let tried_ms_ago = tried_at_ms.map(|at_ms| self.now_ms.saturating_sub(at_ms));
-            // Ignores timestamps in the future, which result from a wrong clock.
-            let is_recent = |age_ms: i64| (0..INTERVAL_MIN_MS).contains(&age_ms);
-            let is_outdated =
-                last.is_some_and(|last| last.version < self.topics.last_topic_added_version());
-            let is_due = is_outdated || is_expired || self.is_unresolved();
-            if !is_due
-                || [resolved_ms_ago, tried_ms_ago]
-                    .into_iter()
-                    .flatten()
-                    .any(is_recent)
-            {
-                return None;
-            }
+        if !self.has_new_regex() && !self.is_refresh_due() {
+            return None;
         }
-        let regexes = self.group.map(subscribed_regexes).unwrap_or_default();
-        let regexes: BTreeSet<&str> = regexes.into_iter().chain(self.member_regex).collect();
-        // Failed expressions are retried only after the last resolution has expired.
-        let is_kept = |known: &&Matches| !is_expired || !matches!(known, Matches::Failed(_));
-        let known = |regex: &str| {
-            self.group?
-                .details
-                .matches
-                .get(regex)
-                .filter(is_kept)
-                .cloned()
-        };
-        let regexes = regexes.into_iter();
-        let regexes: BTreeMap<_, _> = regexes
-            .map(|regex| (regex.to_owned(), known(regex)))
-            .collect();
-        (!regexes.is_empty()).then_some(regexes)
-    }
 
-    fn is_unresolved(&self) -> bool {
-        let is_resolved = |regex: &str| {
-            self.group
-                .is_some_and(|group| group.details.regexes.contains_key(regex))
-        };
-        self.member_regex.is_some_and(|regex| !is_resolved(regex))
+        let mut regexes = self.group.map(subscribed_regexes).unwrap_or_default();
+        regexes.extend(self.member_regex);
+        if regexes.is_empty() {
+            return None;
+        }
+
+        let with_matches = |regex: &str| (regex.to_owned(), self.previous_matches(regex));
+        Some(regexes.into_iter().map(with_matches).collect())
     }
 
     /// Returns whether the member's expression has never been matched by this coordinator. An
     /// expression that was matched but has no record is not new: its record could not be written.
     fn has_new_regex(&self) -> bool {
-        let is_known = |regex: &str| {
-            self.group
-                .is_some_and(|group| group.details.matches.contains_key(regex))
+        let Some(regex) = self.unresolved_regex() else {
+            return false;
         };
-        self.is_unresolved() && self.member_regex.is_some_and(|regex| !is_known(regex))
+        self.group
+            .is_none_or(|group| !group.details.matches.contains_key(regex))
+    }
+
+    /// Returns whether the minimum interval has passed, and a topic was created, the last
+    /// resolution has expired, or the member's expression is unresolved.
+    fn is_refresh_due(&self) -> bool {
+        let last = self.last_resolution();
+        let has_new_topic =
+            last.is_some_and(|last| last.version < self.topics.last_topic_added_version());
+        let is_outdated = has_new_topic || self.is_expired() || self.unresolved_regex().is_some();
+
+        is_outdated && !self.was_tried_recently()
+    }
+
+    /// Returns whether the last resolution is older than the refresh interval.
+    fn is_expired(&self) -> bool {
+        let last = self.last_resolution();
+        last.is_some_and(|last| self.age_ms(last.timestamp_ms) > self.refresh_interval_ms)
+    }
+
+    /// Returns whether a resolution was written or attempted within the minimum interval.
+    fn was_tried_recently(&self) -> bool {
+        let resolved_at_ms = self.last_resolution().map(|last| last.timestamp_ms);
+        let tried_at_ms = self
+            .group
+            .and_then(|group| group.details.regexes_tried_at_ms);
+
+        // A timestamp in the future comes from an incorrect clock and is ignored.
+        let is_recent = |at_ms| (0..INTERVAL_MIN_MS).contains(&self.age_ms(at_ms));
+        resolved_at_ms.is_some_and(is_recent) || tried_at_ms.is_some_and(is_recent)
+    }
+
+    /// Returns the member's expression if the group has no record of it.
+    fn unresolved_regex(&self) -> Option<&str> {
+        let regex = self.member_regex?;
+        match self.group {
+            Some(group) if group.details.regexes.contains_key(regex) => None,
+            _ => Some(regex),
+        }
+    }
+
+    /// Returns the version and time of the last resolution. The expressions are resolved together,
+    /// so any of them has these values.
+    fn last_resolution(&self) -> Option<&ResolvedRegex> {
+        self.group?.details.regexes.values().next()
+    }
+
+    /// Returns the matches from which the resolution of an expression continues.
+    fn previous_matches(&self, regex: &str) -> Option<Matches> {
+        match self.group?.details.matches.get(regex)? {
+            // Failed expressions are retried only after the last resolution has expired.
+            Matches::Failed(_) if self.is_expired() => None,
+            matches => Some(matches.clone()),
+        }
+    }
+
+    fn age_ms(&self, timestamp_ms: i64) -> i64 {
+        self.now_ms.saturating_sub(timestamp_ms)
     }
 }
 
@@ -195,52 +225,72 @@ fn subscribed_regexes(group: &ConsumerGroup) -> BTreeSet<&str> {
 }
 
 /// Stores the matches and returns the records of the expressions that still have subscribers.
-/// Failed expressions keep their topics, because another broker may have been able to resolve them.
 fn store_matches(
     group: &mut ConsumerGroup,
-    resolved: ResolvedRegexes,
+    resolution: ResolvedRegexes,
     topics: &Topics,
 ) -> Vec<Record> {
-    let ResolvedRegexes {
-        regexes,
-        version,
-        timestamp_ms,
-        ..
-    } = resolved;
     let subscribed = subscribed_regexes(group);
-    let (mut matches, mut new) = (BTreeMap::new(), BTreeMap::new());
+
+    let mut matches = BTreeMap::new();
+    let mut updated = BTreeMap::new();
     let mut has_changed = false;
-    for (regex, resolved) in regexes {
+    for (regex, resolved) in resolution.regexes {
+        // The last subscriber may have left while the resolution was running.
         if !subscribed.contains(regex.as_str()) {
             continue;
         }
-        let old = group.details.regexes.get(&regex).map(|old| &old.topics);
-        let topics = resolved.topics.or_else(|| old.cloned()).unwrap_or_default();
-        has_changed |= old.map_or(!topics.is_empty(), |old| *old != topics);
+
+        // A failed expression keeps its topics, because another broker may have been able to
+        // resolve it.
+        let old_topics = group.details.regexes.get(&regex).map(|old| &old.topics);
+        let new_topics = resolved
+            .topics
+            .or_else(|| old_topics.cloned())
+            .unwrap_or_default();
+        has_changed |= match old_topics {
+            Some(old_topics) => *old_topics != new_topics,
+            None => !new_topics.is_empty(),
+        };
+
         matches.insert(regex.clone(), resolved.matches);
         let resolved = ResolvedRegex {
-            topics,
-            version,
-            timestamp_ms,
+            topics: new_topics,
+            version: resolution.version,
+            timestamp_ms: resolution.timestamp_ms,
         };
-        new.insert(regex, resolved);
+        updated.insert(regex, resolved);
     }
-    let mut records: Vec<Record> = Vec::new();
-    records.extend(
-        new.iter()
-            .map(|(regex, resolved)| resolved.record(&group.id, regex)),
-    );
+
+    let mut records: Vec<Record> = updated
+        .iter()
+        .map(|(regex, resolved)| resolved.record(&group.id, regex))
+        .collect();
     if !records.is_empty() {
-        let resolved = subscribed.into_iter();
-        let resolved = resolved
-            .filter_map(|regex| new.get(regex).or_else(|| group.details.regexes.get(regex)));
-        let by_regex = resolved.flat_map(|resolved| &resolved.topics);
-        let by_name = group.members().flat_map(|member| &member.topics);
-        let hash = metadata_hash::of_topics(by_name.chain(by_regex).map(String::as_str), topics);
+        let hash = updated_metadata_hash(group, &subscribed, &updated, topics);
         if has_changed || hash != group.metadata_hash {
             records.push(group.epoch_record(group.epoch.saturating_add(1), hash));
         }
     }
+
     group.details.matches = matches;
     records
+}
+
+/// Returns the metadata hash that the group has once the `updated` expressions replace the stored
+/// ones.
+fn updated_metadata_hash(
+    group: &ConsumerGroup,
+    subscribed_regexes: &BTreeSet<&str>,
+    updated: &BTreeMap<String, ResolvedRegex>,
+    topics: &Topics,
+) -> i64 {
+    let stored = &group.details.regexes;
+    let by_name = group.members().flat_map(|member| &member.topics);
+    let by_regex = subscribed_regexes
+        .iter()
+        .filter_map(|&regex| updated.get(regex).or_else(|| stored.get(regex)))
+        .flat_map(|resolved| &resolved.topics);
+
+    metadata_hash::of_topics(by_name.chain(by_regex).map(String::as_str), topics)
 }

@@ -4,7 +4,7 @@ use super::group::Consumer;
 use super::member::Member;
 use super::regex::ResolvedRegex;
 use crate::modern_group::{ModernGroups, assignment};
-use crate::records::Record;
+use crate::records::{ConsumerGroupRegularExpressionValue, Record, RegularExpressionKey};
 
 impl ModernGroups<Consumer> {
     /// Applies a record. Returns it as an error if it does not belong to a consumer group.
@@ -34,22 +34,29 @@ impl ModernGroups<Consumer> {
                     .map(|value| |member: &mut Member| member.replay_current_assignment(value));
                 self.replay_current_assignment(&key, update);
             }
-            Record::ConsumerGroupRegularExpression(key, value) => {
-                self.change(&key.group, value.is_some(), |group| {
-                    let (regexes, regex) =
-                        (&mut group.details.regexes, key.regular_expression.clone());
-                    match value.map(ResolvedRegex::from_record) {
-                        Some(resolved) => regexes.insert(regex, resolved),
-                        None => {
-                            // The next subscription to this expression must be resolved at once.
-                            group.details.matches.remove(&regex);
-                            regexes.remove(&regex)
-                        }
-                    };
-                });
-            }
+            Record::ConsumerGroupRegularExpression(key, value) => self.replay_regex(key, value),
             other => return Err(Box::new(other)),
         }
+
         Ok(())
+    }
+
+    fn replay_regex(
+        &mut self,
+        key: RegularExpressionKey,
+        value: Option<ConsumerGroupRegularExpressionValue>,
+    ) {
+        let regex = key.regular_expression;
+        self.change(&key.group, value.is_some(), |group| match value {
+            Some(value) => {
+                let resolved = ResolvedRegex::from_record(value);
+                group.details.regexes.insert(regex, resolved);
+            }
+            None => {
+                group.details.regexes.remove(&regex);
+                // The next subscription to this expression must be resolved at once.
+                group.details.matches.remove(&regex);
+            }
+        });
     }
 }

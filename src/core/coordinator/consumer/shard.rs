@@ -1,12 +1,14 @@
 //! ConsumerGroupHeartbeat in the state machine of a `__consumer_offsets` partition.
+//!
+//! `heartbeat` and `leave` compute the records of a request from the state of a group. This file
+//! finds or creates that group, maintains the timers of its members, and starts the write.
 
 use std::sync::Arc;
 
 use ottla_base::ErrorCode;
 
 use super::group::ConsumerGroup;
-use super::heartbeat::HeartbeatResult;
-use super::leave;
+use super::leave::{self, Leaving};
 use super::member::Member;
 use super::member_update::MemberUpdate;
 use super::migration;
@@ -14,11 +16,13 @@ use crate::classic::State;
 use crate::command::{ConsumerHeartbeat, ConsumerHeartbeatResponse, HeartbeatError, Response};
 use crate::config::ConsumerGroupConfig;
 use crate::machine::{Now, Outcome, Token};
-use crate::modern_group::{GroupOutcome, Wait};
-use crate::records::{GroupKey, Record};
+use crate::modern_group::{GroupOutcome, JOIN_EPOCH, Wait};
+use crate::records::Record;
 use crate::shard::GroupShard;
 
 impl GroupShard {
+    /// Handles ConsumerGroupHeartbeat. The response is sent after the records, if any, are
+    /// committed.
     pub(crate) fn consumer_heartbeat(
         &mut self,
         request: ConsumerHeartbeat,
@@ -26,23 +30,27 @@ impl GroupShard {
         now: Now,
     ) -> Outcome<Self> {
         let id: Arc<str> = request.group_id.as_str().into();
-        let step = if request.member_epoch < 0 {
+        let is_leaving = request.member_epoch < 0;
+
+        let handled = if is_leaving {
             self.consumer_leave(&id, &request, now)
                 .map_err(|error| self.consumer_error(error, &request))
         } else {
-            self.consumer_beat(&id, &request, now)
+            self.consumer_join_or_update(&id, &request, now)
         };
-        if step.is_ok() && request.member_epoch >= 0 {
+        if handled.is_ok() && !is_leaving {
             self.refresh_regexes(&id, &request, now);
         }
-        let (step, result) = match step {
+
+        let (mut step, result) = match handled {
             Ok((step, response)) => (step, Ok(response)),
             Err(error) => (GroupOutcome::default(), Err(error)),
         };
-        let response = Some((token, Response::ConsumerHeartbeat(result)));
-        self.write_outcome(id, GroupOutcome { response, ..step })
+        step.response = Some((token, Response::ConsumerHeartbeat(result)));
+        self.write_outcome(id, step)
     }
 
+    /// Adds the message for the client to an error code.
     fn consumer_error(&self, error: ErrorCode, request: &ConsumerHeartbeat) -> HeartbeatError {
         match error {
             ErrorCode::GroupIdNotFound => {
@@ -52,56 +60,61 @@ impl GroupShard {
         }
     }
 
+    /// Handles a heartbeat with which a member leaves the group.
     fn consumer_leave(
         &self,
         id: &Arc<str>,
         request: &ConsumerHeartbeat,
         now: Now,
     ) -> Result<(GroupOutcome, ConsumerHeartbeatResponse), ErrorCode> {
-        let group = self
-            .consumer
-            .groups
-            .get(id)
-            .ok_or(ErrorCode::GroupIdNotFound)?;
+        let Some(group) = self.consumer.groups.get(id) else {
+            return Err(ErrorCode::GroupIdNotFound);
+        };
+
         let step = match leave::leaving(group, request)? {
-            leave::Leaving::ForGood(member) => self.without(group, &[member], now),
-            leave::Leaving::ForAWhile(member) => GroupOutcome::records(vec![
-                leave::after_static_leave(member).current_assignment_record(id),
-            ]),
+            Leaving::Permanently(member) => self.consumer_removal(group, &[member], now),
+            Leaving::Temporarily(member) => {
+                let absent = leave::after_static_leave(member);
+                GroupOutcome::records(vec![absent.current_assignment_record(id)])
+            }
         };
         Ok((step, leave::response(request)))
     }
 
-    /// Removes members from a group. The group epoch is incremented, so their partitions are
-    /// assigned to other members. If only members of the classic protocol are left, the group
-    /// becomes a classic one.
-    pub(crate) fn without(
+    /// Returns the step that removes members from a group. If only members of the classic protocol
+    /// are left, the group becomes a classic one.
+    pub(crate) fn consumer_removal(
         &self,
         group: &ConsumerGroup,
         leaving: &[&Member],
         now: Now,
     ) -> GroupOutcome {
-        let downgrade = self.config.consumer_migration.allows_downgrade()
+        let may_downgrade = self.config.consumer_migration.allows_downgrade()
             && migration::only_classic_without(group, leaving, self.config.max_size);
-        if downgrade && let Some(step) = migration::downgrade(group, leaving, &self.topics, now) {
+        if may_downgrade && let Some(step) = migration::downgrade(group, leaving, &self.topics, now)
+        {
             return step;
         }
+
         GroupOutcome::records(leave::remove(group, leaving, &self.topics))
     }
 
-    fn consumer_beat(
+    /// Handles the heartbeat of a member that joins or stays in the group.
+    fn consumer_join_or_update(
         &mut self,
         id: &Arc<str>,
         request: &ConsumerHeartbeat,
         now: Now,
     ) -> Result<(GroupOutcome, ConsumerHeartbeatResponse), HeartbeatError> {
-        let config = self.managed_config(id);
-        let config = &config.consumer;
+        let managed_config = self.managed_config(id);
+        let config = &managed_config.consumer;
+        let session_ms = config.session_timeout_ms;
+
+        // A new group is only stored in the shard when its records are replayed.
         let (new_group, records) = self.group_for_join(id, request, config)?;
-        let is_upgrade = new_group.as_ref().is_some_and(|group| !group.is_empty());
-        let group = new_group.as_ref().or_else(|| self.consumer.groups.get(id));
-        let group =
-            group.ok_or_else(|| self.consumer_error(ErrorCode::GroupIdNotFound, request))?;
+        let Some(group) = new_group.as_ref().or_else(|| self.consumer.groups.get(id)) else {
+            return Err(self.consumer_error(ErrorCode::GroupIdNotFound, request));
+        };
         let update = MemberUpdate {
             group,
             topics: &self.topics,
@@ -111,42 +124,49 @@ impl GroupShard {
             is_oversized: self.is_oversized(id, now),
             records,
         };
-        let session_ms = config.session_timeout_ms;
+
+        // Most heartbeats only extend the session.
         if let Some((member, response)) = update.unchanged_response(request) {
             self.member_timers
                 .start(Wait::Session, id, &member.id, session_ms, now);
             return Ok((GroupOutcome::default(), response));
         }
-        let HeartbeatResult {
-            records,
-            response,
-            member,
-            reconciled,
-        } = update
+
+        let result = update
             .heartbeat(request)
             .map_err(|error| self.consumer_error(error, request))?;
-        self.hash_checked(id, &records);
+        self.mark_hash_checked(id, &result.records);
+
+        let member = &result.member;
         self.member_timers
             .start(Wait::Session, id, &member.id, session_ms, now);
-        if reconciled {
-            self.member_timers.revocation(id, &member, now);
+        if result.reconciled {
+            self.member_timers.revocation(id, member, now);
         }
-        let mut step = GroupOutcome::records(records);
-        if let Some(group) = new_group.filter(|_| is_upgrade) {
-            step.rejections = self.upgraded(&group, &member.id, now);
+
+        // A new group that already has members was converted from a classic group.
+        let mut step = GroupOutcome::records(result.records);
+        if let Some(group) = new_group
+            && !group.is_empty()
+        {
+            step.rejections = self.begin_upgrade(&group, &member.id, now);
         }
-        Ok((step, response))
+
+        Ok((step, result.response))
     }
 
-    /// Marks the metadata hash as valid for the current topics. This is the case if the step did
-    /// not increment the group epoch.
-    pub(super) fn hash_checked(&mut self, id: &str, records: &[Record]) {
-        let checked_at = self.topics.version();
+    /// Marks the metadata hash as valid for the current topics, unless the `records` of the step
+    /// contain a new group epoch. That epoch has a new hash, and its write may still fail.
+    pub(super) fn mark_hash_checked(&mut self, id: &str, records: &[Record]) {
         let has_new_epoch = records
             .iter()
             .any(|record| matches!(record, Record::ConsumerGroupMetadata(..)));
-        if let Some(group) = self.consumer.groups.get_mut(id).filter(|_| !has_new_epoch) {
-            group.details.hash_checked_at = Some(checked_at);
+        if has_new_epoch {
+            return;
+        }
+
+        if let Some(group) = self.consumer.groups.get_mut(id) {
+            group.details.hash_checked_at = Some(self.topics.version());
         }
     }
 
@@ -162,19 +182,21 @@ impl GroupShard {
         if self.consumer.contains(id) {
             return Ok((None, Vec::new()));
         }
-        if request.member_epoch != 0 || self.streams.contains(id) || self.share.contains(id) {
+
+        let has_other_type = self.streams.contains(id) || self.share.contains(id);
+        if request.member_epoch != JOIN_EPOCH || has_other_type {
             return Err(self.consumer_error(ErrorCode::GroupIdNotFound, request));
         }
+
         let Some(classic) = self.groups.get(id) else {
             return Ok((Some(ConsumerGroup::new(id.clone())), Vec::new()));
         };
-        let key = GroupKey {
-            group: id.to_string(),
-        };
-        let mut records = vec![Record::GroupMetadata(key, None)];
+
+        let mut records = vec![Record::GroupMetadata(classic.key(), None)];
         if classic.is_in(State::Empty) {
             return Ok((Some(ConsumerGroup::new(id.clone())), records));
         }
+
         let policy = self.config.consumer_migration;
         let group = migration::upgrade(classic, policy, config.max_size, &self.topics)?;
         records.extend(group.creation_records());

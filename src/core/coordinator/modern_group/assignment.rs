@@ -17,6 +17,7 @@ pub fn contains(owned: &Owned, topic: Uuid, partition: i32) -> bool {
     epoch_of(owned, topic, partition).is_some()
 }
 
+/// Returns the member epoch in which the partition was assigned, if it is owned.
 pub fn epoch_of(owned: &Owned, topic: Uuid, partition: i32) -> Option<i32> {
     owned.get(&topic)?.get(&partition).copied()
 }
@@ -25,12 +26,14 @@ pub fn insert(owned: &mut Owned, topic: Uuid, partition: i32, epoch: i32) {
     owned.entry(topic).or_default().insert(partition, epoch);
 }
 
+/// Adds the partitions of `other`. For a partition in both sets, the epoch of `other` applies.
 pub fn merge(owned: &mut Owned, other: &Owned) {
     for (topic, partition, epoch) in iter(other) {
         insert(owned, topic, partition, epoch);
     }
 }
 
+/// Iterates over the topic id, the partition and the epoch of each owned partition.
 pub fn iter(owned: &Owned) -> impl Iterator<Item = (Uuid, i32, i32)> + '_ {
     owned.iter().flat_map(|(topic, partitions)| {
         partitions
@@ -39,32 +42,42 @@ pub fn iter(owned: &Owned) -> impl Iterator<Item = (Uuid, i32, i32)> + '_ {
     })
 }
 
-/// Returns the union of several sets. A member still owns the partitions that it still has to
-/// revoke.
-pub fn partitions(all: &[&Owned]) -> Partitions {
-    let mut out = Partitions::new();
-    for (topic, partition, _) in all.iter().flat_map(|owned| iter(owned)) {
-        out.entry(topic).or_default().insert(partition);
+/// Iterates over the topic id and the partition of each partition.
+pub fn pairs(partitions: &Partitions) -> impl Iterator<Item = (Uuid, i32)> + '_ {
+    partitions
+        .iter()
+        .flat_map(|(topic, partitions)| partitions.iter().map(|partition| (*topic, *partition)))
+}
+
+/// Returns the union of several sets, without the epochs.
+pub fn partitions(sets: &[&Owned]) -> Partitions {
+    let mut union = Partitions::new();
+    for (topic, partition, _) in sets.iter().flat_map(|owned| iter(owned)) {
+        union.entry(topic).or_default().insert(partition);
     }
-    out
+    union
 }
 
 /// Returns the same partitions, all with the given epoch.
 pub fn with_epoch(owned: &Owned, epoch: i32) -> Owned {
-    let mut out = Owned::new();
-    iter(owned).for_each(|(topic, partition, _)| insert(&mut out, topic, partition, epoch));
-    out
+    let mut updated = Owned::new();
+    for (topic, partition, _) in iter(owned) {
+        insert(&mut updated, topic, partition, epoch);
+    }
+    updated
 }
 
+/// Returns the partitions as owned partitions that were assigned in the given epoch.
 pub fn in_epoch(partitions: &Partitions, epoch: i32) -> Owned {
-    let with_epoch =
-        |partitions: &BTreeSet<i32>| partitions.iter().map(|number| (*number, epoch)).collect();
-    partitions
-        .iter()
-        .map(|(topic, partitions)| (*topic, with_epoch(partitions)))
-        .collect()
+    let mut owned = Owned::new();
+    for (topic, partitions) in partitions {
+        let epochs = partitions.iter().map(|partition| (*partition, epoch));
+        owned.insert(*topic, epochs.collect());
+    }
+    owned
 }
 
+/// Converts owned partitions for the record of a current assignment.
 pub fn owned_to_record(owned: &Owned) -> Vec<AssignedPartitions> {
     let topic = |(topic_id, partitions): (&Uuid, &BTreeMap<i32, i32>)| AssignedPartitions {
         topic_id: *topic_id,
@@ -79,10 +92,11 @@ pub fn owned_to_record(owned: &Owned) -> Vec<AssignedPartitions> {
 pub fn owned_from_record(topics: Vec<AssignedPartitions>, member_epoch: i32) -> Owned {
     let mut owned = Owned::new();
     for topic in topics {
-        let epochs = topic
-            .assignment_epochs
-            .filter(|epochs| epochs.len() == topic.partitions.len())
-            .unwrap_or_else(|| vec![member_epoch.max(0); topic.partitions.len()]);
+        let epochs = match topic.assignment_epochs {
+            Some(epochs) if epochs.len() == topic.partitions.len() => epochs,
+            _ => vec![member_epoch.max(0); topic.partitions.len()],
+        };
+
         for (partition, epoch) in topic.partitions.into_iter().zip(epochs) {
             insert(&mut owned, topic.topic_id, partition, epoch);
         }
@@ -90,6 +104,7 @@ pub fn owned_from_record(topics: Vec<AssignedPartitions>, member_epoch: i32) -> 
     owned
 }
 
+/// Converts partitions for the record of a target assignment.
 pub fn to_record(partitions: &Partitions) -> Vec<TopicIdPartitions> {
     let topic = |(topic_id, partitions): (&Uuid, &BTreeSet<i32>)| TopicIdPartitions {
         topic_id: *topic_id,
@@ -98,6 +113,7 @@ pub fn to_record(partitions: &Partitions) -> Vec<TopicIdPartitions> {
     partitions.iter().map(topic).collect()
 }
 
+/// Restores partitions from the record of a target assignment.
 pub fn from_record(topics: Vec<TopicIdPartitions>) -> Partitions {
     let mut partitions = Partitions::new();
     for topic in topics {
@@ -106,6 +122,7 @@ pub fn from_record(topics: Vec<TopicIdPartitions>) -> Partitions {
             .or_default()
             .extend(topic.partitions);
     }
+
     partitions.retain(|_, partitions| !partitions.is_empty());
     partitions
 }

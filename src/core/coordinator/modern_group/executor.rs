@@ -22,8 +22,11 @@ impl AssignorExecutor {
         if size <= QUICK_SIZE_MAX {
             return assign();
         }
+
+        // A function pointer cannot be generic, so the result is returned through a variable.
+        let Self(run_blocking) = self;
         let mut assignment = T::default();
-        self.0(&mut || assignment = assign());
+        run_blocking(&mut || assignment = assign());
         assignment
     }
 }

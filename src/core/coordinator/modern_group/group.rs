@@ -25,30 +25,39 @@ pub trait GroupType: Clone + Debug + PartialEq {
     /// Target assignment of a member.
     type Target: Clone + Debug + Default + PartialEq;
 
+    /// Returns the record of a member's target assignment.
     fn target_record(key: MemberKey, target: &Self::Target) -> Record;
+
+    /// Returns the record of the assignment epoch, or its tombstone.
     fn target_metadata_record(
         key: GroupKey,
         value: Option<TargetAssignmentMetadataValue>,
     ) -> Record;
+
     /// Returns the tombstones of the current assignment, the target assignment and the metadata of
     /// a member.
     fn member_tombstones(key: MemberKey) -> [Record; 3];
+
     /// Returns the tombstones of the records that belong to no member and not to the target
     /// assignment.
     fn group_tombstones(group: &ModernGroup<Self>) -> Vec<Record>;
 
+    /// Returns the state that is reported to administrators.
     fn state(group: &ModernGroup<Self>) -> GroupState {
         group.assignment_state()
     }
 
     /// Updates the state that is derived from members, after a member was added.
     fn member_added(_: &mut Self::GroupDetails, _: &Member<Self>) {}
+
     /// Updates the state that is derived from members, after a member was removed.
     fn member_removed(_: &mut Self::GroupDetails, _: &Member<Self>) {}
+
     /// Called before a record of the group is applied.
     fn before_replay(_: &mut Self::GroupDetails) {}
 }
 
+/// State of a group for administrators. It is derived from the epochs and not stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupState {
     Empty,
@@ -73,20 +82,28 @@ impl GroupState {
     }
 }
 
+/// A consumer, share or streams group. The [module documentation](super) explains the epochs.
 #[derive(Debug)]
 pub struct ModernGroup<T: GroupType> {
     pub id: Arc<str>,
+
     pub epoch: i32,
+    /// Hash of the subscribed topics in this group epoch.
     pub metadata_hash: i64,
     pub assignment_epoch: i32,
     /// Time of the last target assignment; 0 if there was none, or if it was computed by a release
     /// that did not persist the time.
     pub assigned_at_ms: i64,
+
+    /// Target assignment by member id.
+    pub targets: HashMap<Arc<str>, T::Target>,
+
     /// Time when the last member left; 0 if this happened on another coordinator. Kept in memory
     /// only.
     pub empty_since_ms: i64,
-    pub targets: HashMap<Arc<str>, T::Target>,
     pub details: T::GroupDetails,
+
+    /// Private, because `static_members` and parts of `details` are derived from the members.
     members: BTreeMap<Arc<str>, Member<T>>,
     /// Member ids by instance id.
     static_members: HashMap<String, Arc<str>>,
@@ -132,18 +149,20 @@ impl<T: GroupType> ModernGroup<T> {
 
     /// Returns how far the members have reached the target assignment.
     pub fn assignment_state(&self) -> GroupState {
-        let mut members = self.members();
+        let is_reconciled = |member: &Member<T>| member.is_reconciled_to(self.assignment_epoch);
+
         if self.is_empty() {
             GroupState::Empty
         } else if self.epoch > self.assignment_epoch {
             GroupState::Assigning
-        } else if members.all(|member| member.is_reconciled_to(self.assignment_epoch)) {
+        } else if self.members().all(is_reconciled) {
             GroupState::Stable
         } else {
             GroupState::Reconciling
         }
     }
 
+    /// Returns the group's entry in a ListGroups response.
     pub fn listed(&self) -> ListedGroup {
         ListedGroup {
             group_id: self.id.to_string(),
@@ -153,18 +172,23 @@ impl<T: GroupType> ModernGroup<T> {
         }
     }
 
+    /// Returns a copy of the member's target assignment; empty if it has none yet.
     pub fn target_assignment(&self, member: &str) -> T::Target {
         self.targets.get(member).cloned().unwrap_or_default()
     }
 
     /// Returns whether the next target assignment must wait for the assignment interval.
     pub fn is_assignment_recent(&self, now_ms: i64, interval_ms: i32) -> bool {
+        if self.assigned_at_ms == 0 {
+            return false;
+        }
+
         // A timestamp in the future comes from an incorrect clock and is ignored.
-        let just_now = self.assigned_at_ms..self.assigned_at_ms.saturating_add(interval_ms.into());
-        self.assigned_at_ms != 0 && just_now.contains(&now_ms)
+        let interval_end_ms = self.assigned_at_ms.saturating_add(interval_ms.into());
+        (self.assigned_at_ms..interval_end_ms).contains(&now_ms)
     }
 
-    /// Updates or adds a member.
+    /// Updates or adds a member. It is removed and inserted again, which updates the derived state.
     pub fn update(&mut self, id: &str, change: impl FnOnce(&mut Member<T>)) {
         let mut member = self.remove(id).unwrap_or_else(|| Member::new(id.into()));
         change(&mut member);
@@ -177,18 +201,22 @@ impl<T: GroupType> ModernGroup<T> {
             self.static_members
                 .insert(instance_id.clone(), member.id.clone());
         }
+
         T::member_added(&mut self.details, &member);
         self.members.insert(member.id.clone(), member);
     }
 
+    /// Removes a member. Its target assignment has a separate tombstone and stays until then.
     pub fn remove(&mut self, id: &str) -> Option<Member<T>> {
         let member = self.members.remove(id)?;
+
         // The instance id may already belong to another member.
         if let Some(instance_id) = &member.instance_id
             && self.static_members.get(instance_id) == Some(&member.id)
         {
             self.static_members.remove(instance_id);
         }
+
         T::member_removed(&mut self.details, &member);
         Some(member)
     }
@@ -230,10 +258,9 @@ impl<T: GroupType> ModernGroup<T> {
         epoch: i32,
         now_ms: i64,
     ) -> impl Iterator<Item = Record> + 'a {
-        let is_changed =
-            |(id, target): &(&Arc<str>, &T::Target)| self.targets.get(*id) != Some(*target);
-        let changed = assignment.iter().filter(is_changed);
-        changed
+        assignment
+            .iter()
+            .filter(|&(id, target)| self.targets.get(id) != Some(target))
             .map(|(id, target)| self.target_record(id, target))
             .chain([self.target_metadata_record(epoch, now_ms)])
     }
@@ -246,18 +273,25 @@ impl<T: GroupType> ModernGroup<T> {
     /// Returns the tombstones of the group. Members and target assignment must be deleted before
     /// the group. `replaced` contains the ids of a member and of its replacement in the same batch.
     pub fn tombstones(&self, replaced: Option<(&str, &str)>) -> Vec<Record> {
-        let (mut records, mut targets, mut members) = (Vec::new(), Vec::new(), Vec::new());
+        let mut current_tombstones = Vec::new();
+        let mut target_tombstones = Vec::new();
+        let mut metadata_tombstones = Vec::new();
         for id in self.members.keys() {
-            let replacement = replaced.filter(|(old, _)| *old == &**id);
-            let id = replacement.map_or(&**id, |(_, new)| new);
-            let [current, target, member] = self.member_tombstones(id);
-            records.push(current);
-            targets.push(target);
-            members.push(member);
+            let id: &str = match replaced {
+                Some((old_id, new_id)) if old_id == id.as_ref() => new_id,
+                _ => id,
+            };
+
+            let [current, target, metadata] = self.member_tombstones(id);
+            current_tombstones.push(current);
+            target_tombstones.push(target);
+            metadata_tombstones.push(metadata);
         }
-        records.extend(targets);
+
+        let mut records = current_tombstones;
+        records.extend(target_tombstones);
         records.push(T::target_metadata_record(self.key(), None));
-        records.extend(members);
+        records.extend(metadata_tombstones);
         records.extend(T::group_tombstones(self));
         records
     }

@@ -10,6 +10,10 @@ use ottla_base::ErrorCode;
 use super::{GroupType, Member, ModernGroup};
 use crate::records::{GroupKey, MemberKey, Record, TargetAssignmentMetadataValue};
 
+/// Assignment epoch of a group whose target assignment was deleted.
+const NO_ASSIGNMENT_EPOCH: i32 = -1;
+
+/// The groups of one type, by group id.
 #[derive(Debug)]
 pub struct ModernGroups<T: GroupType> {
     pub groups: HashMap<Arc<str>, ModernGroup<T>>,
@@ -32,10 +36,15 @@ impl<T: GroupType> ModernGroups<T> {
     /// cannot be deleted.
     pub fn deletion_records(&self, group: &str) -> Option<Result<Vec<Record>, ErrorCode>> {
         let group = self.groups.get(group)?;
-        let records = group.is_empty().then(|| group.tombstones(None));
-        Some(records.ok_or(ErrorCode::NonEmptyGroup))
+        if group.is_empty() {
+            Some(Ok(group.tombstones(None)))
+        } else {
+            Some(Err(ErrorCode::NonEmptyGroup))
+        }
     }
 
+    /// Applies a record to a group. A missing group is created if `may_create` is set; otherwise,
+    /// the record is ignored.
     pub fn change(
         &mut self,
         group: &str,
@@ -46,17 +55,19 @@ impl<T: GroupType> ModernGroups<T> {
             let id: Arc<str> = group.into();
             self.groups.insert(id.clone(), ModernGroup::new(id));
         }
+
         if let Some(group) = self.groups.get_mut(group) {
             T::before_replay(&mut group.details);
             change(group);
         }
     }
 
-    /// Replays the group epoch and the metadata hash.
+    /// Replays the group epoch and the metadata hash. A tombstone removes the group.
     pub fn replay_epoch(&mut self, key: &GroupKey, value: Option<(i32, i64)>) {
         match value {
-            Some(value) => self.change(&key.group, true, |group| {
-                (group.epoch, group.metadata_hash) = value;
+            Some((epoch, metadata_hash)) => self.change(&key.group, true, |group| {
+                group.epoch = epoch;
+                group.metadata_hash = metadata_hash;
             }),
             None => {
                 self.groups.remove(key.group.as_str());
@@ -64,7 +75,8 @@ impl<T: GroupType> ModernGroups<T> {
         }
     }
 
-    /// Replays the metadata of a member.
+    /// Replays the metadata of a member. `update` applies the value; `None` is a tombstone, which
+    /// removes the member.
     pub fn replay_member(&mut self, key: &MemberKey, update: Option<impl FnOnce(&mut Member<T>)>) {
         self.change(&key.group, update.is_some(), |group| match update {
             Some(update) => group.update(&key.member, update),
@@ -74,6 +86,8 @@ impl<T: GroupType> ModernGroups<T> {
         });
     }
 
+    /// Replays the current assignment of a member. `update` applies the value; `None` is a
+    /// tombstone.
     pub fn replay_current_assignment(
         &mut self,
         key: &MemberKey,
@@ -88,6 +102,7 @@ impl<T: GroupType> ModernGroups<T> {
         });
     }
 
+    /// Replays the target assignment of a member.
     pub fn replay_target(&mut self, key: &MemberKey, target: Option<T::Target>) {
         self.change(&key.group, target.is_some(), |group| {
             match target {
@@ -97,16 +112,21 @@ impl<T: GroupType> ModernGroups<T> {
         });
     }
 
+    /// Replays the epoch and the time of the target assignment.
     pub fn replay_target_metadata(
         &mut self,
         key: &GroupKey,
         value: Option<TargetAssignmentMetadataValue>,
     ) {
-        self.change(&key.group, value.is_some(), |group| {
-            let (epoch, at_ms) =
-                value.map_or((-1, 0), |v| (v.assignment_epoch, v.assignment_timestamp));
-            group.assignment_epoch = epoch;
-            group.assigned_at_ms = at_ms;
+        self.change(&key.group, value.is_some(), |group| match value {
+            Some(value) => {
+                group.assignment_epoch = value.assignment_epoch;
+                group.assigned_at_ms = value.assignment_timestamp;
+            }
+            None => {
+                group.assignment_epoch = NO_ASSIGNMENT_EPOCH;
+                group.assigned_at_ms = 0;
+            }
         });
     }
 }

@@ -7,10 +7,17 @@ use std::sync::Arc;
 use super::GroupType;
 use crate::records::MemberKey;
 
+/// Epoch that a member sends to join the group, or to rejoin it after it was fenced.
+pub const JOIN_EPOCH: i32 = 0;
+
 /// Epoch that a member sends to leave the group.
 pub const LEAVE_EPOCH: i32 = -1;
 
-/// Members of share groups are always stable, because they take and release partitions immediately.
+/// Code of [`MemberState::Unknown`] in records.
+const UNKNOWN_STATE_CODE: i8 = 127;
+
+/// Progress of a member towards its target assignment. Members of share groups are always stable,
+/// because they take and release partitions immediately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberState {
     /// The member has reached the target assignment of its member epoch. A newer target may already
@@ -36,16 +43,19 @@ impl MemberState {
         }
     }
 
+    /// Returns the code for a record; the inverse of [`MemberState::from_code`].
     pub fn code(self, stable: i8) -> i8 {
         match self {
             Self::Stable => stable,
             Self::UnrevokedPartitions => stable + 1,
             Self::UnreleasedPartitions => stable + 2,
-            Self::Unknown => 127,
+            Self::Unknown => UNKNOWN_STATE_CODE,
         }
     }
 }
 
+/// A member of a group of type `T`. Its properties and its current assignment are stored in
+/// separate records.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Member<T: GroupType> {
     pub id: Arc<str>,
@@ -58,15 +68,21 @@ pub struct Member<T: GroupType> {
     pub topics: BTreeSet<String>,
     /// Unused in share groups.
     pub rebalance_timeout_ms: i32,
+
     pub epoch: i32,
+    /// The epoch before the last step, which the member still sends if it missed the response.
     pub previous_epoch: i32,
     pub state: MemberState,
+    /// Partitions or tasks that the member may use.
     pub assigned: T::Owned,
+    /// Partitions or tasks that the member must release. It owns them until it confirms that.
     pub pending_revocation: T::Owned,
+
     pub details: T::MemberDetails,
 }
 
 impl<T: GroupType> Member<T> {
+    /// Creates a member that has not joined yet and owns nothing.
     pub fn new(id: Arc<str>) -> Self {
         Self {
             id,
@@ -76,7 +92,7 @@ impl<T: GroupType> Member<T> {
             client_host: String::new(),
             topics: BTreeSet::new(),
             rebalance_timeout_ms: -1,
-            epoch: 0,
+            epoch: JOIN_EPOCH,
             previous_epoch: -1,
             state: MemberState::Stable,
             assigned: T::Owned::default(),
@@ -85,6 +101,7 @@ impl<T: GroupType> Member<T> {
         }
     }
 
+    /// Returns whether the member has reached the target assignment of this epoch.
     pub fn is_reconciled_to(&self, assignment_epoch: i32) -> bool {
         self.state == MemberState::Stable && self.epoch == assignment_epoch
     }
@@ -94,10 +111,15 @@ impl<T: GroupType> Member<T> {
     /// `owns_only_assigned` must hold: the request contains no partitions or tasks that are not
     /// assigned to the member.
     pub fn accepts_epoch(&self, received: i32, owns_only_assigned: impl FnOnce() -> bool) -> bool {
+        if received == JOIN_EPOCH || received == self.epoch {
+            return true;
+        }
+
         let missed_response = received < self.epoch && received == self.previous_epoch;
-        received == 0 || received == self.epoch || (missed_response && owns_only_assigned())
+        missed_response && owns_only_assigned()
     }
 
+    /// Sets the epoch, and remembers the current one as the previous epoch.
     pub fn advance_to(&mut self, epoch: i32) {
         self.previous_epoch = self.epoch;
         self.epoch = epoch;

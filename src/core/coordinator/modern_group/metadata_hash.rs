@@ -16,10 +16,12 @@ const MAGIC: u8 = 0;
 /// Returns the hash of the existing topics in the order of their names, or 0 if none exists.
 pub fn of_topics<'a>(names: impl IntoIterator<Item = &'a str>, topics: &Topics) -> i64 {
     let names: BTreeSet<&str> = names.into_iter().collect();
+
     let mut bytes = Vec::new();
     for topic in names.into_iter().filter_map(|name| topics.by_name(name)) {
         bytes.extend_from_slice(&of_topic(topic).to_le_bytes());
     }
+
     if bytes.is_empty() {
         0
     } else {
@@ -27,15 +29,20 @@ pub fn of_topics<'a>(names: impl IntoIterator<Item = &'a str>, topics: &Topics) 
     }
 }
 
+/// Hashes the id, the name, the partition count and the racks of a topic, in Kafka's layout.
 fn of_topic(topic: &Topic) -> u64 {
     let mut bytes = vec![MAGIC];
-    let (most, least) = topic.id.as_u64_pair();
-    bytes.extend_from_slice(&most.to_le_bytes());
-    bytes.extend_from_slice(&least.to_le_bytes());
+
+    let (high_bits, low_bits) = topic.id.as_u64_pair();
+    bytes.extend_from_slice(&high_bits.to_le_bytes());
+    bytes.extend_from_slice(&low_bits.to_le_bytes());
     put_text(&mut bytes, &topic.name);
     put_count(&mut bytes, topic.partition_racks.len());
+
     for (partition, racks) in topic.partition_racks.iter().enumerate() {
         put_count(&mut bytes, partition);
+
+        // The racks are sorted, so that the order of the replicas does not affect the hash.
         let mut racks: Vec<&String> = racks.iter().collect();
         racks.sort();
         for rack in racks {
@@ -43,16 +50,19 @@ fn of_topic(topic: &Topic) -> u64 {
             put_text(&mut bytes, rack);
         }
     }
+
     XxHash3_64::oneshot(&bytes)
 }
 
 /// Appends the text as UTF-16, followed by its length.
 fn put_text(bytes: &mut Vec<u8>, text: &str) {
-    text.encode_utf16()
-        .for_each(|unit| bytes.extend_from_slice(&unit.to_le_bytes()));
+    for unit in text.encode_utf16() {
+        bytes.extend_from_slice(&unit.to_le_bytes());
+    }
     put_count(bytes, text.encode_utf16().count());
 }
 
+/// Appends a number as a 32-bit integer.
 fn put_count(bytes: &mut Vec<u8>, count: usize) {
     let count = i32::try_from(count).unwrap_or(i32::MAX);
     bytes.extend_from_slice(&count.to_le_bytes());

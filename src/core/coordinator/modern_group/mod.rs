@@ -34,7 +34,7 @@ pub mod topics;
 pub use executor::AssignorExecutor;
 pub(crate) use group::{GroupState, GroupType, ModernGroup};
 pub(crate) use groups::ModernGroups;
-pub(crate) use member::{LEAVE_EPOCH, Member, MemberState, member_key};
+pub(crate) use member::{JOIN_EPOCH, LEAVE_EPOCH, Member, MemberState, member_key};
 pub(crate) use pending_write::GroupOutcome;
 pub(crate) use static_members::LEAVE_STATIC_EPOCH;
 pub(crate) use timers::{MemberTimers, TIMER_RETRY_MS, Wait};

@@ -20,7 +20,7 @@ use crate::shard::{GroupShard, Resume};
 /// second.
 const OVERSIZED_RETRY_MS: i64 = 60_000;
 
-/// Result of a group request.
+/// Result of one step of a modern group, which [`GroupShard::write_outcome`] turns into a write.
 #[derive(Default)]
 pub(crate) struct GroupOutcome {
     pub records: Vec<Record>,
@@ -29,7 +29,7 @@ pub(crate) struct GroupOutcome {
     /// Responses to pending requests that can no longer complete.
     pub rejections: Vec<(Token, Response)>,
     /// The classic group that replaces this group.
-    pub becomes: Option<Downgraded>,
+    pub downgraded: Option<Downgraded>,
     /// Command to execute after the records are written.
     pub next: Option<(Command, Token)>,
 }
@@ -47,11 +47,13 @@ impl GroupOutcome {
 #[derive(Debug)]
 pub struct PendingWrite {
     records: Vec<Record>,
-    becomes: Option<Downgraded>,
+    downgraded: Option<Downgraded>,
     next: Option<(Command, Token)>,
 }
 
 impl GroupShard {
+    /// Starts the write of a step. Further requests for the group are queued until it completes. A
+    /// step without records is answered at once.
     pub(crate) fn write_outcome(&mut self, id: Arc<str>, step: GroupOutcome) -> Outcome<Self> {
         let mut outcome = Outcome {
             responses: step.rejections,
@@ -61,15 +63,19 @@ impl GroupShard {
             outcome.responses.extend(step.response);
             return outcome;
         }
+
+        debug_assert!(!self.is_writing(&id), "a group has one write at a time");
         self.writing.insert(id.clone(), VecDeque::new());
-        let written = PendingWrite {
+
+        // The loop consumes the records of the outcome, so the replay needs its own copy.
+        let write = PendingWrite {
             records: step.records.clone(),
-            becomes: step.becomes,
+            downgraded: step.downgraded,
             next: step.next,
         };
         outcome.records = step.records;
         outcome.delayed_responses.extend(step.response);
-        outcome.then = AfterCommit::Resume(Resume::Modern(id, Box::new(written)));
+        outcome.then = AfterCommit::Resume(Resume::Modern(id, Box::new(write)));
         outcome
     }
 
@@ -80,20 +86,17 @@ impl GroupShard {
         token: Token,
         now: Now,
     ) -> Option<(Command, Token)> {
-        let waiting = command
-            .member_group()
-            .and_then(|group| self.writing.get_mut(group));
-        match waiting {
-            Some(waiting) => {
-                waiting.push_back(DeferredRequest {
-                    command,
-                    token,
-                    since_ms: now.uptime_ms,
-                });
-                None
-            }
-            None => Some((command, token)),
-        }
+        let group = command.member_group();
+        let Some(queue) = group.and_then(|group| self.writing.get_mut(group)) else {
+            return Some((command, token));
+        };
+
+        queue.push_back(DeferredRequest {
+            command,
+            token,
+            since_ms: now.uptime_ms,
+        });
+        None
     }
 
     /// Called when the records of a group were written or the write failed. Continues with the
@@ -101,51 +104,69 @@ impl GroupShard {
     pub(crate) fn write_completed(
         &mut self,
         id: &Arc<str>,
-        written: PendingWrite,
+        write: PendingWrite,
         appended: Result<(), ErrorCode>,
         now: Now,
     ) -> Outcome<Self> {
-        let waiting = self.writing.remove(id).unwrap_or_default();
-        let mut outcome = Outcome::default();
-        match appended {
-            Ok(()) => {
-                if let Some(reason) = rebalance_reason(&written.records) {
-                    self.rebalances.record(Rebalance {
-                        group: id.to_string(),
-                        time_ms: now.wall_ms,
-                        reason: reason.to_owned(),
-                    });
-                }
-                let removed: Vec<MemberKey> =
-                    written.records.iter().filter_map(removed_member).collect();
-                for record in written.records {
-                    self.replay_group_record(record, now);
-                }
-                self.record_empty_since(id, now);
-                self.cancel_timers_of(&removed);
-                if let Some(downgraded) = written.becomes {
-                    outcome = self.install(id, downgraded, now);
-                }
-                self.ready.extend(written.next);
-            }
-            Err(error) => {
-                if error == ErrorCode::UnknownServerError {
-                    self.handle_write_failure(id, &written.records, now);
-                }
-                let refused = written
-                    .next
-                    .map(|(_, token)| (token, Response::Failed(error)));
-                outcome.responses.extend(refused);
-            }
+        let queue = self.writing.remove(id).unwrap_or_default();
+
+        let outcome = match appended {
+            Ok(()) => self.write_committed(id, write, now),
+            Err(error) => self.write_failed(id, write, error, now),
+        };
+
+        for deferred in queue {
+            self.ready.push_back((deferred.command, deferred.token));
         }
-        self.ready.extend(
-            waiting
-                .into_iter()
-                .map(|deferred| (deferred.command, deferred.token)),
-        );
         outcome
     }
 
+    /// Applies the committed records of a step, and continues with the rest of the step.
+    fn write_committed(&mut self, id: &Arc<str>, write: PendingWrite, now: Now) -> Outcome<Self> {
+        if let Some(reason) = rebalance_reason(&write.records) {
+            self.rebalances.record(Rebalance {
+                group: id.to_string(),
+                time_ms: now.wall_ms,
+                reason: reason.to_owned(),
+            });
+        }
+
+        let removed: Vec<MemberKey> = write.records.iter().filter_map(removed_member).collect();
+        for record in write.records {
+            self.replay_group_record(record, now);
+        }
+        self.record_empty_since(id, now);
+        self.cancel_timers_of(&removed);
+
+        let outcome = match write.downgraded {
+            Some(downgraded) => self.complete_downgrade(id, downgraded, now),
+            None => Outcome::default(),
+        };
+        self.ready.extend(write.next);
+        outcome
+    }
+
+    /// Fails the command that was to follow the write. The state of the group has not changed, so
+    /// nothing is undone.
+    fn write_failed(
+        &mut self,
+        id: &Arc<str>,
+        write: PendingWrite,
+        error: ErrorCode,
+        now: Now,
+    ) -> Outcome<Self> {
+        // The loop reports a batch that is too large with this error.
+        if error == ErrorCode::UnknownServerError {
+            self.delay_oversized_assignment(id, &write.records, now);
+        }
+
+        match write.next {
+            Some((_, token)) => Outcome::respond(token, Response::Failed(error)),
+            None => Outcome::default(),
+        }
+    }
+
+    /// Returns whether records of the group are being written.
     pub(crate) fn is_writing(&self, group: &str) -> bool {
         self.writing.contains_key(group)
     }
@@ -153,19 +174,14 @@ impl GroupShard {
     /// Stores the time when the last member left. Offsets are kept for the retention time after
     /// that, regardless of their age, because the application may only be restarting.
     fn record_empty_since(&mut self, id: &str, now: Now) {
-        if let Some(group) = self
-            .consumer
-            .groups
-            .get_mut(id)
-            .filter(|group| group.is_empty())
+        if let Some(group) = self.consumer.groups.get_mut(id)
+            && group.is_empty()
         {
             group.empty_since_ms = now.wall_ms;
         }
-        if let Some(group) = self
-            .streams
-            .groups
-            .get_mut(id)
-            .filter(|group| group.is_empty())
+
+        if let Some(group) = self.streams.groups.get_mut(id)
+            && group.is_empty()
         {
             group.empty_since_ms = now.wall_ms;
         }
@@ -179,6 +195,7 @@ impl GroupShard {
             let streams = self.streams.groups.get(key.group.as_str());
             let has_rejoined = consumer.is_some_and(|group| group.member(&key.member).is_some())
                 || streams.is_some_and(|group| group.member(&key.member).is_some());
+
             if !has_rejoined {
                 self.member_timers.cancel_all(&key.group, &key.member);
             }
@@ -192,9 +209,8 @@ impl GroupShard {
         until_ms.is_some_and(|until_ms| now.uptime_ms < *until_ms)
     }
 
-    /// Handles a failed write. If the records contain a target assignment that is too large, the
-    /// next attempt is delayed.
-    fn handle_write_failure(&mut self, group: &Arc<str>, records: &[Record], now: Now) {
+    /// Delays the next target assignment if the failed records contain one that is too large.
+    fn delay_oversized_assignment(&mut self, group: &Arc<str>, records: &[Record], now: Now) {
         let is_assignment = |record: &Record| {
             matches!(
                 record,
@@ -202,21 +218,31 @@ impl GroupShard {
                     | Record::StreamsGroupTargetAssignmentMetadata(_, Some(_))
             )
         };
+        if !records.iter().any(is_assignment) {
+            return;
+        }
+
         // Records that cannot be encoded cause the same error, for example because a name is too
         // long for its field. This affects only a single request, so the next assignment is not
         // delayed.
-        let is_valid = |record: &Record| record.encode().is_ok();
-        if !records.iter().any(is_assignment) || !records.iter().all(is_valid) {
+        if records.iter().any(|record| record.encode().is_err()) {
             return;
         }
-        tracing::warn!(%group, "the assignment does not fit into a batch of __consumer_offsets (max.message.bytes)");
+
+        tracing::warn!(
+            %group,
+            "the assignment does not fit into a batch of __consumer_offsets (max.message.bytes)"
+        );
+
+        // No timer removes expired entries, so this is done when one is added.
         self.oversized
             .retain(|_, until_ms| now.uptime_ms < *until_ms);
-        self.oversized
-            .insert(group.clone(), now.uptime_ms + OVERSIZED_RETRY_MS);
+        let retry_at_ms = now.uptime_ms + OVERSIZED_RETRY_MS;
+        self.oversized.insert(group.clone(), retry_at_ms);
     }
 }
 
+/// Returns the member that the record removes, if it is the tombstone of a member.
 fn removed_member(record: &Record) -> Option<MemberKey> {
     match record {
         Record::ConsumerGroupMemberMetadata(key, None)
@@ -236,7 +262,7 @@ fn rebalance_reason(records: &[Record]) -> Option<&'static str> {
                 | Record::StreamsGroupMetadata(_, Some(_))
         )
     };
-    let is_member = |record: &Record| {
+    let is_member_update = |record: &Record| {
         matches!(
             record,
             Record::ConsumerGroupMemberMetadata(_, Some(_))
@@ -244,14 +270,13 @@ fn rebalance_reason(records: &[Record]) -> Option<&'static str> {
                 | Record::StreamsGroupMemberMetadata(_, Some(_))
         )
     };
+    let is_member_removal = |record: &Record| removed_member(record).is_some();
+
     if !records.iter().any(is_epoch) {
         None
-    } else if records.iter().any(is_member) {
+    } else if records.iter().any(is_member_update) {
         Some("a member joined or changed its subscription")
-    } else if records
-        .iter()
-        .any(|record| removed_member(record).is_some())
-    {
+    } else if records.iter().any(is_member_removal) {
         Some("a member left or timed out")
     } else {
         Some("the subscribed topics or the settings of the group changed")

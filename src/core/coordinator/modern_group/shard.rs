@@ -15,8 +15,8 @@ const NO_TOPICS_VERSION: i64 = 0;
 impl GroupShard {
     /// Returns the group's own settings, or the broker's.
     pub(crate) fn managed_config(&self, id: &str) -> Arc<ManagedConfig> {
-        let own = self.group_configs.get(id);
-        own.unwrap_or(&self.config.managed).clone()
+        let group_config = self.group_configs.get(id);
+        group_config.unwrap_or(&self.config.managed).clone()
     }
 
     /// Sets the configuration of a group; `None` restores the broker's settings.
@@ -27,6 +27,7 @@ impl GroupShard {
         };
     }
 
+    /// Returns whether the shard still waits for its first topic metadata.
     pub(super) fn has_no_topics(&self) -> bool {
         self.topics.version() == NO_TOPICS_VERSION
     }
@@ -36,6 +37,7 @@ impl GroupShard {
     pub(crate) fn set_topics(&mut self, topics: Arc<Topics>, now: Now) {
         let is_first = self.has_no_topics();
         self.topics = topics;
+
         if is_first {
             self.restart_member_timers(now);
         }
@@ -62,10 +64,14 @@ impl GroupShard {
         if let Some(group) = group {
             self.remove_classic(group);
         }
-        if let Err(other) = self.consumer.replay(record)
-            && let Err(other) = self.streams.replay(*other)
-        {
-            self.share.replay(*other, now.wall_ms);
-        }
+
+        // Each group type returns the records that are not its own.
+        let Err(record) = self.consumer.replay(record) else {
+            return;
+        };
+        let Err(record) = self.streams.replay(*record) else {
+            return;
+        };
+        self.share.replay(*record, now.wall_ms);
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ottla_base::ErrorCode;
 
-use super::{GroupType, Member, ModernGroup};
+use super::{GroupType, JOIN_EPOCH, Member, ModernGroup};
 use crate::records::Record;
 
 /// Epoch that a static member sends to leave the group temporarily.
@@ -18,15 +18,16 @@ impl<T: GroupType> Member<T> {
     pub fn successor(&self, id: Arc<str>) -> Self {
         Self {
             id,
-            epoch: 0,
-            previous_epoch: 0,
+            epoch: JOIN_EPOCH,
+            previous_epoch: JOIN_EPOCH,
             ..self.clone()
         }
     }
 }
 
 impl<T: GroupType> ModernGroup<T> {
-    /// Returns the member that sent a request other than a join.
+    /// Returns the member that sent a request other than a join. The sender is fenced if its
+    /// instance id now belongs to another member id.
     pub fn sender(
         &self,
         member_id: &str,
@@ -36,6 +37,7 @@ impl<T: GroupType> ModernGroup<T> {
             Some(instance_id) => self.static_member(instance_id),
             None => self.member(member_id),
         };
+
         match member {
             Some(member) if *member.id == *member_id => Ok(member),
             Some(_) => Err(ErrorCode::FencedInstanceId),
@@ -73,7 +75,8 @@ impl<T: GroupType> ModernGroup<T> {
     pub fn inherited_target(&self, member: &Member<T>) -> T::Target {
         let instance_id = member.instance_id.as_deref();
         let replaced = instance_id.and_then(|id| self.static_member(id));
-        self.target_assignment(&replaced.unwrap_or(member).id)
+        let owner = replaced.unwrap_or(member);
+        self.target_assignment(&owner.id)
     }
 
     /// Returns the records that replace the static member `old` by `new`, given the metadata record
@@ -85,12 +88,10 @@ impl<T: GroupType> ModernGroup<T> {
         metadata: Record,
         current: Record,
     ) -> Vec<Record> {
+        let target = self.target_record(new, &self.target_assignment(old));
+
         let mut records = self.member_tombstones(old).to_vec();
-        records.extend([
-            metadata,
-            self.target_record(new, &self.target_assignment(old)),
-            current,
-        ]);
+        records.extend([metadata, target, current]);
         records
     }
 }

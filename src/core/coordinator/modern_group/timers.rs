@@ -1,4 +1,7 @@
 //! Timeouts of the members of all modern groups.
+//!
+//! A member is removed when one of its timers expires. Timers are kept in memory only, and start
+//! again when a partition is loaded.
 
 use std::sync::Arc;
 
@@ -11,6 +14,7 @@ use crate::{share, streams};
 /// Retry interval of an expired timer while records of its group are being written.
 pub(crate) const TIMER_RETRY_MS: i64 = 100;
 
+/// The event that a timer waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Wait {
     /// Session timeout.
@@ -34,11 +38,12 @@ struct TimerKey {
 }
 
 /// Member epoch in which the revocation was requested. The other timers do not depend on the epoch.
-type InEpoch = Option<i32>;
+type RevocationEpoch = Option<i32>;
 
+/// The timers of all modern groups of a shard.
 #[derive(Debug, Default)]
 pub(crate) struct MemberTimers {
-    timers: Timers<TimerKey, InEpoch>,
+    timers: Timers<TimerKey, RevocationEpoch>,
 }
 
 impl MemberTimers {
@@ -59,7 +64,8 @@ impl MemberTimers {
         self.timers.schedule(key(wait, group, member), at_ms, None);
     }
 
-    /// Starts or cancels the revocation timeout.
+    /// Starts the revocation timeout if the member has something to revoke, and cancels it
+    /// otherwise.
     pub fn revocation<T: GroupType>(&mut self, group: &Arc<str>, member: &Member<T>, now: Now) {
         let key = key(Wait::Revocation, group, &member.id);
         if member.state == MemberState::UnrevokedPartitions {
@@ -73,15 +79,12 @@ impl MemberTimers {
     /// Starts the join timeout. It begins with the first heartbeat response that requests a rejoin,
     /// and later ones do not extend it.
     pub fn join<T: GroupType>(&mut self, group: &Arc<str>, member: &Member<T>, now: Now) {
-        if !self.is_running(Wait::Join, group, &member.id) {
-            self.start(
-                Wait::Join,
-                group,
-                &member.id,
-                member.rebalance_timeout_ms,
-                now,
-            );
+        if self.is_running(Wait::Join, group, &member.id) {
+            return;
         }
+
+        let timeout_ms = member.rebalance_timeout_ms;
+        self.start(Wait::Join, group, &member.id, timeout_ms, now);
     }
 
     pub fn is_running(&self, wait: Wait, group: &Arc<str>, member: &Arc<str>) -> bool {
@@ -94,7 +97,8 @@ impl MemberTimers {
 
     /// Cancels all timers of a removed member.
     pub fn cancel_all(&mut self, group: &str, member: &str) {
-        let (group, member): (Arc<str>, Arc<str>) = (group.into(), member.into());
+        let group: Arc<str> = group.into();
+        let member: Arc<str> = member.into();
         for wait in [Wait::Session, Wait::Revocation, Wait::Join, Wait::Sync] {
             self.cancel(wait, &group, &member);
         }
@@ -110,44 +114,60 @@ fn key(wait: Wait, group: &Arc<str>, member: &Arc<str>) -> TimerKey {
 }
 
 impl GroupShard {
-    /// Handles one expired timer.
+    /// Handles one expired timer, if any.
     pub(crate) fn expire_member(&mut self, now: Now) -> Option<Outcome<Self>> {
         let (key, epoch) = self.member_timers.timers.pop_due(now.uptime_ms)?;
         let retry_at_ms = now.uptime_ms + TIMER_RETRY_MS;
+
+        // A group executes one step at a time, so the timer waits for the write in flight.
         if self.is_writing(&key.group) {
             self.member_timers.timers.schedule(key, retry_at_ms, epoch);
             return Some(Outcome::default());
         }
+
         if key.wait == Wait::FirstAssignment {
             return Some(self.first_assignment(key.group, now));
         }
-        let Some(step) = self.without_late_member(&key, epoch, now) else {
+
+        let Some(step) = self.timed_out_member_removal(&key, epoch, now) else {
             return Some(Outcome::default());
         };
-        let (id, waited_for) = (key.group.clone(), key.wait);
-        tracing::info!(group = %id, member = %key.member, ?waited_for, "member timed out and was removed");
+
+        let id = key.group.clone();
+        let waited_for = key.wait;
+        tracing::info!(
+            group = %id,
+            member = %key.member,
+            ?waited_for,
+            "member timed out and was removed"
+        );
+
         // The timer is scheduled again, so that the removal is retried if the write fails.
         self.member_timers.timers.schedule(key, retry_at_ms, epoch);
         Some(self.write_outcome(id, step))
     }
 
-    /// Removes a member whose timer has expired. Returns `None` if the member has left or has
-    /// revoked its partitions.
-    fn without_late_member(
+    /// Returns the step that removes a member whose timer has expired, or `None` if the member has
+    /// left or has revoked its partitions.
+    fn timed_out_member_removal(
         &self,
         key: &TimerKey,
-        epoch: InEpoch,
+        epoch: RevocationEpoch,
         now: Now,
     ) -> Option<GroupOutcome> {
         if let Some(group) = self.consumer.groups.get(&key.group) {
-            return Some(self.without(group, &[late_member(group, key, epoch)?], now));
+            let member = timed_out_member(group, key, epoch)?;
+            return Some(self.consumer_removal(group, &[member], now));
         }
-        let records = if let Some(group) = self.streams.groups.get(&key.group) {
-            streams::removal(group, late_member(group, key, epoch)?)
-        } else {
-            let group = self.share.groups.get(&key.group)?;
-            share::removal(group, late_member(group, key, epoch)?, &self.topics)
-        };
+
+        if let Some(group) = self.streams.groups.get(&key.group) {
+            let member = timed_out_member(group, key, epoch)?;
+            return Some(GroupOutcome::records(streams::removal(group, member)));
+        }
+
+        let group = self.share.groups.get(&key.group)?;
+        let member = timed_out_member(group, key, epoch)?;
+        let records = share::removal(group, member, &self.topics);
         Some(GroupOutcome::records(records))
     }
 
@@ -157,43 +177,56 @@ impl GroupShard {
         if self.has_no_topics() {
             return;
         }
+
+        // The timers are moved out, because the loops borrow the rest of the shard.
         let mut timers = std::mem::take(&mut self.member_timers);
+
         for (id, group) in &self.consumer.groups {
             let timeout_ms = self.managed_config(id).consumer.session_timeout_ms;
             for member in group.members() {
                 // Members of the classic protocol revoke partitions between a heartbeat and the
                 // next join, which has its own timeout.
-                match member.classic_session_timeout_ms() {
-                    Some(timeout_ms) => {
-                        timers.start(Wait::Session, id, &member.id, timeout_ms, now)
-                    }
-                    None => restart(&mut timers, id, member, timeout_ms, now),
+                if let Some(classic_timeout_ms) = member.classic_session_timeout_ms() {
+                    timers.start(Wait::Session, id, &member.id, classic_timeout_ms, now);
+                } else {
+                    restart(&mut timers, id, member, timeout_ms, now);
                 }
             }
         }
+
         for (id, group) in &self.streams.groups {
             let timeout_ms = self.managed_config(id).streams.session_timeout_ms;
-            let members = group.members();
-            members.for_each(|member| restart(&mut timers, id, member, timeout_ms, now));
+            for member in group.members() {
+                restart(&mut timers, id, member, timeout_ms, now);
+            }
         }
+
         for (id, group) in &self.share.groups {
             let timeout_ms = self.managed_config(id).share.session_timeout_ms;
-            let members = group.members();
-            members.for_each(|member| restart(&mut timers, id, member, timeout_ms, now));
+            for member in group.members() {
+                restart(&mut timers, id, member, timeout_ms, now);
+            }
         }
+
         self.member_timers = timers;
     }
 }
 
-fn late_member<'a, T: GroupType>(
+/// Returns the member of an expired timer, if it still exists and the timer still applies.
+fn timed_out_member<'a, T: GroupType>(
     group: &'a ModernGroup<T>,
     key: &TimerKey,
-    epoch: InEpoch,
+    epoch: RevocationEpoch,
 ) -> Option<&'a Member<T>> {
-    let member = group.member(&key.member);
-    member.filter(|member| epoch.is_none_or(|epoch| member.epoch == epoch))
+    let member = group.member(&key.member)?;
+    match epoch {
+        // A member with another epoch has completed the revocation, or has left temporarily.
+        Some(epoch) if member.epoch != epoch => None,
+        _ => Some(member),
+    }
 }
 
+/// Starts the session of a member, and the timeout of a revocation that is in progress.
 fn restart<T: GroupType>(
     timers: &mut MemberTimers,
     group: &Arc<str>,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use ottla_base::Uuid;
 
+/// The properties of a topic that affect an assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
     pub id: Uuid,
@@ -22,15 +23,15 @@ pub struct Topics {
     version: i64,
     /// Metadata version that added the newest topic name.
     last_topic_added_version: i64,
-    by_name: OrdMap<Arc<str>, Named>,
+    by_name: OrdMap<Arc<str>, NameEntry>,
     by_id: OrdMap<Uuid, Arc<Topic>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Named {
+struct NameEntry {
     topic: Arc<Topic>,
     /// Metadata version that added the topic name.
-    since: i64,
+    added_version: i64,
 }
 
 impl Topics {
@@ -43,27 +44,39 @@ impl Topics {
     pub fn changed(
         &self,
         version: i64,
-        gone: impl IntoIterator<Item = Uuid>,
+        deleted: impl IntoIterator<Item = Uuid>,
         changed: impl IntoIterator<Item = Topic>,
     ) -> Self {
         let mut next = Self {
             version,
             ..self.clone()
         };
-        for topic in gone.into_iter().filter_map(|id| self.by_id.get(&id)) {
+
+        for topic in deleted.into_iter().filter_map(|id| self.by_id.get(&id)) {
             next.by_id.remove(&topic.id);
             next.by_name.remove(&topic.name);
         }
+
         for topic in changed.into_iter().map(Arc::new) {
-            let since = self
-                .by_name
-                .get(&topic.name)
-                .map_or(version, |named| named.since);
-            next.last_topic_added_version = next.last_topic_added_version.max(since);
+            // A topic that is recreated within one update keeps its version: its name matches the
+            // same regular expressions as before.
+            let added_version = match self.by_name.get(&topic.name) {
+                Some(entry) => entry.added_version,
+                None => version,
+            };
+            next.last_topic_added_version = next.last_topic_added_version.max(added_version);
+
+            let name = topic.name.clone();
             next.by_id.insert(topic.id, topic.clone());
-            next.by_name
-                .insert(topic.name.clone(), Named { topic, since });
+            next.by_name.insert(
+                name,
+                NameEntry {
+                    topic,
+                    added_version,
+                },
+            );
         }
+
         next
     }
 
@@ -76,7 +89,7 @@ impl Topics {
     }
 
     pub fn by_name(&self, name: &str) -> Option<&Topic> {
-        self.by_name.get(name).map(|named| named.topic.as_ref())
+        self.by_name.get(name).map(|entry| entry.topic.as_ref())
     }
 
     pub fn names(&self) -> impl Iterator<Item = &str> {
@@ -89,10 +102,13 @@ impl Topics {
 
     /// Returns the topic names that were added after `version`.
     pub fn names_since(&self, version: i64) -> impl Iterator<Item = &Arc<str>> {
-        let is_newer = move |(_, named): &(&Arc<str>, &Named)| named.since > version;
-        self.by_name.iter().filter(is_newer).map(|(name, _)| name)
+        self.by_name
+            .iter()
+            .filter(move |(_, entry)| entry.added_version > version)
+            .map(|(name, _)| name)
     }
 
+    /// Returns the number of partitions of a topic; 0 if it does not exist.
     pub fn partition_count(&self, id: Uuid) -> i32 {
         let count = self
             .by_id(id)
@@ -123,24 +139,22 @@ mod tests {
     }
 
     #[test]
-    fn a_version_leaves_the_one_before_it_as_it_was() {
+    fn a_new_version_does_not_change_the_previous_one() {
         let first = Topics::new(3, [topic(1, "a", 1), topic(2, "b", 2)]);
-        let gone = [Uuid::from_u128(1), Uuid::from_u128(77)];
-        let next = first.changed(4, gone, [topic(2, "b", 5), topic(9, "a", 1)]);
-        assert_eq!(
-            (next.version(), next.names().collect::<Vec<_>>()),
-            (4, vec!["a", "b"])
-        );
+        let deleted = [Uuid::from_u128(1), Uuid::from_u128(77)];
+        let next = first.changed(4, deleted, [topic(2, "b", 5), topic(9, "a", 1)]);
+
+        assert_eq!(next.version(), 4);
+        assert_eq!(next.names().collect::<Vec<_>>(), ["a", "b"]);
         assert_eq!(
             next.by_name("a").map(|topic| topic.id),
             Some(Uuid::from_u128(9))
         );
         assert_eq!(next.by_id(Uuid::from_u128(1)), None);
         assert_eq!(next.partition_count(Uuid::from_u128(2)), 5);
-        assert_eq!(
-            (first.version(), first.partition_count(Uuid::from_u128(2))),
-            (3, 2)
-        );
+
+        assert_eq!(first.version(), 3);
+        assert_eq!(first.partition_count(Uuid::from_u128(2)), 2);
         assert_eq!(
             first.by_name("a").map(|topic| topic.id),
             Some(Uuid::from_u128(1))

@@ -22,9 +22,13 @@ pub struct MemberSpec {
     pub target: Partitions,
 }
 
+/// Input of an assignor, by member id.
 pub type Members = BTreeMap<Arc<str>, MemberSpec>;
+
+/// Target assignment by member id.
 pub type Assignment = BTreeMap<Arc<str>, Partitions>;
 
+/// The server-side assignors of Apache Kafka.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Assignor {
     /// Distributes the partitions of all topics evenly and keeps the previous assignment where
@@ -36,6 +40,7 @@ pub enum Assignor {
 }
 
 impl Assignor {
+    /// Parses the name with which a member requests an assignor.
     pub fn by_name(name: &str) -> Option<Self> {
         match name {
             "uniform" => Some(Self::Uniform),
@@ -62,6 +67,7 @@ impl Assignor {
         }
     }
 
+    /// Computes the target assignment. It has an entry for every member.
     pub fn assign(self, members: &Members, topics: &Topics) -> Assignment {
         match self {
             Self::Uniform => uniform::assign(members, topics),

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use ottla_base::Uuid;
 
 use super::{Assignment, Members};
-use crate::modern_group::assignment::Partitions;
+use crate::modern_group::assignment::{Partitions, pairs};
 use crate::modern_group::topics::Topics;
 
 /// Maximum number of balancing passes over all partitions. Each pass moves all partitions that it
@@ -23,25 +23,33 @@ pub fn assign(members: &Members, topics: &Topics) -> Assignment {
     let Some(first) = subscriptions.next() else {
         return Assignment::new();
     };
+
     if subscriptions.all(|subscription| subscription == first) {
         assign_same_subscription(members, first, topics)
     } else {
-        Mixed::new(members, topics).assign()
+        MixedSubscriptions::new(members, topics).assign()
     }
 }
 
+/// Assigns the partitions of a group whose members all subscribe to the same topics.
 fn assign_same_subscription(
     members: &Members,
     subscribed: &BTreeSet<Uuid>,
     topics: &Topics,
 ) -> Assignment {
     let mut unassigned = all_partitions(subscribed, topics);
+
+    // Each member receives `quota` partitions, and `extra` members receive one more.
     let quota = unassigned.len() / members.len().max(1);
     let mut extra = unassigned.len() % members.len().max(1);
+
+    // First, the members keep as many of their previous partitions as their quota allows.
     let mut assignment = Assignment::new();
     let mut unfilled: Vec<(&Arc<str>, usize)> = Vec::new();
     for (index, (id, member)) in members.iter().enumerate() {
-        let mut capacity = quota + usize::from(extra > 0);
+        let mut takes_extra = extra > 0;
+        let mut capacity = quota + usize::from(takes_extra);
+
         let mut retained = Partitions::new();
         for (topic, partition) in pairs(&member.target) {
             // Partitions that are no longer assignable or already belong to another member do not
@@ -51,20 +59,23 @@ fn assign_same_subscription(
                 capacity -= 1;
             }
         }
-        let mut is_longer = extra > 0;
-        // `extra` members receive one partition more than the others. A member whose previous
-        // partitions do not fill this larger quota leaves it to a later member, as long as enough
-        // members remain.
-        if capacity > 0 && is_longer && members.len() - index > extra {
+
+        // A member whose previous partitions do not fill the larger quota leaves it to a later
+        // member, as long as enough members remain.
+        let later_members = members.len() - index - 1;
+        if takes_extra && capacity > 0 && later_members >= extra {
+            takes_extra = false;
             capacity -= 1;
-            is_longer = false;
         }
-        extra -= usize::from(is_longer);
+        extra -= usize::from(takes_extra);
+
         if capacity > 0 {
             unfilled.push((id, capacity));
         }
         assignment.insert(id.clone(), retained);
     }
+
+    // Then, the remaining partitions fill the members that are below their quota.
     for (id, capacity) in unfilled {
         let target = assignment.entry(id.clone()).or_default();
         for _ in 0..capacity {
@@ -74,89 +85,99 @@ fn assign_same_subscription(
             target.entry(topic).or_default().insert(partition);
         }
     }
+    debug_assert!(unassigned.is_empty(), "the quotas add up to all partitions");
+
     assignment
 }
 
 fn all_partitions(subscribed: &BTreeSet<Uuid>, topics: &Topics) -> BTreeSet<(Uuid, i32)> {
-    let partitions = |topic: &Uuid| {
-        let topic = *topic;
-        (0..topics.partition_count(topic)).map(move |partition| (topic, partition))
-    };
+    let partitions =
+        |&topic: &Uuid| (0..topics.partition_count(topic)).map(move |partition| (topic, partition));
     subscribed.iter().flat_map(partitions).collect()
 }
 
-fn pairs(partitions: &Partitions) -> impl Iterator<Item = (Uuid, i32)> + '_ {
-    partitions
-        .iter()
-        .flat_map(|(topic, partitions)| partitions.iter().map(|partition| (*topic, *partition)))
-}
-
 /// Assignment for a group whose members subscribe to different topics.
-struct Mixed<'a> {
+///
+/// Each step needs the subscriber of a topic that has the fewest partitions, so the subscribers are
+/// kept sorted by load. Topics with the same subscribers share one such set.
+struct MixedSubscriptions<'a> {
     topics: &'a Topics,
     members: &'a Members,
-    /// Audience index by topic. Topics with the same subscribers share an audience.
-    audiences: BTreeMap<Uuid, usize>,
-    /// The members of each audience, sorted by number of partitions.
-    by_load: Vec<BTreeSet<(usize, &'a Arc<str>)>>,
+
+    /// Each distinct set of subscribers, as pairs of partition count and member id.
+    subscriber_sets: Vec<BTreeSet<(usize, &'a Arc<str>)>>,
+    /// Index into `subscriber_sets` for each topic.
+    set_of_topic: BTreeMap<Uuid, usize>,
+
+    /// The member to which each partition is assigned so far.
     owners: BTreeMap<(Uuid, i32), &'a Arc<str>>,
     loads: BTreeMap<&'a Arc<str>, Load>,
 }
 
-/// Number of partitions assigned to a member, and the audiences that contain it. An audience is the
-/// set of subscribers of one or more topics.
+/// Number of partitions assigned to a member, and the subscriber sets that are sorted by it.
 #[derive(Default)]
 struct Load {
     partitions: usize,
-    audiences: Vec<usize>,
+    set_indexes: Vec<usize>,
 }
 
-impl<'a> Mixed<'a> {
+impl<'a> MixedSubscriptions<'a> {
     fn new(members: &'a Members, topics: &'a Topics) -> Self {
-        let mut subscribers: BTreeMap<Uuid, Vec<&Arc<str>>> = BTreeMap::new();
+        let mut subscribers_by_topic: BTreeMap<Uuid, Vec<&Arc<str>>> = BTreeMap::new();
         for (id, member) in members {
             for topic in member.subscribed.iter() {
-                subscribers.entry(*topic).or_default().push(id);
+                subscribers_by_topic.entry(*topic).or_default().push(id);
             }
         }
-        let mut new = Self {
+
+        let mut assignor = Self {
             topics,
             members,
-            audiences: BTreeMap::new(),
-            by_load: Vec::new(),
+            subscriber_sets: Vec::new(),
+            set_of_topic: BTreeMap::new(),
             owners: BTreeMap::new(),
             loads: members.keys().map(|id| (id, Load::default())).collect(),
         };
-        let mut audiences: BTreeMap<Vec<&Arc<str>>, usize> = BTreeMap::new();
-        for (topic, subscribers) in subscribers {
-            let audience = audiences.get(&subscribers).copied();
-            let audience = audience.unwrap_or_else(|| new.add_audience(&subscribers));
-            audiences.insert(subscribers, audience);
-            new.audiences.insert(topic, audience);
+
+        let mut set_indexes: BTreeMap<Vec<&Arc<str>>, usize> = BTreeMap::new();
+        for (topic, subscribers) in subscribers_by_topic {
+            let set_index = match set_indexes.get(&subscribers) {
+                Some(set_index) => *set_index,
+                None => assignor.add_subscriber_set(&subscribers),
+            };
+            set_indexes.insert(subscribers, set_index);
+            assignor.set_of_topic.insert(topic, set_index);
         }
-        new
+
+        assignor
     }
 
-    fn add_audience(&mut self, subscribers: &[&'a Arc<str>]) -> usize {
-        let audience = self.by_load.len();
-        self.by_load
-            .push(subscribers.iter().map(|id| (0, *id)).collect());
+    /// Adds a set of members without partitions, and returns its index.
+    fn add_subscriber_set(&mut self, subscribers: &[&'a Arc<str>]) -> usize {
+        let set_index = self.subscriber_sets.len();
+        let set = subscribers.iter().map(|id| (0, *id)).collect();
+        self.subscriber_sets.push(set);
+
         for id in subscribers {
             if let Some(load) = self.loads.get_mut(id) {
-                load.audiences.push(audience);
+                load.set_indexes.push(set_index);
             }
         }
-        audience
+
+        set_index
     }
 
     fn assign(mut self) -> Assignment {
         self.retain_previous();
         self.assign_remaining();
         for _ in 0..BALANCE_ROUNDS_MAX {
-            if !self.balance() {
+            let has_moved = self.balance();
+            if !has_moved {
                 break;
             }
         }
+
+        // Members without partitions have an entry as well.
         let mut assignment: Assignment = self
             .members
             .keys()
@@ -175,11 +196,9 @@ impl<'a> Mixed<'a> {
         for (id, member) in self.members {
             for (topic, partition) in pairs(&member.target) {
                 let exists = partition < self.topics.partition_count(topic);
-                if exists
-                    && member.subscribed.contains(&topic)
-                    && !self.owners.contains_key(&(topic, partition))
-                {
-                    self.give((topic, partition), id);
+                let is_subscribed = member.subscribed.contains(&topic);
+                if exists && is_subscribed && !self.has_owner(topic, partition) {
+                    self.set_owner(topic, partition, id);
                 }
             }
         }
@@ -188,18 +207,21 @@ impl<'a> Mixed<'a> {
     /// Assigns the remaining partitions. Topics with the fewest subscribers come first, because
     /// they offer the least choice.
     fn assign_remaining(&mut self) {
-        let size = |audience: &usize| self.by_load.get(*audience).map_or(0, BTreeSet::len);
-        let mut by_choice: Vec<(usize, Uuid)> = self
-            .audiences
+        let subscriber_count =
+            |set_index: usize| self.subscriber_sets.get(set_index).map_or(0, BTreeSet::len);
+        let mut ordered_topics: Vec<(usize, Uuid)> = self
+            .set_of_topic
             .iter()
-            .map(|(topic, audience)| (size(audience), *topic))
+            .map(|(topic, set_index)| (subscriber_count(*set_index), *topic))
             .collect();
-        by_choice.sort();
-        for (_, topic) in by_choice {
+        ordered_topics.sort();
+
+        for (_, topic) in ordered_topics {
             for partition in 0..self.topics.partition_count(topic) {
-                let is_free = !self.owners.contains_key(&(topic, partition));
-                if let Some(least) = self.least_loaded(topic).filter(|_| is_free) {
-                    self.give((topic, partition), least);
+                if !self.has_owner(topic, partition)
+                    && let Some(member) = self.least_loaded(topic)
+                {
+                    self.set_owner(topic, partition, member);
                 }
             }
         }
@@ -209,37 +231,48 @@ impl<'a> Mixed<'a> {
     fn balance(&mut self) -> bool {
         let mut has_moved = false;
         let partitions: Vec<(Uuid, i32)> = self.owners.keys().copied().collect();
-        for partition in partitions {
-            let (Some(owner), Some(least)) = (
-                self.owners.get(&partition).copied(),
-                self.least_loaded(partition.0),
-            ) else {
+        for (topic, partition) in partitions {
+            let Some(&owner) = self.owners.get(&(topic, partition)) else {
                 continue;
             };
-            if self.load(owner) >= self.load(least) + 2 {
+            let Some(least_loaded) = self.least_loaded(topic) else {
+                continue;
+            };
+
+            // With a difference of one, a move would only swap the two loads.
+            if self.load(owner) >= self.load(least_loaded) + 2 {
                 self.change_load(owner, |load| load.saturating_sub(1));
-                self.give(partition, least);
+                self.set_owner(topic, partition, least_loaded);
                 has_moved = true;
             }
         }
+
         has_moved
     }
 
-    fn give(&mut self, partition: (Uuid, i32), to: &'a Arc<str>) {
-        self.change_load(to, |load| load + 1);
-        self.owners.insert(partition, to);
+    fn has_owner(&self, topic: Uuid, partition: i32) -> bool {
+        self.owners.contains_key(&(topic, partition))
     }
 
+    /// Assigns a partition to a member. The caller must reduce the load of a previous owner.
+    fn set_owner(&mut self, topic: Uuid, partition: i32, id: &'a Arc<str>) {
+        self.change_load(id, |load| load + 1);
+        self.owners.insert((topic, partition), id);
+    }
+
+    /// Changes the partition count of a member, and its position in each of its subscriber sets.
     fn change_load(&mut self, id: &'a Arc<str>, change: impl Fn(usize) -> usize) {
         let Some(load) = self.loads.get_mut(id) else {
             return;
         };
+
         let before = load.partitions;
         load.partitions = change(before);
-        for audience in &load.audiences {
-            if let Some(members) = self.by_load.get_mut(*audience) {
-                members.remove(&(before, id));
-                members.insert((load.partitions, id));
+
+        for set_index in &load.set_indexes {
+            if let Some(subscribers) = self.subscriber_sets.get_mut(*set_index) {
+                subscribers.remove(&(before, id));
+                subscribers.insert((load.partitions, id));
             }
         }
     }
@@ -248,8 +281,10 @@ impl<'a> Mixed<'a> {
         self.loads.get(id).map_or(0, |load| load.partitions)
     }
 
+    /// Returns the subscriber of the topic that has the fewest partitions.
     fn least_loaded(&self, topic: Uuid) -> Option<&'a Arc<str>> {
-        let members = self.by_load.get(*self.audiences.get(&topic)?)?;
-        members.first().map(|(_, id)| *id)
+        let set_index = *self.set_of_topic.get(&topic)?;
+        let subscribers = self.subscriber_sets.get(set_index)?;
+        subscribers.first().map(|(_, id)| *id)
     }
 }

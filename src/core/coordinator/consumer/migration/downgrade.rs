@@ -16,6 +16,7 @@ use crate::machine::{Now, Outcome};
 use crate::modern_group::GroupOutcome;
 use crate::modern_group::assignment;
 use crate::modern_group::topics::Topics;
+use crate::records::ClassicProtocol;
 use crate::shard::GroupShard;
 
 /// A classic group whose record is being written.
@@ -23,7 +24,7 @@ use crate::shard::GroupShard;
 pub(crate) struct Downgraded {
     group: ClassicGroup,
     /// Reason for a rebalance after the conversion, if one is necessary.
-    rebalance: Option<&'static str>,
+    rebalance_reason: Option<&'static str>,
 }
 
 /// Returns whether all remaining members use the classic protocol and the group does not exceed the
@@ -33,12 +34,13 @@ pub(in crate::consumer) fn only_classic_without(
     leaving: &[&Member],
     max_size: usize,
 ) -> bool {
-    let classic = leaving
+    let leaving_classic = leaving
         .iter()
         .filter(|member| member.details.classic.is_some())
         .count();
     let staying = group.members().len().saturating_sub(leaving.len());
-    let staying_classic = group.classic_members().saturating_sub(classic);
+    let staying_classic = group.classic_members().saturating_sub(leaving_classic);
+
     staying > 0 && staying_classic == staying && staying <= max_size
 }
 
@@ -50,18 +52,19 @@ pub(in crate::consumer) fn downgrade(
     topics: &Topics,
     now: Now,
 ) -> Option<GroupOutcome> {
-    let ids: BTreeSet<&str> = leaving.iter().map(|member| &*member.id).collect();
+    let leaving_ids: BTreeSet<&str> = leaving.iter().map(|member| &*member.id).collect();
     let staying: Vec<&Member> = group
         .members()
-        .filter(|member| !ids.contains(&*member.id))
+        .filter(|member| !leaving_ids.contains(&*member.id))
         .collect();
-    let rebalance = Some("last member of the consumer protocol left");
-    step(group, &staying, None, rebalance, topics, now).ok()
+
+    let rebalance_reason = Some("last member of the consumer protocol left");
+    conversion_step(group, &staying, None, rebalance_reason, topics, now).ok()
 }
 
 /// Returns the step that converts the group into a classic one after a classic member has replaced
 /// the last member of the consumer protocol. The records of the replacement come first.
-pub(super) fn downgrade_with(
+pub(super) fn downgrade_after_replacement(
     group: &ConsumerGroup,
     old: &Member,
     new: &Member,
@@ -71,63 +74,92 @@ pub(super) fn downgrade_with(
 ) -> Result<GroupOutcome, SchemaError> {
     let others = group.members().filter(|member| member.id != old.id);
     let members: Vec<&Member> = others.chain([new]).collect();
-    let is_unfinished = |member: &&Member| !member.is_reconciled_to(group.assignment_epoch);
-    let must_rebalance = has_stale_target || members.iter().any(is_unfinished);
-    let rebalance = must_rebalance
-        .then_some("incomplete assignment after downgrade from the consumer protocol");
-    step(
-        group,
-        &members,
-        Some((&old.id, &new.id)),
-        rebalance,
-        topics,
-        now,
-    )
+
+    let all_reconciled = members
+        .iter()
+        .all(|member| member.is_reconciled_to(group.assignment_epoch));
+    let rebalance_reason = if has_stale_target || !all_reconciled {
+        Some("incomplete assignment after downgrade from the consumer protocol")
+    } else {
+        None
+    };
+
+    let replaced = Some((&*old.id, &*new.id));
+    conversion_step(group, &members, replaced, rebalance_reason, topics, now)
 }
 
-/// Returns the step for the conversion. The classic group takes over the current assignment instead
-/// of the target assignment, because other members may still own partitions of the target. If some
-/// members have not reached their target, all members must rejoin. The record then has no leader,
-/// so that a coordinator that loads it also requests the rejoin.
-fn step(
+/// Returns the step that replaces the group by a classic group with these members. `replaced`
+/// contains the old and the new id of a member that is replaced in the same batch.
+fn conversion_step(
     group: &ConsumerGroup,
     members: &[&Member],
     replaced: Option<(&str, &str)>,
-    rebalance: Option<&'static str>,
+    rebalance_reason: Option<&'static str>,
     topics: &Topics,
     now: Now,
 ) -> Result<GroupOutcome, SchemaError> {
-    let converted = members.iter().copied().map(converted).collect();
-    let mut classic =
-        ClassicGroup::of_consumers(group.id.clone(), group.epoch, converted, now.wall_ms);
-    let protocol = classic.protocol.clone().unwrap_or_default();
-    for member in members {
-        if let Some(classic) = classic.member_mut(&member.id) {
-            let version = consumer_protocol::version(&classic.metadata(&protocol))?;
-            let has = assignment::partitions(&[&member.assigned, &member.pending_revocation]);
-            classic.assignment = Assignment::of(&has, topics).to_bytes(version)?;
-        }
-    }
+    let mut classic = to_classic_group(group, members, topics, now)?;
     let mut records = group.tombstones(replaced);
-    let leader = classic.leader.take_if(|_| rebalance.is_some());
+
+    // If the members must rejoin, the record has no leader, so that a coordinator that loads it
+    // also starts a rebalance. The group in memory keeps its leader.
+    let leader = classic.leader.clone();
+    if rebalance_reason.is_some() {
+        classic.leader = None;
+    }
     records.push(classic.metadata_record(|member| member.assignment.clone()));
-    classic.leader = leader.or(classic.leader);
+    classic.leader = leader;
+
+    let downgraded = Downgraded {
+        group: classic,
+        rebalance_reason,
+    };
     Ok(GroupOutcome {
         records,
-        becomes: Some(Downgraded {
-            group: classic,
-            rebalance,
-        }),
+        downgraded: Some(downgraded),
         ..GroupOutcome::default()
     })
 }
 
-fn converted(member: &Member) -> ClassicMember {
+/// Converts the group. The members keep their current assignment instead of the target assignment,
+/// because other members may still own partitions of the target.
+fn to_classic_group(
+    group: &ConsumerGroup,
+    members: &[&Member],
+    topics: &Topics,
+    now: Now,
+) -> Result<ClassicGroup, SchemaError> {
+    let classic_members = members.iter().copied().map(to_classic_member).collect();
+    let mut classic = ClassicGroup::from_consumer_group(
+        group.id.clone(),
+        group.epoch,
+        classic_members,
+        now.wall_ms,
+    );
+
+    // Each assignment is encoded in the version of the member's subscription for the selected
+    // protocol.
+    let protocol = classic.protocol.clone().unwrap_or_default();
+    for member in members {
+        if let Some(classic_member) = classic.member_mut(&member.id) {
+            let version = consumer_protocol::version(&classic_member.metadata(&protocol))?;
+            let owned = assignment::partitions(&[&member.assigned, &member.pending_revocation]);
+            classic_member.assignment = Assignment::of(&owned, topics).to_bytes(version)?;
+        }
+    }
+
+    Ok(classic)
+}
+
+/// Converts a member, without its assignment.
+fn to_classic_member(member: &Member) -> ClassicMember {
     let classic = member.details.classic.clone().unwrap_or_default();
-    let protocol = |protocol: crate::records::ClassicProtocol| Protocol {
+    let to_protocol = |protocol: ClassicProtocol| Protocol {
         name: protocol.name,
         metadata: protocol.metadata,
     };
+    let protocols = classic.supported_protocols.into_iter().map(to_protocol);
+
     ClassicMember {
         id: member.id.clone(),
         instance_id: member.instance_id.clone(),
@@ -135,11 +167,7 @@ fn converted(member: &Member) -> ClassicMember {
         client_host: member.client_host.clone(),
         rebalance_timeout_ms: member.rebalance_timeout_ms,
         session_timeout_ms: classic.session_timeout_ms,
-        protocols: classic
-            .supported_protocols
-            .into_iter()
-            .map(protocol)
-            .collect(),
+        protocols: protocols.collect(),
         assignment: Bytes::new(),
         ..ClassicMember::default()
     }
@@ -148,23 +176,17 @@ fn converted(member: &Member) -> ClassicMember {
 impl GroupShard {
     /// Installs the classic group after its records were written. The group is not restored from
     /// its record, because the record does not contain the complete state.
-    pub(crate) fn install(
+    pub(crate) fn complete_downgrade(
         &mut self,
         id: &Arc<str>,
         downgraded: Downgraded,
         now: Now,
     ) -> Outcome<Self> {
         self.groups.insert(id.clone(), downgraded.group);
+
         let outcome = self.with_group(id, now, |transition| {
-            let members: Vec<Arc<str>> = transition
-                .group
-                .members()
-                .map(|member| member.id.clone())
-                .collect();
-            members
-                .iter()
-                .for_each(|member| transition.reset_session(member));
-            if let Some(reason) = downgraded.rebalance {
+            transition.reset_all_sessions();
+            if let Some(reason) = downgraded.rebalance_reason {
                 transition.prepare_rebalance(reason);
             }
         });

@@ -8,17 +8,19 @@ use ottla_base::ids::uuid_to_string;
 
 use super::{MigrationPolicy, downgrade};
 use crate::classic::ClassicGroup;
-use crate::command::{Command, JoinGroup, Joined, Protocol, Response};
+use crate::command::{Command, JoinGroup, Joined, Protocol, Response, TIMEOUT_UNCHANGED};
 use crate::consumer::group::ConsumerGroup;
 use crate::consumer::member::{ConsumerMemberDetails, Member};
-use crate::consumer::member_update::MemberUpdate;
+use crate::consumer::member_update::{MemberUpdate, Subscribed};
 use crate::consumer_protocol::{self, PROTOCOL_TYPE, Subscription};
 use crate::machine::{Now, Outcome, Token};
+use crate::modern_group::assignment::Partitions;
 use crate::modern_group::{GroupOutcome, Wait};
 use crate::records::{ClassicMemberMetadata, ClassicProtocol, Record};
 use crate::shard::GroupShard;
 
 impl GroupShard {
+    /// Handles JoinGroup for a consumer group. An empty group becomes a classic group.
     pub(crate) fn join_consumer_group(
         &mut self,
         request: JoinGroup,
@@ -26,24 +28,23 @@ impl GroupShard {
         now: Now,
     ) -> Outcome<Self> {
         let id: Arc<str> = request.group_id.as_str().into();
-        if let Some(group) = self
-            .consumer
-            .groups
-            .get(&id)
-            .filter(|group| group.is_empty())
+        if let Some(group) = self.consumer.groups.get(&id)
+            && group.is_empty()
         {
             let tombstones = group.tombstones(None);
             return self.make_classic(id, tombstones, request, token, now);
         }
-        let (step, joined) = match self.join_with_consumers(&id, &request, now) {
-            Ok(joined) => joined,
+
+        let (mut step, joined) = match self.join_classic_member(&id, &request, now) {
+            Ok((step, joined)) => (step, joined),
             Err(error) => (GroupOutcome::default(), Joined::error("", error)),
         };
-        let response = Some((token, Response::Joined(joined)));
-        self.write_outcome(id, GroupOutcome { response, ..step })
+        step.response = Some((token, Response::Joined(joined)));
+        self.write_outcome(id, step)
     }
 
-    /// Replaces a consumer group without members by a classic group, which the member then joins.
+    /// Replaces a consumer or streams group without members by a classic group. The request is
+    /// executed again after the records are written, and then joins that group.
     pub(crate) fn make_classic(
         &mut self,
         id: Arc<str>,
@@ -52,16 +53,16 @@ impl GroupShard {
         token: Token,
         now: Now,
     ) -> Outcome<Self> {
-        let classic = ClassicGroup::new(id.clone(), now.wall_ms);
+        // The group has no members, so it cannot know the id.
         if !request.member_id.is_empty() {
-            let error = ErrorCode::UnknownMemberId;
-            return Outcome::respond(
-                token,
-                Response::Joined(Joined::error(&request.member_id, error)),
-            );
+            let joined = Joined::error(&request.member_id, ErrorCode::UnknownMemberId);
+            return Outcome::respond(token, Response::Joined(joined));
         }
+
+        let classic = ClassicGroup::new(id.clone(), now.wall_ms);
         let mut records = tombstones;
         records.push(classic.creation_record());
+
         let step = GroupOutcome {
             records,
             next: Some((Command::Join(request), token)),
@@ -70,26 +71,31 @@ impl GroupShard {
         self.write_outcome(id, step)
     }
 
-    fn join_with_consumers(
+    /// Adds or updates a classic member in a consumer group that has members.
+    fn join_classic_member(
         &mut self,
         id: &Arc<str>,
         request: &JoinGroup,
         now: Now,
     ) -> Result<(GroupOutcome, Joined), ErrorCode> {
-        let config = self.managed_config(id);
-        let config = &config.consumer;
-        let group = self
-            .consumer
-            .groups
-            .get(id)
-            .ok_or(ErrorCode::UnknownMemberId)?;
+        let managed_config = self.managed_config(id);
+        let config = &managed_config.consumer;
+        let Some(group) = self.consumer.groups.get(id) else {
+            return Err(ErrorCode::UnknownMemberId);
+        };
+
         let member_id = member_id(request);
         self.admit_classic(group, request, &member_id, config.max_size)?;
-        let needs_id = request.member_id.is_empty() && request.group_instance_id.is_none();
+
+        // A dynamic member first receives its id, and then joins again with it (KIP-394).
+        let instance_id = request.group_instance_id.as_deref();
+        let needs_id = request.member_id.is_empty() && instance_id.is_none();
         if needs_id && request.requires_known_member_id {
             let joined = Joined::error(&member_id, ErrorCode::MemberIdRequired);
             return Ok((GroupOutcome::default(), joined));
         }
+
+        // The request takes the same steps as a heartbeat of the consumer protocol.
         let mut update = MemberUpdate {
             group,
             topics: &self.topics,
@@ -99,42 +105,43 @@ impl GroupShard {
             is_oversized: self.is_oversized(id, now),
             records: Vec::new(),
         };
-        let instance_id = request.group_instance_id.as_deref();
         let static_member = instance_id.and_then(|instance_id| group.static_member(instance_id));
-        let before = classic_member(&mut update, request, static_member, member_id)?;
-        let (name, subscription) = subscription(&request.protocols)?;
-        let mut subscribed = update.subscribe(&before, updated(&before, request, &subscription))?;
+        let old = member_before_join(&mut update, request, static_member, member_id)?;
+        let (protocol_name, subscription) = parse_subscription(&request.protocols)?;
+        let updated = updated_member(&old, request, &subscription);
+        let mut subscribed = update.subscribe(&old, updated)?;
+
         let owned = subscription.owned(update.topics);
-        let downgrades =
-            static_member.filter(|static_member| self.replaces_last_consumer(group, static_member));
-        let mut step = GroupOutcome::default();
-        if let Some(old) = downgrades {
-            let has_stale_target = group.assignment_epoch < subscribed.epoch;
-            if !has_stale_target {
-                update.assign_as_is(&mut subscribed, Some(&owned))?;
+        let mut step = match static_member {
+            Some(replaced) if self.replaces_last_consumer(group, replaced) => {
+                replace_and_downgrade(&mut update, replaced, &mut subscribed, &owned, now)?
             }
-            let new = &subscribed.member;
-            step = downgrade::downgrade_with(group, old, new, has_stale_target, update.topics, now)
-                .map_err(|_| ErrorCode::UnknownServerError)?;
-        } else {
-            update.assign(&mut subscribed, Some(&owned))?;
-        }
+            _ => {
+                update.assign(&mut subscribed, Some(&owned))?;
+                GroupOutcome::default()
+            }
+        };
         let mut records = update.records;
         let member = subscribed.member;
-        self.hash_checked(id, &records);
-        self.member_timers.cancel(Wait::Join, id, &member.id);
-        if step.becomes.is_none() {
-            let timeout_ms = request.session_timeout_ms;
-            self.member_timers
-                .start(Wait::Session, id, &member.id, timeout_ms, now);
-            let timeout_ms = member.rebalance_timeout_ms;
-            self.member_timers
-                .start(Wait::Sync, id, &member.id, timeout_ms, now);
+        self.mark_hash_checked(id, &records);
+
+        // After a downgrade, the classic group starts its own timers.
+        let timers = &mut self.member_timers;
+        timers.cancel(Wait::Join, id, &member.id);
+        if step.downgraded.is_none() {
+            let session_timeout_ms = request.session_timeout_ms;
+            timers.start(Wait::Session, id, &member.id, session_timeout_ms, now);
+            timers.start(Wait::Sync, id, &member.id, member.rebalance_timeout_ms, now);
         }
+
+        // The records of the member precede those of a downgrade.
         records.append(&mut step.records);
-        Ok((GroupOutcome { records, ..step }, joined(&member, name)))
+        step.records = records;
+
+        Ok((step, join_response(&member, protocol_name)))
     }
 
+    /// Checks that the migration policy, the size and the protocols of the group allow this member.
     fn admit_classic(
         &self,
         group: &ConsumerGroup,
@@ -148,11 +155,11 @@ impl GroupShard {
         if group.is_full_for(member_id, request.group_instance_id.as_deref(), max_size) {
             return Err(ErrorCode::GroupMaxSizeReached);
         }
-        if request.protocol_type == PROTOCOL_TYPE && group.supports_classic(&request.protocols) {
-            Ok(())
-        } else {
-            Err(ErrorCode::InconsistentGroupProtocol)
+        if request.protocol_type != PROTOCOL_TYPE || !group.supports_classic(&request.protocols) {
+            return Err(ErrorCode::InconsistentGroupProtocol);
         }
+
+        Ok(())
     }
 
     /// Returns whether the group becomes classic when a classic member replaces this member.
@@ -164,8 +171,35 @@ impl GroupShard {
     }
 }
 
-/// Returns the member id. All members of consumer groups have ids of this form, regardless of their
-/// protocol.
+/// Returns the step that converts the group after a classic member has replaced the last member of
+/// the consumer protocol. No new target assignment is computed: if the existing one is stale, the
+/// classic group rebalances.
+fn replace_and_downgrade(
+    update: &mut MemberUpdate<'_>,
+    replaced: &Member,
+    subscribed: &mut Subscribed,
+    owned: &Partitions,
+    now: Now,
+) -> Result<GroupOutcome, ErrorCode> {
+    let group = update.group;
+    let has_stale_target = group.assignment_epoch < subscribed.epoch;
+    if !has_stale_target {
+        update.assign_as_is(subscribed, Some(owned))?;
+    }
+
+    downgrade::downgrade_after_replacement(
+        group,
+        replaced,
+        &subscribed.member,
+        has_stale_target,
+        update.topics,
+        now,
+    )
+    .map_err(|_| ErrorCode::UnknownServerError)
+}
+
+/// Returns the member id of the request, or a new one. New ids in a consumer group are plain UUIDs,
+/// whatever the protocol of the member.
 fn member_id(request: &JoinGroup) -> Arc<str> {
     if request.member_id.is_empty() {
         uuid_to_string(request.fresh_id).into()
@@ -174,71 +208,83 @@ fn member_id(request: &JoinGroup) -> Arc<str> {
     }
 }
 
-/// Returns the subscription from the member's metadata. It is the same for all assignors except for
-/// their custom data, so the first protocol is used, which is also returned to the member.
-fn subscription(protocols: &[Protocol]) -> Result<(String, Subscription), ErrorCode> {
+/// Returns the name of the member's first protocol and the subscription in its metadata. The
+/// subscription is the same for all assignors except for their custom data.
+fn parse_subscription(protocols: &[Protocol]) -> Result<(String, Subscription), ErrorCode> {
     let first = protocols
         .first()
         .ok_or(ErrorCode::InconsistentGroupProtocol)?;
-    let decoded = consumer_protocol::decode::<Subscription>(&first.metadata);
-    let (_, subscription) = decoded.map_err(|_| ErrorCode::InconsistentGroupProtocol)?;
+    let (_version, subscription) = consumer_protocol::decode::<Subscription>(&first.metadata)
+        .map_err(|_| ErrorCode::InconsistentGroupProtocol)?;
+
     Ok((first.name.clone(), subscription))
 }
 
 /// Returns the member as it was before this join. A static member without a member id replaces its
 /// previous instance.
-fn classic_member(
+fn member_before_join(
     update: &mut MemberUpdate<'_>,
     request: &JoinGroup,
     static_member: Option<&Member>,
     member_id: Arc<str>,
 ) -> Result<Member, ErrorCode> {
-    let is_new = request.group_instance_id.is_none() || request.member_id.is_empty();
-    match static_member {
-        Some(static_member) if request.member_id.is_empty() => {
-            Ok(update.replace(static_member, member_id))
+    let has_member_id = !request.member_id.is_empty();
+
+    if let Some(static_member) = static_member {
+        if !has_member_id {
+            return Ok(update.replace(static_member, member_id));
         }
-        Some(static_member) if static_member.id != member_id => Err(ErrorCode::FencedInstanceId),
-        Some(static_member) => Ok(static_member.clone()),
-        None if is_new => {
-            let member = update.group.member(&member_id).cloned();
-            Ok(member.unwrap_or_else(|| Member::new(member_id)))
+        if static_member.id != member_id {
+            return Err(ErrorCode::FencedInstanceId);
         }
-        None => Err(ErrorCode::UnknownMemberId),
+        return Ok(static_member.clone());
     }
+
+    // A static member with a member id has joined before, so the group must know its instance id.
+    if has_member_id && request.group_instance_id.is_some() {
+        return Err(ErrorCode::UnknownMemberId);
+    }
+
+    let stored = update.group.member(&member_id).cloned();
+    Ok(stored.unwrap_or_else(|| Member::new(member_id)))
 }
 
-fn updated(before: &Member, request: &JoinGroup, subscription: &Subscription) -> Member {
-    let member = before.clone();
+/// Returns the member with the properties of the request and its subscription.
+fn updated_member(old: &Member, request: &JoinGroup, subscription: &Subscription) -> Member {
+    let member = old.clone();
+    let rebalance_timeout_ms = match request.rebalance_timeout_ms {
+        TIMEOUT_UNCHANGED => member.rebalance_timeout_ms,
+        timeout_ms => timeout_ms,
+    };
+    let classic = ClassicMemberMetadata {
+        session_timeout_ms: request.session_timeout_ms,
+        supported_protocols: request
+            .protocols
+            .iter()
+            .map(ClassicProtocol::from)
+            .collect(),
+    };
+
     Member {
         instance_id: request.group_instance_id.clone().or(member.instance_id),
         rack_id: subscription.rack_id().or(member.rack_id),
         client_id: request.client_id.clone(),
         client_host: request.client_host.clone(),
         topics: subscription.topics.iter().cloned().collect(),
-        rebalance_timeout_ms: match request.rebalance_timeout_ms {
-            -1 => member.rebalance_timeout_ms,
-            timeout_ms => timeout_ms,
-        },
+        rebalance_timeout_ms,
         details: ConsumerMemberDetails {
             // Clients of the classic protocol resolve regular expressions themselves.
             regex: Some(String::new()),
-            classic: Some(ClassicMemberMetadata {
-                session_timeout_ms: request.session_timeout_ms,
-                supported_protocols: request
-                    .protocols
-                    .iter()
-                    .map(ClassicProtocol::from)
-                    .collect(),
-            }),
+            classic: Some(classic),
             ..member.details
         },
         ..member
     }
 }
 
-/// The response has no leader, because the coordinator computes the assignment.
-fn joined(member: &Member, protocol: String) -> Joined {
+/// Returns the JoinGroup response. It has no leader, because the coordinator computes the
+/// assignment.
+fn join_response(member: &Member, protocol: String) -> Joined {
     Joined {
         generation_id: member.epoch,
         protocol_type: Some(PROTOCOL_TYPE.to_owned()),

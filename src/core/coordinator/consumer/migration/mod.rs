@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!                  a member of the consumer protocol joins
-//!   classic group ────────────────────────────────────────► consumer group, some members still classic
-//!                 ◄────────────────────────────────────────
+//!   classic group ──────────────────────────────────────────────► consumer group, in which
+//!                 ◄────────────────────────────────────────────── some members are still classic
 //!                  only members of the classic protocol are left
 //! ```
 //!
@@ -35,22 +35,24 @@ pub enum MigrationPolicy {
 impl MigrationPolicy {
     /// Parses the value of the setting; case-insensitive.
     pub fn by_name(name: &str) -> Option<Self> {
-        let all = [
+        let policies = [
             ("disabled", Self::Disabled),
             ("upgrade", Self::Upgrade),
             ("downgrade", Self::Downgrade),
             ("bidirectional", Self::Bidirectional),
         ];
-        let found = all
+        policies
             .into_iter()
-            .find(|(known, _)| known.eq_ignore_ascii_case(name));
-        found.map(|(_, policy)| policy)
+            .find(|(policy_name, _)| policy_name.eq_ignore_ascii_case(name))
+            .map(|(_, policy)| policy)
     }
 
+    /// Returns whether a classic group with members may become a consumer group.
     pub fn allows_upgrade(self) -> bool {
         matches!(self, Self::Upgrade | Self::Bidirectional)
     }
 
+    /// Returns whether a consumer group with members may become a classic group.
     pub fn allows_downgrade(self) -> bool {
         matches!(self, Self::Downgrade | Self::Bidirectional)
     }

@@ -1,9 +1,14 @@
 //! SyncGroup, Heartbeat and LeaveGroup in a consumer group.
+//!
+//! The member epoch serves as the generation of a classic member. Such a member only moves towards
+//! its target assignment when it joins, so REBALANCE_IN_PROGRESS requests a rejoin whenever it has
+//! a step to take.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_base::ErrorCode;
+use ottla_base::schema::SchemaError;
 
 use crate::command::{
     Heartbeat, LeaveGroup, LeavingMember, LeftMember, Response, SyncGroup, Synced,
@@ -13,29 +18,31 @@ use crate::consumer::member::Member;
 use crate::consumer_protocol::{self, Assignment, PROTOCOL_TYPE};
 use crate::machine::{Now, Outcome, Token};
 use crate::modern_group::assignment;
+use crate::modern_group::topics::Topics;
 use crate::modern_group::{GroupOutcome, MemberState, Wait};
 use crate::records::ClassicMemberMetadata;
 use crate::shard::GroupShard;
 
 impl GroupShard {
-    /// Returns the assignment from the member's last join.
+    /// Handles SyncGroup. The response contains the assignment from the member's last join.
     pub(crate) fn sync_consumer_group(
         &mut self,
         request: SyncGroup,
         token: Token,
         now: Now,
     ) -> Outcome<Self> {
-        let synced = self.synced(request, now).unwrap_or_else(Synced::error);
+        let synced = self
+            .sync_classic_member(request, now)
+            .unwrap_or_else(Synced::error);
         Outcome::respond(token, Response::Synced(synced))
     }
 
-    fn synced(&mut self, request: SyncGroup, now: Now) -> Result<Synced, ErrorCode> {
+    fn sync_classic_member(&mut self, request: SyncGroup, now: Now) -> Result<Synced, ErrorCode> {
         let id: Arc<str> = request.group_id.as_str().into();
-        let group = self
-            .consumer
-            .groups
-            .get(&id)
-            .ok_or(ErrorCode::UnknownMemberId)?;
+        let Some(group) = self.consumer.groups.get(&id) else {
+            return Err(ErrorCode::UnknownMemberId);
+        };
+
         let instance_id = request.group_instance_id.as_deref();
         let (member, classic) = classic_member(
             group,
@@ -43,36 +50,36 @@ impl GroupShard {
             instance_id,
             request.generation_id,
         )?;
-        let first = classic.supported_protocols.first();
+
+        // The JoinGroup response named the member's first protocol.
+        let protocol = classic.supported_protocols.first();
+        let protocol_name = protocol.map(|protocol| protocol.name.as_str());
         let differs = |requested: &Option<String>, current: Option<&str>| {
             requested.is_some() && requested.as_deref() != current
         };
-        let name = first.map(|protocol| protocol.name.as_str());
         if differs(&request.protocol_type, Some(PROTOCOL_TYPE))
-            || differs(&request.protocol_name, name)
+            || differs(&request.protocol_name, protocol_name)
         {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
+
         // A member that must revoke partitions first receives its reduced assignment. It rejoins
         // after the revocation.
-        if group.assignment_epoch > member.epoch && member.state != MemberState::UnrevokedPartitions
-        {
+        let has_newer_target = group.assignment_epoch > member.epoch;
+        if has_newer_target && member.state != MemberState::UnrevokedPartitions {
             self.member_timers.join(&id, member, now);
             return Err(ErrorCode::RebalanceInProgress);
         }
-        let metadata = first.map_or_else(Bytes::new, |protocol| protocol.metadata.clone());
-        let assigned = Assignment::of(&assignment::partitions(&[&member.assigned]), &self.topics);
-        let assignment = consumer_protocol::version(&metadata)
-            .and_then(|version| assigned.to_bytes(version))
+
+        let subscription = protocol.map_or_else(Bytes::new, |protocol| protocol.metadata.clone());
+        let assignment = encode_assignment(member, &subscription, &self.topics)
             .map_err(|_| ErrorCode::UnknownServerError)?;
+
+        let timeout_ms = classic.session_timeout_ms;
         self.member_timers.cancel(Wait::Sync, &id, &member.id);
-        self.member_timers.start(
-            Wait::Session,
-            &id,
-            &member.id,
-            classic.session_timeout_ms,
-            now,
-        );
+        self.member_timers
+            .start(Wait::Session, &id, &member.id, timeout_ms, now);
+
         Ok(Synced {
             protocol_type: request.protocol_type,
             protocol_name: request.protocol_name,
@@ -88,11 +95,10 @@ impl GroupShard {
         now: Now,
     ) -> Result<(), ErrorCode> {
         let id: Arc<str> = request.group_id.as_str().into();
-        let group = self
-            .consumer
-            .groups
-            .get(&id)
-            .ok_or(ErrorCode::UnknownMemberId)?;
+        let Some(group) = self.consumer.groups.get(&id) else {
+            return Err(ErrorCode::UnknownMemberId);
+        };
+
         let instance_id = request.group_instance_id.as_deref();
         let (member, classic) = classic_member(
             group,
@@ -100,26 +106,20 @@ impl GroupShard {
             instance_id,
             request.generation_id,
         )?;
-        self.member_timers.start(
-            Wait::Session,
-            &id,
-            &member.id,
-            classic.session_timeout_ms,
-            now,
-        );
-        let must_join = member.epoch < group.assignment_epoch
-            || match member.state {
-                MemberState::UnrevokedPartitions => true,
-                MemberState::UnreleasedPartitions => !group.waits_for_others(member),
-                MemberState::Stable | MemberState::Unknown => false,
-            };
-        if !must_join {
-            return Ok(());
+
+        let timeout_ms = classic.session_timeout_ms;
+        self.member_timers
+            .start(Wait::Session, &id, &member.id, timeout_ms, now);
+
+        if must_rejoin(group, member) {
+            self.member_timers.join(&id, member, now);
+            return Err(ErrorCode::RebalanceInProgress);
         }
-        self.member_timers.join(&id, member, now);
-        Err(ErrorCode::RebalanceInProgress)
+
+        Ok(())
     }
 
+    /// Handles LeaveGroup. Administrators also use it to remove members of the consumer protocol.
     pub(crate) fn leave_consumer_group(
         &mut self,
         request: LeaveGroup,
@@ -130,30 +130,64 @@ impl GroupShard {
         let Some(group) = self.consumer.groups.get(&id) else {
             return Outcome::default();
         };
+
         let mut leaving: Vec<&Member> = Vec::new();
-        let mut left = Vec::with_capacity(request.members.len());
+        let mut results = Vec::with_capacity(request.members.len());
         for identity in request.members {
-            let found = leaving_member(group, &identity);
-            left.push(LeftMember {
+            let error = match leaving_member(group, &identity) {
+                Ok(member) => {
+                    leaving.push(member);
+                    ErrorCode::None
+                }
+                Err(error) => error,
+            };
+            results.push(LeftMember {
                 member_id: identity.member_id,
                 group_instance_id: identity.group_instance_id,
-                error: found.err().unwrap_or(ErrorCode::None),
+                error,
             });
-            leaving.extend(found);
         }
+
+        // The request may name a member more than once.
         leaving.sort_by(|a, b| a.id.cmp(&b.id));
         leaving.dedup_by(|a, b| a.id == b.id);
-        let step = if leaving.is_empty() {
+
+        let mut step = if leaving.is_empty() {
             GroupOutcome::default()
         } else {
-            self.without(group, &leaving, now)
+            self.consumer_removal(group, &leaving, now)
         };
-        let response = Some((token, Response::Left(left)));
-        self.write_outcome(id, GroupOutcome { response, ..step })
+        step.response = Some((token, Response::Left(results)));
+        self.write_outcome(id, step)
     }
 }
 
-/// Administrators identify a static member by its instance id only.
+/// Returns whether a join would move the member towards its target assignment.
+fn must_rejoin(group: &ConsumerGroup, member: &Member) -> bool {
+    if member.epoch < group.assignment_epoch {
+        return true;
+    }
+
+    match member.state {
+        // The next join reports that the partitions are revoked.
+        MemberState::UnrevokedPartitions => true,
+        MemberState::UnreleasedPartitions => !group.waits_for_others(member),
+        MemberState::Stable | MemberState::Unknown => false,
+    }
+}
+
+/// Encodes the member's assignment in the version of its encoded subscription.
+fn encode_assignment(
+    member: &Member,
+    subscription: &[u8],
+    topics: &Topics,
+) -> Result<Bytes, SchemaError> {
+    let version = consumer_protocol::version(subscription)?;
+    let partitions = assignment::partitions(&[&member.assigned]);
+    Assignment::of(&partitions, topics).to_bytes(version)
+}
+
+/// Returns the member to remove. Administrators identify a static member by its instance id only.
 fn leaving_member<'a>(
     group: &'a ConsumerGroup,
     identity: &LeavingMember,
@@ -162,7 +196,7 @@ fn leaving_member<'a>(
         Some(instance_id) if identity.member_id.is_empty() => group
             .static_member(instance_id)
             .ok_or(ErrorCode::UnknownMemberId),
-        instance_id => member(group, &identity.member_id, instance_id),
+        instance_id => group.sender(&identity.member_id, instance_id),
     }
 }
 
@@ -173,30 +207,13 @@ fn classic_member<'a>(
     instance_id: Option<&str>,
     generation: i32,
 ) -> Result<(&'a Member, &'a ClassicMemberMetadata), ErrorCode> {
-    let member = member(group, member_id, instance_id)?;
-    let classic = member
-        .details
-        .classic
-        .as_ref()
-        .ok_or(ErrorCode::UnknownMemberId)?;
-    if generation == member.epoch {
-        Ok((member, classic))
-    } else {
-        Err(ErrorCode::IllegalGeneration)
-    }
-}
-
-fn member<'a>(
-    group: &'a ConsumerGroup,
-    member_id: &str,
-    instance_id: Option<&str>,
-) -> Result<&'a Member, ErrorCode> {
-    let member = match instance_id {
-        None => group.member(member_id),
-        Some(instance_id) => group.static_member(instance_id),
+    let member = group.sender(member_id, instance_id)?;
+    let Some(classic) = &member.details.classic else {
+        return Err(ErrorCode::UnknownMemberId);
     };
-    match member.ok_or(ErrorCode::UnknownMemberId)? {
-        member if *member.id == *member_id => Ok(member),
-        _ => Err(ErrorCode::FencedInstanceId),
+    if generation != member.epoch {
+        return Err(ErrorCode::IllegalGeneration);
     }
+
+    Ok((member, classic))
 }

@@ -34,13 +34,18 @@ pub(in crate::consumer) fn upgrade(
     topics: &Topics,
 ) -> Result<ConsumerGroup, HeartbeatError> {
     let refuse = |reason: &str| {
-        tracing::info!(group = %classic.id, reason, "cannot upgrade classic group to the consumer protocol");
+        tracing::info!(
+            group = %classic.id,
+            reason,
+            "cannot upgrade classic group to the consumer protocol"
+        );
         let message = format!(
             "Cannot upgrade classic group {} to consumer group because {reason}.",
             classic.id
         );
         HeartbeatError::new(ErrorCode::GroupIdNotFound, message)
     };
+
     if !policy.allows_upgrade() {
         return Err(refuse("online upgrade is disabled"));
     }
@@ -54,43 +59,47 @@ pub(in crate::consumer) fn upgrade(
             "the group size exceeds the consumer group maximum size",
         ));
     }
+
     // A group without a completed generation has not selected a protocol yet.
     let protocol = classic
         .protocol
         .clone()
         .or_else(|| classic.select_protocol());
     let protocol = protocol.ok_or_else(|| refuse("the members have no common assignor"))?;
-    let partitions = |topic| usize::try_from(topics.partition_count(topic)).unwrap_or_default();
+
     let mut group = ConsumerGroup::new(classic.id.clone());
     group.epoch = classic.generation;
     group.assignment_epoch = classic.generation;
+
     // Members with an assignment come first, because assigned partitions take precedence over
     // partitions that a member only claims to own.
     let mut members: Vec<&ClassicMember> = classic.members().collect();
     members.sort_by_key(|member| member.assignment.is_empty());
     for member in members {
-        let member = converted(member, &protocol, &group, topics)
+        let member = to_consumer_member(member, &protocol, &group, topics)
             .map_err(|error| refuse(&error.to_string()))?;
         let target = assignment::partitions(&[&member.assigned]);
         group.targets.insert(member.id.clone(), target);
         group.insert(member);
     }
+
     // The metadata hash is only set if every partition has an owner. Otherwise, the missing hash
     // causes the next heartbeat to increment the group epoch, and the unassigned partitions are
     // assigned.
     let names = group.names_subscribed_by(group.members());
-    if group.owned_count()
-        == topics
-            .ids(names.iter().copied())
-            .into_iter()
-            .map(partitions)
-            .sum::<usize>()
-    {
+    let subscribed_partitions: usize = topics
+        .ids(names.iter().copied())
+        .into_iter()
+        .map(|topic| usize::try_from(topics.partition_count(topic)).unwrap_or(0))
+        .sum();
+    if group.owned_count() == subscribed_partitions {
         group.metadata_hash = metadata_hash::of_topics(names, topics);
     }
+
     Ok(group)
 }
 
+/// Reason why a member cannot be converted. The text completes the error message of the heartbeat.
 #[derive(Debug, thiserror::Error)]
 enum NotConvertible {
     #[error("the embedded consumer protocol is malformed")]
@@ -104,18 +113,27 @@ enum NotConvertible {
     AssignedTwice,
 }
 
-fn converted(
+/// Converts a member. `group` contains the members that have been converted so far.
+fn to_consumer_member(
     classic: &ClassicMember,
     protocol: &str,
     group: &ConsumerGroup,
     topics: &Topics,
 ) -> Result<Member, NotConvertible> {
-    let (_, subscription) = consumer_protocol::decode::<Subscription>(&classic.metadata(protocol))?;
+    let metadata = classic.metadata(protocol);
+    let (_version, subscription) = consumer_protocol::decode::<Subscription>(&metadata)?;
     let assigned = if classic.assignment.is_empty() {
-        unassigned(&subscription, group, topics)
+        claimed_partitions(&subscription, group, topics)
     } else {
-        assigned(&classic.assignment, protocol, group, topics)?
+        assigned_partitions(&classic.assignment, protocol, group, topics)?
     };
+
+    let protocols = classic.protocols.iter().map(ClassicProtocol::from);
+    let classic_metadata = ClassicMemberMetadata {
+        session_timeout_ms: classic.session_timeout_ms,
+        supported_protocols: protocols.collect(),
+    };
+
     Ok(Member {
         instance_id: classic.instance_id.clone(),
         rack_id: subscription.rack_id(),
@@ -124,14 +142,7 @@ fn converted(
         topics: subscription.topics.into_iter().collect(),
         rebalance_timeout_ms: classic.rebalance_timeout_ms,
         details: ConsumerMemberDetails {
-            classic: Some(ClassicMemberMetadata {
-                session_timeout_ms: classic.session_timeout_ms,
-                supported_protocols: classic
-                    .protocols
-                    .iter()
-                    .map(ClassicProtocol::from)
-                    .collect(),
-            }),
+            classic: Some(classic_metadata),
             ..ConsumerMemberDetails::default()
         },
         epoch: group.epoch,
@@ -141,67 +152,74 @@ fn converted(
     })
 }
 
-/// Returns the member's assignment without partitions of other members. A consumer group in which
-/// two members own the same partition could never be loaded again.
-fn assigned(
+/// Decodes the assignment of a member. Fails if another member owns one of the partitions, because
+/// such a consumer group could never be loaded again.
+fn assigned_partitions(
     bytes: &[u8],
     protocol: &str,
     group: &ConsumerGroup,
     topics: &Topics,
 ) -> Result<Partitions, NotConvertible> {
-    let (_, assignment) = consumer_protocol::decode::<Assignment>(bytes)?;
-    let partitions = assignment.partitions(topics);
-    let has_data = assignment.user_data.is_some_and(|data| !data.is_empty());
-    if has_data && !WELL_KNOWN_ASSIGNORS.contains(&protocol) {
+    let (_version, decoded) = consumer_protocol::decode::<Assignment>(bytes)?;
+    let partitions = decoded.partitions(topics);
+
+    let has_user_data = decoded.user_data.is_some_and(|data| !data.is_empty());
+    if has_user_data && !WELL_KNOWN_ASSIGNORS.contains(&protocol) {
         return Err(NotConvertible::CustomAssignor);
     }
-    let mut all = partitions
-        .iter()
-        .flat_map(|(topic, numbers)| numbers.iter().map(|number| (*topic, *number)));
-    if all.any(|(topic, number)| group.is_owned(topic, number)) {
-        Err(NotConvertible::AssignedTwice)
-    } else {
-        Ok(partitions)
+    if assignment::pairs(&partitions).any(|(topic, partition)| group.is_owned(topic, partition)) {
+        return Err(NotConvertible::AssignedTwice);
     }
+
+    Ok(partitions)
 }
 
 /// Returns the partitions of a member that has no assignment because the classic group is upgraded
 /// during a rebalance. With cooperative rebalancing, the member may still own the partitions in its
 /// subscription, unless they have been assigned to another member since.
-fn unassigned(subscription: &Subscription, group: &ConsumerGroup, topics: &Topics) -> Partitions {
+fn claimed_partitions(
+    subscription: &Subscription,
+    group: &ConsumerGroup,
+    topics: &Topics,
+) -> Partitions {
     let mut claimed = subscription.owned(topics);
-    for (topic, numbers) in &mut claimed {
-        numbers.retain(|number| !group.is_owned(*topic, *number));
+    for (topic, partitions) in &mut claimed {
+        partitions.retain(|partition| !group.is_owned(*topic, *partition));
     }
-    claimed.retain(|_, numbers| !numbers.is_empty());
+
+    claimed.retain(|_, partitions| !partitions.is_empty());
     claimed
 }
 
 impl ConsumerGroup {
     /// Returns all records of a new group.
     pub fn creation_records(&self) -> Vec<Record> {
-        let id = &self.id;
-        let members = self.members().map(|member| member.metadata_record(id));
-        let targets = self
-            .members()
-            .map(|member| self.target_record(&member.id, &self.target_assignment(&member.id)));
-        let current = self
-            .members()
-            .map(|member| member.current_assignment_record(id));
-        members
-            .chain([self.epoch_record(self.epoch, self.metadata_hash)])
-            .chain(targets)
-            .chain([self.target_metadata_record(self.assignment_epoch, self.assigned_at_ms)])
-            .chain(current)
-            .collect()
+        let mut records = Vec::new();
+        for member in self.members() {
+            records.push(member.metadata_record(&self.id));
+        }
+        records.push(self.epoch_record(self.epoch, self.metadata_hash));
+
+        for member in self.members() {
+            let target = self.target_assignment(&member.id);
+            records.push(self.target_record(&member.id, &target));
+        }
+        records.push(self.target_metadata_record(self.assignment_epoch, self.assigned_at_ms));
+
+        for member in self.members() {
+            records.push(member.current_assignment_record(&self.id));
+        }
+        records
     }
 }
 
 impl GroupShard {
-    /// Fails the classic group's pending requests so that its members rejoin. Session timers run in
-    /// both the classic and the new consumer group, so members still expire if the upgrade cannot
-    /// be written.
-    pub(in crate::consumer) fn upgraded(
+    /// Starts the sessions of the converted members, and returns error responses to the classic
+    /// group's pending requests so that its members rejoin.
+    ///
+    /// Session timers run in both the classic and the new consumer group, so members still expire
+    /// if the upgrade cannot be written.
+    pub(in crate::consumer) fn begin_upgrade(
         &mut self,
         group: &ConsumerGroup,
         joining: &Arc<str>,
@@ -213,14 +231,10 @@ impl GroupShard {
                     .start(Wait::Session, &group.id, &member.id, timeout_ms, now);
             }
         }
+
         let outcome = self.with_group(&group.id, now, |transition| {
             transition.fail_all_requests(ErrorCode::RebalanceInProgress);
-            let ids: Vec<Arc<str>> = transition
-                .group
-                .members()
-                .map(|member| member.id.clone())
-                .collect();
-            ids.iter().for_each(|id| transition.reset_session(id));
+            transition.reset_all_sessions();
         });
         outcome.unwrap_or_default().responses
     }
