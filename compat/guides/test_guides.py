@@ -93,6 +93,8 @@ def run_page(ctx, page):
     # Only root may create a network namespace directly. In a chroot, user namespaces are not permitted.
     namespace = ["--net", "--mount"] if os.geteuid() == 0 else ["--map-root-user", "--net", "--mount"]
     env = {"PATH": path, "KAFKA_HEAP_OPTS": "-Xmx128m", "CLIENT_PYTHON": toolchains.python_interpreter(), "GUIDES": str(Path(__file__).parent)}
+    if "$APICURIO" in script:
+        env["APICURIO"] = str(Path(toolchains.apicurio()[-1]).parent)
     return ctx.sh("unshare", *namespace, "python3", "-c", LOOPBACK_UP, "-x", "page.sh", cwd=directory, env=env, timeout=240)
 
 
