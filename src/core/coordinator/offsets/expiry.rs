@@ -1,9 +1,12 @@
 //! Expiration of committed offsets, and of groups that have none left.
+//!
+//! An offset expires when it has been unused for the retention time. Offsets of subscribed topics,
+//! and offsets that an open transaction may change, never expire.
 
 use std::collections::BTreeSet;
 
 use super::splittable;
-use super::store::{Committed, tombstone};
+use super::store::{Committed, NO_EXPIRE_TIMESTAMP, tombstone};
 use crate::classic::{ClassicGroup, State};
 use crate::machine::{Now, Outcome, Token};
 use crate::modern_group::{GroupType, ModernGroup};
@@ -11,21 +14,12 @@ use crate::records::{GroupKey, Record};
 use crate::shard::GroupShard;
 
 impl GroupShard {
+    /// Writes the tombstones of all expired offsets and groups. Share groups have no offsets.
     pub(crate) fn expire_offsets(&self, token: Token, now: Now) -> Outcome<Self> {
         let mut records = Vec::new();
+
         for group in self.groups.values() {
-            let is_read = |topic: &str| group.is_subscribed_to(topic);
-            let unused_since_ms = |committed: &Committed| unused_since_ms(group, committed);
-            let nothing_left =
-                self.expire_group(&group.id, is_read, unused_since_ms, now, &mut records);
-            if nothing_left && group.is_in(State::Empty) {
-                records.push(Record::GroupMetadata(
-                    GroupKey {
-                        group: group.id.to_string(),
-                    },
-                    None,
-                ));
-            }
+            self.expire_classic_group(group, now, &mut records);
         }
         for group in self.consumer.groups.values() {
             let subscribed = group.names_subscribed_by(group.members());
@@ -34,7 +28,24 @@ impl GroupShard {
         for group in self.streams.groups.values() {
             self.expire_modern_group(group, &group.subscribed_names(), now, &mut records);
         }
+
         splittable(records, token)
+    }
+
+    /// Expires the offsets of a classic group, and the group itself if it is empty and has no
+    /// offsets left.
+    fn expire_classic_group(&self, group: &ClassicGroup, now: Now, records: &mut Vec<Record>) {
+        let is_subscribed = |topic: &str| group.is_subscribed_to(topic);
+        let unused_since_ms = |committed: &Committed| unused_since_ms(group, committed);
+        let all_expired =
+            self.expire_group_offsets(&group.id, is_subscribed, unused_since_ms, now, records);
+
+        if all_expired && group.is_in(State::Empty) {
+            let key = GroupKey {
+                group: group.id.to_string(),
+            };
+            records.push(Record::GroupMetadata(key, None));
+        }
     }
 
     /// Expires the offsets of a consumer or streams group, and the group itself if it is empty and
@@ -46,20 +57,23 @@ impl GroupShard {
         now: Now,
         records: &mut Vec<Record>,
     ) {
-        let is_read = |topic: &str| subscribed.contains(topic);
+        let is_subscribed = |topic: &str| subscribed.contains(topic);
         let unused_since_ms =
             |committed: &Committed| Some(committed.commit_timestamp_ms.max(group.empty_since_ms));
-        let nothing_left = self.expire_group(&group.id, is_read, unused_since_ms, now, records);
-        if nothing_left && group.is_empty() {
+        let all_expired =
+            self.expire_group_offsets(&group.id, is_subscribed, unused_since_ms, now, records);
+
+        if all_expired && group.is_empty() {
             records.extend(group.tombstones(None));
         }
     }
 
-    /// Expires the offsets of a group. Returns whether none are left.
-    fn expire_group(
+    /// Adds the tombstones of a group's expired offsets to `records`. Returns whether no offsets
+    /// are left, including those of open transactions.
+    fn expire_group_offsets(
         &self,
         group: &str,
-        is_read: impl Fn(&str) -> bool,
+        is_subscribed: impl Fn(&str) -> bool,
         unused_since_ms: impl Fn(&Committed) -> Option<i64>,
         now: Now,
         records: &mut Vec<Record>,
@@ -68,10 +82,11 @@ impl GroupShard {
         let Some(topics) = self.offsets.of_group(group) else {
             return !has_open_transactions;
         };
+
         let mut all_expired = true;
         for (topic, partitions) in topics {
             for (partition, committed) in partitions {
-                let is_kept = is_read(topic)
+                let is_kept = is_subscribed(topic)
                     || !self.is_expired(unused_since_ms(committed), committed, now)
                     || self.offsets.is_unstable(group, topic, *partition);
                 if is_kept {
@@ -81,15 +96,22 @@ impl GroupShard {
                 }
             }
         }
+
         all_expired && !has_open_transactions
     }
 
+    /// Returns whether an unused offset has expired. An expiration time in the commit takes
+    /// precedence over the retention time.
     fn is_expired(&self, unused_since_ms: Option<i64>, committed: &Committed, now: Now) -> bool {
         let Some(unused_since_ms) = unused_since_ms else {
             return false;
         };
+
         match committed.expire_timestamp_ms {
-            -1 => now.wall_ms.saturating_sub(unused_since_ms) >= self.config.offsets_retention_ms,
+            NO_EXPIRE_TIMESTAMP => {
+                let unused_ms = now.wall_ms.saturating_sub(unused_since_ms);
+                unused_ms >= self.config.offsets_retention_ms
+            }
             expire_timestamp_ms => now.wall_ms >= expire_timestamp_ms,
         }
     }
@@ -97,10 +119,12 @@ impl GroupShard {
 
 /// Returns the time since which an offset is unused, or `None` while the group may still use it.
 fn unused_since_ms(group: &ClassicGroup, committed: &Committed) -> Option<i64> {
-    let is_managed = group.protocol_type.is_some();
-    if !is_managed {
+    // A simple group has no members, so only its commits show that it is still in use.
+    let is_simple_group = group.protocol_type.is_none();
+    if is_simple_group {
         return Some(committed.commit_timestamp_ms);
     }
+
     match group.state() {
         // An empty group can still receive commits, from an administrator or from a consumer that
         // assigns its partitions itself. The retention time therefore starts with the last commit
@@ -108,11 +132,13 @@ fn unused_since_ms(group: &ClassicGroup, committed: &Committed) -> Option<i64> {
         State::Empty => group
             .state_since_ms()
             .max(Some(committed.commit_timestamp_ms)),
+
         // The members' subscriptions are known, and the caller keeps the offsets of subscribed
         // topics. This topic is therefore unused.
         State::Stable if group.uses_consumer_protocol() && group.subscribed_topics.is_some() => {
             Some(committed.commit_timestamp_ms)
         }
+
         _ => None,
     }
 }

@@ -1,9 +1,13 @@
 //! Committed offsets: commit, fetch, delete and expire. A group that only commits offsets needs no
 //! members ("simple" group).
+//!
+//! The requests in this file only produce records. The offsets in `store` change when these records
+//! are committed and replayed. `expiry` deletes the offsets whose retention time has passed.
 
 mod expiry;
 mod store;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_base::{ErrorCode, Uuid};
@@ -18,7 +22,8 @@ use crate::machine::{AfterCommit, Now, Outcome, Token};
 use crate::records::{OffsetCommitKey, OffsetCommitValue, Record};
 use crate::shard::GroupShard;
 use crate::streams::group::StreamsGroup;
-use store::{Committed, tombstone};
+use crate::transaction::state::NO_PRODUCER_ID;
+use store::{Committed, NO_EXPIRE_TIMESTAMP, Partitions, Topics, Unstable, tombstone};
 
 pub(crate) use store::OffsetStore;
 
@@ -26,7 +31,11 @@ pub(crate) use store::OffsetStore;
 /// `__consumer_offsets`, which is limited to 1 MB by default.
 const COMMIT_BYTES_MAX: usize = 32 << 20;
 
+/// Retention time of a commit that does not override `offsets.retention.minutes`.
+const DEFAULT_RETENTION_MS: i64 = -1;
+
 impl GroupShard {
+    /// Handles OffsetCommit and TxnOffsetCommit. Writes one record for each accepted partition.
     pub(crate) fn commit_offsets(
         &mut self,
         mut request: CommitOffsets,
@@ -37,15 +46,7 @@ impl GroupShard {
             return Outcome::respond(token, Response::Failed(ErrorCode::InvalidCommitOffsetSize));
         }
         if let Err(error) = self.accept_commit(&request, now) {
-            let error = match error {
-                // TxnOffsetCommit version 6 adds both STALE_MEMBER_EPOCH and GROUP_ID_NOT_FOUND.
-                ErrorCode::StaleMemberEpoch
-                    if request.is_transactional && !request.supports_epoch_errors =>
-                {
-                    ErrorCode::IllegalGeneration
-                }
-                other => other,
-            };
+            let error = error_for_version(error, &request);
             return Outcome::respond(token, Response::Failed(error));
         }
 
@@ -53,23 +54,31 @@ impl GroupShard {
         let mut records = Vec::new();
         let mut results = Vec::with_capacity(request.topics.len());
         for topic in std::mem::take(&mut request.topics) {
-            let commit = |partition: &CommitPartition| {
-                let error = self
-                    .commit_record(&request, &group, &topic, partition, now)
-                    .map(|record| records.push(record));
-                (partition.partition, error.err().unwrap_or(ErrorCode::None))
-            };
-            let partitions = topic.partitions.iter().map(commit).collect();
+            let mut partitions = Vec::with_capacity(topic.partitions.len());
+            for partition in &topic.partitions {
+                let error = match self.commit_record(&request, &group, &topic, partition, now) {
+                    Ok(offset_record) => {
+                        records.push(offset_record);
+                        ErrorCode::None
+                    }
+                    Err(error) => error,
+                };
+                partitions.push((partition.partition, error));
+            }
+
             results.push(TopicErrors {
                 topic_id: topic.topic_id,
                 name: topic.name,
                 partitions,
             });
         }
-        if records.is_empty() && results.iter().any(|topic| !topic.partitions.is_empty()) {
-            // As in Kafka, the group exists even if all its offsets were rejected.
+
+        // As in Kafka, the group exists even if all its offsets were rejected.
+        let has_partitions = results.iter().any(|topic| !topic.partitions.is_empty());
+        if records.is_empty() && has_partitions {
             self.create_simple_group(&request.group_id, now);
         }
+
         Outcome::write(records, token, Response::Offsets(results))
     }
 
@@ -84,16 +93,22 @@ impl GroupShard {
         if self.share.contains(&request.group_id) {
             return Err(ErrorCode::GroupIdNotFound);
         }
+
         let mut accepted = Ok(());
-        let group = self.with_group(&request.group_id, now, |transition| {
+        let classic_outcome = self.with_group(&request.group_id, now, |transition| {
             accepted = transition.accept_commit(request)
         });
-        match group {
-            None if request.generation_id >= 0 && request.supports_epoch_errors => {
-                Err(ErrorCode::GroupIdNotFound)
-            }
-            None if request.generation_id >= 0 => Err(ErrorCode::IllegalGeneration),
-            _ => accepted,
+        if classic_outcome.is_some() {
+            return accepted;
+        }
+
+        // The group does not exist. A commit without a generation creates it as a simple group.
+        if request.generation_id < 0 {
+            Ok(())
+        } else if request.supports_epoch_errors {
+            Err(ErrorCode::GroupIdNotFound)
+        } else {
+            Err(ErrorCode::IllegalGeneration)
         }
     }
 
@@ -105,18 +120,27 @@ impl GroupShard {
         request: &CommitOffsets,
     ) -> Result<(), ErrorCode> {
         let check = group.check_commit(request)?;
+
         for topic in &request.topics {
-            let by_name = || self.topics.by_name(&topic.name).map(|topic| topic.id);
-            let topic_id = Some(topic.topic_id)
-                .filter(|id| !id.is_nil())
-                .or_else(by_name);
+            let topic_id = self.resolve_topic_id(topic).unwrap_or_default();
             for partition in &topic.partitions {
-                check.check(topic_id.unwrap_or_default(), partition.partition)?;
+                check.check(topic_id, partition.partition)?;
             }
         }
+
         Ok(())
     }
 
+    /// Returns the topic id in the request, or looks it up if the request only has the name.
+    fn resolve_topic_id(&self, topic: &CommitTopic) -> Option<Uuid> {
+        if topic.topic_id.is_nil() {
+            self.topics.by_name(&topic.name).map(|topic| topic.id)
+        } else {
+            Some(topic.topic_id)
+        }
+    }
+
+    /// Returns the record that commits the offset of one partition.
     fn commit_record(
         &self,
         request: &CommitOffsets,
@@ -126,9 +150,17 @@ impl GroupShard {
         now: Now,
     ) -> Result<Record, ErrorCode> {
         let metadata = partition.metadata.clone().unwrap_or_default();
+
+        // Kafka applies the limit to the length of a Java string, which counts UTF-16 code units.
         if metadata.encode_utf16().count() > self.config.offset_metadata_max_chars {
             return Err(ErrorCode::OffsetMetadataTooLarge);
         }
+
+        let expire_timestamp = match request.retention_ms {
+            DEFAULT_RETENTION_MS => NO_EXPIRE_TIMESTAMP,
+            retention_ms => now.wall_ms.saturating_add(retention_ms),
+        };
+
         let key = OffsetCommitKey {
             group: group.clone(),
             topic: topic.name.clone(),
@@ -139,10 +171,7 @@ impl GroupShard {
             leader_epoch: partition.leader_epoch,
             metadata,
             commit_timestamp: now.wall_ms,
-            expire_timestamp: match request.retention_ms {
-                -1 => -1,
-                retention_ms => now.wall_ms.saturating_add(retention_ms),
-            },
+            expire_timestamp,
             topic_id: topic.topic_id,
         };
         Ok(Record::OffsetCommit(key, Some(value)))
@@ -150,124 +179,96 @@ impl GroupShard {
 
     /// Returns committed offsets. An unknown group has none, which is not an error.
     pub(crate) fn fetch_offsets(&self, request: FetchOffsets) -> Response {
-        if let Some(group) = self.consumer.groups.get(request.group_id.as_str())
-            && let Err(error) =
-                group.check_fetch(request.member_id.as_deref(), request.member_epoch)
-        {
+        if let Err(error) = self.accept_fetch(&request) {
             return Response::Failed(error);
         }
-        if let Some(group) = self.streams.groups.get(request.group_id.as_str())
-            && let Err(error) =
-                group.check_fetch(request.member_id.as_deref(), request.member_epoch)
-        {
-            return Response::Failed(error);
-        }
-        Response::FetchedOffsets(self.fetched_offsets(request))
-    }
 
-    fn fetched_offsets(&self, request: FetchOffsets) -> Vec<FetchedTopic> {
         let group = request.group_id.as_str();
-        let offsets = self
-            .offsets
-            .of_group(group)
-            .filter(|_| self.has_group(group));
-        let unstable = request.require_stable.then(|| self.offsets.unstable(group));
+        let offsets = if self.has_group(group) {
+            self.offsets.of_group(group)
+        } else {
+            None
+        };
+        let unstable = if request.require_stable {
+            self.offsets.unstable(group)
+        } else {
+            Unstable::NONE
+        };
 
-        let is_unstable = |topic: &str, partition: i32| {
-            unstable
-                .as_ref()
-                .is_some_and(|unstable| unstable.contains(topic, partition))
-        };
-        let fetch = |topic: &str, topic_id: Uuid, partition: i32| {
-            let committed = offsets.and_then(|topics| topics.get(topic)?.get(&partition));
-            match committed {
-                _ if is_unstable(topic, partition) => {
-                    no_offset(partition, ErrorCode::UnstableOffsetCommit)
-                }
-                Some(committed) if is_of_topic(committed, topic_id) => {
-                    fetched(partition, committed)
-                }
-                _ => no_offset(partition, ErrorCode::None),
-            }
-        };
-        let Some(topics) = request.topics else {
-            return self.fetch_all_offsets(group, is_unstable);
-        };
-        let fetch_topic = |topic: FetchTopic| FetchedTopic {
-            topic_id: topic.topic_id,
-            partitions: topic
-                .partitions
-                .iter()
-                .map(|p| fetch(&topic.name, topic.topic_id, *p))
+        let topics = match request.topics {
+            Some(topics) => topics
+                .into_iter()
+                .map(|topic| fetch_partitions(topic, offsets, &unstable))
                 .collect(),
-            name: topic.name,
+            // A request without a list of topics fetches all offsets of the group.
+            None => offsets
+                .into_iter()
+                .flatten()
+                .map(|(name, partitions)| fetch_all_partitions(name, partitions, &unstable))
+                .collect(),
         };
-        topics.into_iter().map(fetch_topic).collect()
+        Response::FetchedOffsets(topics)
     }
 
-    fn fetch_all_offsets(
-        &self,
-        group: &str,
-        is_unstable: impl Fn(&str, i32) -> bool,
-    ) -> Vec<FetchedTopic> {
-        if !self.has_group(group) {
-            return Vec::new();
+    /// Checks the member id and the member epoch of a fetch from a consumer or streams group.
+    fn accept_fetch(&self, request: &FetchOffsets) -> Result<(), ErrorCode> {
+        let id = request.group_id.as_str();
+        let member_id = request.member_id.as_deref();
+
+        if let Some(group) = self.consumer.groups.get(id) {
+            group.check_fetch(member_id, request.member_epoch)?;
         }
-        let topics = self.offsets.of_group(group).into_iter().flatten();
-        let fetch_topic = |(name, partitions): (&String, &store::Partitions)| FetchedTopic {
-            topic_id: Uuid::nil(),
-            name: name.clone(),
-            partitions: partitions
-                .iter()
-                .map(|(&partition, committed)| {
-                    if is_unstable(name, partition) {
-                        no_offset(partition, ErrorCode::UnstableOffsetCommit)
-                    } else {
-                        fetched(partition, committed)
-                    }
-                })
-                .collect(),
-        };
-        topics.map(fetch_topic).collect()
+        if let Some(group) = self.streams.groups.get(id) {
+            group.check_fetch(member_id, request.member_epoch)?;
+        }
+        Ok(())
     }
 
     /// Deletes committed offsets, except for topics that members subscribe to. Classic groups whose
     /// protocol type is not `consumer` must be empty.
     pub(crate) fn delete_offsets(&self, request: DeleteOffsets, token: Token) -> Outcome<Self> {
         let fail = |error| Outcome::respond(token, Response::Failed(error));
-        if !self.has_group(&request.group_id) {
+        let id = request.group_id.as_str();
+        if !self.has_group(id) {
             return fail(ErrorCode::GroupIdNotFound);
         }
-        let classic = self.groups.get(request.group_id.as_str());
-        if classic
-            .is_some_and(|group| !group.is_in(State::Empty) && !group.uses_consumer_protocol())
+
+        let classic = self.groups.get(id);
+        if let Some(group) = classic
+            && !group.is_in(State::Empty)
+            && !group.uses_consumer_protocol()
         {
             return fail(ErrorCode::NonEmptyGroup);
         }
-        let consumer = self.consumer.groups.get(request.group_id.as_str());
-        let consumer = consumer.map(|group| group.names_subscribed_by(group.members()));
-        let streams = self.streams.groups.get(request.group_id.as_str());
-        let streams = streams.map(StreamsGroup::subscribed_names);
+
+        let consumer = self.consumer.groups.get(id);
+        let streams = self.streams.groups.get(id);
+        let consumer_topics = consumer
+            .map(|group| group.names_subscribed_by(group.members()))
+            .unwrap_or_default();
+        let streams_topics = streams
+            .map(StreamsGroup::subscribed_names)
+            .unwrap_or_default();
         let is_subscribed = |topic: &str| {
             classic.is_some_and(|group| group.is_subscribed_to(topic))
-                || streams.as_ref().is_some_and(|names| names.contains(topic))
-                || consumer.as_ref().is_some_and(|names| names.contains(topic))
+                || streams_topics.contains(topic)
+                || consumer_topics.contains(topic)
         };
-        let id = request.group_id.as_str();
+
         let mut records = Vec::new();
         let mut results = Vec::with_capacity(request.topics.len());
         for (topic, partitions) in request.topics {
             let error = if is_subscribed(&topic) {
                 ErrorCode::GroupSubscribedToTopic
             } else {
+                for &partition in &partitions {
+                    if self.offsets.is_committed_or_pending(id, &topic, partition) {
+                        records.push(tombstone(id, &topic, partition));
+                    }
+                }
                 ErrorCode::None
             };
-            for partition in partitions.iter().filter(|_| error == ErrorCode::None) {
-                let exists = self.offsets.get(id, &topic, *partition).is_some();
-                if exists || self.offsets.is_unstable(id, &topic, *partition) {
-                    records.push(tombstone(id, &topic, *partition));
-                }
-            }
+
             let partitions = partitions
                 .into_iter()
                 .map(|partition| (partition, error))
@@ -278,17 +279,24 @@ impl GroupShard {
                 partitions,
             });
         }
+
         Outcome::write(records, token, Response::Offsets(results))
     }
 
+    /// Removes deleted topics from all groups: their offsets, and their share partitions.
     pub(crate) fn delete_offsets_of_topics(
         &self,
         topics: &[(Uuid, String)],
         token: Token,
     ) -> Outcome<Self> {
-        let tombstones = |(id, name): &(Uuid, String)| self.offsets.tombstones_of_topic(*id, name);
-        let mut records: Vec<Record> = topics.iter().flat_map(tombstones).collect();
-        records.extend(self.without_share_states(&topics.iter().map(|(id, _)| *id).collect()));
+        let mut records: Vec<Record> = topics
+            .iter()
+            .flat_map(|(id, name)| self.offsets.tombstones_of_topic(*id, name))
+            .collect();
+
+        let topic_ids: BTreeSet<Uuid> = topics.iter().map(|(id, _)| *id).collect();
+        records.extend(self.remove_topics_from_share_groups(&topic_ids));
+
         splittable(records, token)
     }
 
@@ -301,6 +309,8 @@ impl GroupShard {
         }
     }
 
+    /// Applies a committed offset record or its tombstone. `offset` is the offset of the record in
+    /// `__consumer_offsets`.
     pub(crate) fn replay_offset(
         &mut self,
         offset: i64,
@@ -312,10 +322,12 @@ impl GroupShard {
         let Some(value) = value else {
             return self.offsets.remove(&key);
         };
+
         self.create_simple_group(&key.group, now);
+
         let committed = Committed::from_record(offset, value);
         match producer_id {
-            -1 => self.offsets.commit(key, committed),
+            NO_PRODUCER_ID => self.offsets.commit(key, committed),
             _ => self
                 .offsets
                 .commit_in_transaction(producer_id, key, committed),
@@ -323,18 +335,28 @@ impl GroupShard {
     }
 }
 
+/// Replaces STALE_MEMBER_EPOCH for clients that do not expect it. TxnOffsetCommit only has this
+/// error since version 6, which also adds GROUP_ID_NOT_FOUND.
+fn error_for_version(error: ErrorCode, request: &CommitOffsets) -> ErrorCode {
+    let is_old_version = request.is_transactional && !request.supports_epoch_errors;
+    match error {
+        ErrorCode::StaleMemberEpoch if is_old_version => ErrorCode::IllegalGeneration,
+        other => other,
+    }
+}
+
 /// Returns the size of the records of a commit. Each record repeats the group and topic names,
 /// which the request contains only once.
 fn size_bytes(request: &CommitOffsets) -> usize {
-    let of_topic = |topic: &CommitTopic| {
+    let mut bytes = 0;
+    for topic in &request.topics {
         let key_bytes = request.group_id.len() + topic.name.len();
-        let metadata = topic
-            .partitions
-            .iter()
-            .filter_map(|partition| partition.metadata.as_ref());
-        key_bytes * topic.partitions.len() + metadata.map(String::len).sum::<usize>()
-    };
-    request.topics.iter().map(of_topic).sum()
+        for partition in &topic.partitions {
+            let metadata_bytes = partition.metadata.as_ref().map_or(0, String::len);
+            bytes += key_bytes + metadata_bytes;
+        }
+    }
+    bytes
 }
 
 /// Returns the outcome of an internal command that writes tombstones. The tombstones may be split
@@ -344,6 +366,55 @@ fn splittable(records: Vec<Record>, token: Token) -> Outcome<GroupShard> {
         splittable: true,
         then: AfterCommit::Replay,
         ..Outcome::write(records, token, Response::Done)
+    }
+}
+
+/// Returns the offsets of the requested partitions of a topic. `offsets` are those of the group.
+fn fetch_partitions(
+    topic: FetchTopic,
+    offsets: Option<&Topics>,
+    unstable: &Unstable<'_>,
+) -> FetchedTopic {
+    let topic_offsets = offsets.and_then(|topics| topics.get(&topic.name));
+
+    let mut partitions = Vec::with_capacity(topic.partitions.len());
+    for &partition in &topic.partitions {
+        let committed = topic_offsets.and_then(|offsets| offsets.get(&partition));
+        let offset = if unstable.contains(&topic.name, partition) {
+            no_offset(partition, ErrorCode::UnstableOffsetCommit)
+        } else if let Some(committed) = committed
+            && is_of_topic(committed, topic.topic_id)
+        {
+            fetched(partition, committed)
+        } else {
+            no_offset(partition, ErrorCode::None)
+        };
+        partitions.push(offset);
+    }
+
+    FetchedTopic {
+        topic_id: topic.topic_id,
+        name: topic.name,
+        partitions,
+    }
+}
+
+/// Returns all offsets that a group has committed for a topic.
+fn fetch_all_partitions(name: &str, offsets: &Partitions, unstable: &Unstable<'_>) -> FetchedTopic {
+    let mut partitions = Vec::with_capacity(offsets.len());
+    for (&partition, committed) in offsets {
+        let offset = if unstable.contains(name, partition) {
+            no_offset(partition, ErrorCode::UnstableOffsetCommit)
+        } else {
+            fetched(partition, committed)
+        };
+        partitions.push(offset);
+    }
+
+    FetchedTopic {
+        topic_id: Uuid::nil(),
+        name: name.to_owned(),
+        partitions,
     }
 }
 

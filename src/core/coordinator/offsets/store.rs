@@ -1,4 +1,7 @@
 //! Committed offsets, including pending offsets of open transactions.
+//!
+//! A transactional commit is stored under its producer id until the transaction marker is replayed.
+//! Until then, the offset of its partition is "unstable" (KIP-447).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -7,6 +10,9 @@ use ottla_base::Uuid;
 use ottla_base::limits::TOPIC_NAME_LENGTH_MAX;
 
 use crate::records::{OffsetCommitKey, OffsetCommitValue, Record};
+
+/// Expiration time of an offset to which the retention time of the group applies.
+pub(crate) const NO_EXPIRE_TIMESTAMP: i64 = -1;
 
 /// Last committed offset of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,7 +24,7 @@ pub(crate) struct Committed {
     pub leader_epoch: i32,
     pub metadata: String,
     pub commit_timestamp_ms: i64,
-    /// -1 if the retention time of the group applies.
+    /// [`NO_EXPIRE_TIMESTAMP`] unless the commit has its own retention time.
     pub expire_timestamp_ms: i64,
     pub topic_id: Uuid,
 }
@@ -37,39 +43,57 @@ impl Committed {
     }
 }
 
+/// Offsets of one topic, by partition.
 pub(crate) type Partitions = BTreeMap<i32, Committed>;
+/// Offsets of one group, by topic name.
 pub(crate) type Topics = BTreeMap<String, Partitions>;
-type OpenOffsets = BTreeMap<(String, i32), BTreeSet<i64>>;
+/// Offsets by group id. Contains no empty maps.
+type Groups = HashMap<Arc<str>, Topics>;
+/// Ids of the producers with a pending offset in one group, by topic name and partition.
+type PendingProducers = BTreeMap<(String, i32), BTreeSet<i64>>;
 
+/// The offsets of all groups in one partition of `__consumer_offsets`.
 #[derive(Debug, Default)]
 pub(crate) struct OffsetStore {
-    by_group: HashMap<Arc<str>, Topics>,
+    committed: Groups,
     /// Offsets by producer id that take effect when the producer's transaction commits.
-    pending: HashMap<i64, HashMap<Arc<str>, Topics>>,
-    /// Producers with pending offsets, by group, topic and partition.
-    open: HashMap<Arc<str>, OpenOffsets>,
+    pending: HashMap<i64, Groups>,
+    /// Index of `pending` by group id. Contains no empty maps.
+    pending_index: HashMap<Arc<str>, PendingProducers>,
 }
 
 /// The partitions of a group whose offsets an open transaction may change.
-pub(crate) struct Unstable<'a>(Option<&'a OpenOffsets>);
+pub(crate) struct Unstable<'a> {
+    producers: Option<&'a PendingProducers>,
+}
 
 impl Unstable<'_> {
+    /// The empty set, for fetches that ignore open transactions.
+    pub const NONE: Self = Self { producers: None };
+
     pub fn contains(&self, topic: &str, partition: i32) -> bool {
-        // Only existing topics have offsets. A longer name must not be copied for each partition of
-        // a request.
-        let open = self.0.filter(|_| topic.len() <= TOPIC_NAME_LENGTH_MAX);
-        open.is_some_and(|partitions| partitions.contains_key(&(topic.to_owned(), partition)))
+        let Some(producers) = self.producers else {
+            return false;
+        };
+
+        // The lookup copies the name for each partition of a request. Only existing topics have
+        // offsets, so an overlong name needs no lookup.
+        if topic.len() > TOPIC_NAME_LENGTH_MAX {
+            return false;
+        }
+
+        producers.contains_key(&(topic.to_owned(), partition))
     }
 }
 
 impl OffsetStore {
     pub fn of_group(&self, group: &str) -> Option<&Topics> {
-        self.by_group.get(group)
+        self.committed.get(group)
     }
 
     /// Returns the number of committed offsets, without those of open transactions.
     pub fn count(&self) -> usize {
-        self.by_group
+        self.committed
             .values()
             .flat_map(Topics::values)
             .map(Partitions::len)
@@ -77,7 +101,12 @@ impl OffsetStore {
     }
 
     pub fn get(&self, group: &str, topic: &str, partition: i32) -> Option<&Committed> {
-        self.by_group.get(group)?.get(topic)?.get(&partition)
+        self.committed.get(group)?.get(topic)?.get(&partition)
+    }
+
+    /// Returns whether the partition has an offset that a tombstone would remove.
+    pub fn is_committed_or_pending(&self, group: &str, topic: &str, partition: i32) -> bool {
+        self.get(group, topic, partition).is_some() || self.is_unstable(group, topic, partition)
     }
 
     /// Returns whether an open transaction may change the offset of the partition.
@@ -86,44 +115,45 @@ impl OffsetStore {
     }
 
     pub fn unstable(&self, group: &str) -> Unstable<'_> {
-        Unstable(self.open.get(group))
+        Unstable {
+            producers: self.pending_index.get(group),
+        }
     }
 
     pub fn has_open_transactions(&self, group: &str) -> bool {
-        self.open.contains_key(group)
+        self.pending_index.contains_key(group)
     }
 
+    /// Stores an offset that takes effect immediately.
     pub fn commit(&mut self, key: OffsetCommitKey, committed: Committed) {
-        put(
-            &mut self.by_group,
-            key.group,
-            key.topic,
-            key.partition,
-            committed,
-        );
+        insert_offset(&mut self.committed, key, committed);
     }
 
+    /// Stores an offset that stays pending until the producer's transaction ends.
     pub fn commit_in_transaction(
         &mut self,
         producer_id: i64,
         key: OffsetCommitKey,
         committed: Committed,
     ) {
-        let partitions = self.open.entry(key.group.clone()).or_default();
+        let partitions = self.pending_index.entry(key.group.clone()).or_default();
         partitions
             .entry((key.topic.clone(), key.partition))
             .or_default()
             .insert(producer_id);
+
         let pending = self.pending.entry(producer_id).or_default();
-        put(pending, key.group, key.topic, key.partition, committed);
+        insert_offset(pending, key, committed);
     }
 
     /// Applies a tombstone: removes the committed and pending offsets of the partition.
     pub fn remove(&mut self, key: &OffsetCommitKey) {
-        remove(&mut self.by_group, &key.group, &key.topic, key.partition);
-        for producer_id in self.close(&key.group, &key.topic, key.partition, None) {
+        remove_offset(&mut self.committed, key);
+
+        let producer_ids = self.remove_from_index(&key.group, &key.topic, key.partition, None);
+        for producer_id in producer_ids {
             if let Some(pending) = self.pending.get_mut(&producer_id) {
-                remove(pending, &key.group, &key.topic, key.partition);
+                remove_offset(pending, key);
             }
         }
     }
@@ -131,39 +161,64 @@ impl OffsetStore {
     /// Ends a transaction. If it was committed, the pending offsets replace the committed ones
     /// unless those are newer.
     pub fn end_transaction(&mut self, producer_id: i64, committed: bool) {
-        for (group, topics) in self.pending.remove(&producer_id).unwrap_or_default() {
+        let pending = self.pending.remove(&producer_id).unwrap_or_default();
+
+        for (group, topics) in pending {
             for (topic, partitions) in topics {
                 for (partition, offset) in partitions {
-                    self.close(&group, &topic, partition, Some(producer_id));
-                    let current = self
-                        .get(&group, &topic, partition)
-                        .map(|current| current.record_offset);
-                    if committed && current.is_none_or(|current| current < offset.record_offset) {
-                        put(
-                            &mut self.by_group,
-                            group.clone(),
-                            topic.clone(),
-                            partition,
-                            offset,
-                        );
+                    self.remove_from_index(&group, &topic, partition, Some(producer_id));
+                    if committed {
+                        self.commit_if_newer(&group, &topic, partition, offset);
                     }
                 }
             }
         }
     }
 
-    /// Returns the tombstones for all offsets of a group.
+    /// Stores the offset of a committed transaction, unless the current offset was written after
+    /// it.
+    fn commit_if_newer(
+        &mut self,
+        group: &Arc<str>,
+        topic: &str,
+        partition: i32,
+        offset: Committed,
+    ) {
+        if let Some(current) = self.get(group, topic, partition)
+            && current.record_offset >= offset.record_offset
+        {
+            return;
+        }
+
+        let key = OffsetCommitKey {
+            group: group.clone(),
+            topic: topic.to_owned(),
+            partition,
+        };
+        self.commit(key, offset);
+    }
+
+    /// Returns the tombstones for all offsets of a group, including the pending ones.
     pub fn tombstones(&self, group: &str) -> Vec<Record> {
-        let committed = self.by_group.get(group).into_iter().flatten();
-        let committed = committed.flat_map(|(topic, partitions)| {
-            partitions
-                .keys()
-                .map(move |partition| (topic.as_str(), *partition))
-        });
-        let open = self.open.get(group).into_iter().flatten();
-        let open = open.map(|((topic, partition), _)| (topic.as_str(), *partition));
-        let all: BTreeSet<(&str, i32)> = committed.chain(open).collect();
-        all.into_iter()
+        let mut keys: BTreeSet<(&str, i32)> = BTreeSet::new();
+        if let Some(topics) = self.committed.get(group) {
+            for (topic, partitions) in topics {
+                keys.extend(
+                    partitions
+                        .keys()
+                        .map(|partition| (topic.as_str(), *partition)),
+                );
+            }
+        }
+        if let Some(pending) = self.pending_index.get(group) {
+            keys.extend(
+                pending
+                    .keys()
+                    .map(|(topic, partition)| (topic.as_str(), *partition)),
+            );
+        }
+
+        keys.into_iter()
             .map(|(topic, partition)| tombstone(group, topic, partition))
             .collect()
     }
@@ -171,7 +226,8 @@ impl OffsetStore {
     /// Returns the tombstones for the offsets of a topic. Offsets without a topic id are matched by
     /// name.
     pub fn tombstones_of_topic(&self, topic_id: Uuid, name: &str) -> Vec<Record> {
-        let stores = std::iter::once(&self.by_group).chain(self.pending.values());
+        let stores = std::iter::once(&self.committed).chain(self.pending.values());
+
         let mut keys = BTreeSet::new();
         for (group, topics) in stores.flatten() {
             for (partition, committed) in topics.get(name).into_iter().flatten() {
@@ -180,38 +236,46 @@ impl OffsetStore {
                 }
             }
         }
+
         keys.into_iter()
             .map(|(group, partition)| tombstone(group, name, partition))
             .collect()
     }
 
-    /// Removes the pending offset of one producer, or of all producers for `None`. Returns the
-    /// producers that had one.
-    fn close(
+    /// Removes one producer from the index entry of a partition, or all producers for `None`.
+    /// Returns the removed producer ids.
+    fn remove_from_index(
         &mut self,
         group: &str,
         topic: &str,
         partition: i32,
         producer_id: Option<i64>,
     ) -> BTreeSet<i64> {
-        let Some(partitions) = self.open.get_mut(group) else {
+        let Some(partitions) = self.pending_index.get_mut(group) else {
             return BTreeSet::new();
         };
         let key = (topic.to_owned(), partition);
         let Some(producers) = partitions.get_mut(&key) else {
             return BTreeSet::new();
         };
-        let closed = match producer_id {
+        debug_assert!(
+            !producers.is_empty(),
+            "an empty entry would keep the partition unstable"
+        );
+
+        let removed = match producer_id {
             Some(producer_id) => producers.take(&producer_id).into_iter().collect(),
             None => std::mem::take(producers),
         };
+
         if producers.is_empty() {
             partitions.remove(&key);
         }
         if partitions.is_empty() {
-            self.open.remove(group);
+            self.pending_index.remove(group);
         }
-        closed
+
+        removed
     }
 }
 
@@ -224,33 +288,26 @@ pub(crate) fn tombstone(group: &str, topic: &str, partition: i32) -> Record {
     Record::OffsetCommit(key, None)
 }
 
-fn put(
-    groups: &mut HashMap<Arc<str>, Topics>,
-    group: Arc<str>,
-    topic: String,
-    partition: i32,
-    committed: Committed,
-) {
-    groups
-        .entry(group)
-        .or_default()
-        .entry(topic)
-        .or_default()
-        .insert(partition, committed);
+fn insert_offset(groups: &mut Groups, key: OffsetCommitKey, committed: Committed) {
+    let topics = groups.entry(key.group).or_default();
+    let partitions = topics.entry(key.topic).or_default();
+    partitions.insert(key.partition, committed);
 }
 
 /// Removes an offset, and the maps that become empty.
-fn remove(groups: &mut HashMap<Arc<str>, Topics>, group: &str, topic: &str, partition: i32) {
-    let Some(topics) = groups.get_mut(group) else {
+fn remove_offset(groups: &mut Groups, key: &OffsetCommitKey) {
+    let Some(topics) = groups.get_mut(&key.group) else {
         return;
     };
-    if let Some(partitions) = topics.get_mut(topic) {
-        partitions.remove(&partition);
+
+    if let Some(partitions) = topics.get_mut(&key.topic) {
+        partitions.remove(&key.partition);
         if partitions.is_empty() {
-            topics.remove(topic);
+            topics.remove(&key.topic);
         }
     }
+
     if topics.is_empty() {
-        groups.remove(group);
+        groups.remove(&key.group);
     }
 }

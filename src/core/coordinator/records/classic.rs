@@ -11,18 +11,21 @@ record_schema! {
         group: String;
     }
 
+    /// Key of the offset that a group has committed for one partition.
     pub struct OffsetCommitKey: versions 0..=0 {
         group: Arc<str>;
         topic: String;
         partition: i32;
     }
 
+    /// Committed offset in the format of releases before 0.9.
     pub struct LegacyOffsetCommitValue: versions 0..=0 {
         offset: i64;
         metadata: String;
         commit_timestamp: i64;
     }
 
+    /// Committed offset. The timestamps are in milliseconds since the Unix epoch.
     pub struct OffsetCommitValue: versions 0..=4, flexible 4.. {
         offset: i64;
         leader_epoch: i32 = -1, versions 3..;
@@ -35,6 +38,7 @@ record_schema! {
         topic_id: Uuid, versions 4.., tag 0;
     }
 
+    /// Complete state of a classic group, including its members and their assignments.
     pub struct GroupMetadataValue: versions 0..=4, flexible 4.. {
         /// Empty for a group that never had members.
         protocol_type: String;
@@ -45,6 +49,7 @@ record_schema! {
         members: Vec<MemberMetadata>;
     }
 
+    /// Member of a classic group. The timeouts are in milliseconds.
     pub struct MemberMetadata {
         member_id: String;
         group_instance_id: Option<String>, versions 3..;
@@ -62,10 +67,12 @@ impl OffsetCommitValue {
     /// Returns the version to write. Only version 1 has a field for an explicit expiration time,
     /// and only version 4 for the topic id.
     pub(super) fn written_version(&self) -> i16 {
-        match self.expire_timestamp {
-            -1 if self.topic_id.is_nil() => 3,
-            -1 => 4,
-            _ => 1,
+        if self.expire_timestamp != -1 {
+            1
+        } else if self.topic_id.is_nil() {
+            3
+        } else {
+            4
         }
     }
 }

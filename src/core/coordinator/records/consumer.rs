@@ -11,16 +11,19 @@ record_schema! {
         member: String;
     }
 
+    /// Key of a regular expression to which members of the group subscribe.
     pub struct RegularExpressionKey: versions 0..=0 {
         group: String;
         regular_expression: String;
     }
 
+    /// Group epoch, and the hash of the subscribed topics' metadata at that epoch.
     pub struct ConsumerGroupMetadataValue: versions 0..=0, flexible 0.. {
         epoch: i32;
         metadata_hash: i64, tag 0;
     }
 
+    /// Metadata of the subscribed topics. The metadata hash has replaced it in Kafka 4.1.
     pub struct ConsumerGroupPartitionMetadataValue: versions 0..=0, flexible 0.. {
         topics: Vec<TopicMetadata>;
     }
@@ -37,6 +40,7 @@ record_schema! {
         racks: Vec<String>;
     }
 
+    /// Subscription and other properties that a member sends in its heartbeats.
     pub struct ConsumerGroupMemberMetadataValue: versions 0..=0, flexible 0.. {
         instance_id: Option<String>;
         rack_id: Option<String>;
@@ -48,9 +52,11 @@ record_schema! {
         server_assignor: Option<String>;
         /// Set for members that use the classic protocol. The schema declares null as the default,
         /// but Kafka writes null explicitly.
-        classic_member_metadata: Option<ClassicMemberMetadata> = Some(ClassicMemberMetadata::default()), tag 0;
+        classic_member_metadata: Option<ClassicMemberMetadata> =
+            Some(ClassicMemberMetadata::default()), tag 0;
     }
 
+    /// Properties from the JoinGroup request of a member that uses the classic protocol.
     pub struct ClassicMemberMetadata {
         session_timeout_ms: i32;
         supported_protocols: Vec<ClassicProtocol>;
@@ -61,11 +67,13 @@ record_schema! {
         metadata: Bytes;
     }
 
+    /// Group epoch for which the target assignment was computed, and the time of the computation.
     pub struct TargetAssignmentMetadataValue: versions 0..=0, flexible 0.. {
         assignment_epoch: i32;
         assignment_timestamp: i64, tag 0;
     }
 
+    /// Target assignment of one member.
     pub struct TargetAssignmentMemberValue: versions 0..=0, flexible 0.. {
         topic_partitions: Vec<TopicIdPartitions>;
     }
@@ -75,6 +83,7 @@ record_schema! {
         partitions: Vec<i32>;
     }
 
+    /// Progress of a member towards its target assignment.
     pub struct ConsumerGroupCurrentMemberAssignmentValue: versions 0..=0, flexible 0.. {
         member_epoch: i32;
         previous_member_epoch: i32;
@@ -86,9 +95,11 @@ record_schema! {
     pub struct AssignedPartitions {
         topic_id: Uuid;
         partitions: Vec<i32>;
+        /// Member epoch in which each of `partitions` was assigned. Older releases omit it.
         assignment_epochs: Option<Vec<i32>>, tag 0;
     }
 
+    /// Topics that match a regular expression.
     pub struct ConsumerGroupRegularExpressionValue: versions 0..=0, flexible 0.. {
         topics: Vec<String>;
         /// Version of the metadata image against which the expression was resolved.

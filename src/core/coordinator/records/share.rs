@@ -5,6 +5,7 @@ use ottla_base::{Uuid, record_schema};
 use super::TopicIdPartitions;
 
 record_schema! {
+    /// Subscription and other properties that a member sends in its heartbeats.
     pub struct ShareGroupMemberMetadataValue: versions 0..=0, flexible 0.. {
         rack_id: Option<String>;
         client_id: String;
@@ -12,11 +13,13 @@ record_schema! {
         subscribed_topic_names: Vec<String>;
     }
 
+    /// Group epoch, and the hash of the subscribed topics' metadata at that epoch.
     pub struct ShareGroupMetadataValue: versions 0..=0, flexible 0.. {
         epoch: i32;
         metadata_hash: i64;
     }
 
+    /// Member epoch and assigned partitions of a member.
     pub struct ShareGroupCurrentMemberAssignmentValue: versions 0..=0, flexible 0.. {
         member_epoch: i32;
         previous_member_epoch: i32;
@@ -24,6 +27,8 @@ record_schema! {
         assigned_partitions: Vec<TopicIdPartitions>;
     }
 
+    /// Partitions for which the share coordinator stores a state, or has been asked to initialize
+    /// or delete one.
     pub struct ShareGroupStatePartitionMetadataValue: versions 0..=0, flexible 0.. {
         initializing_topics: Vec<ShareTopicPartitions>;
         initialized_topics: Vec<ShareTopicPartitions>;

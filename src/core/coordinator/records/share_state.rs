@@ -9,8 +9,12 @@ use ottla_base::{Uuid, record_schema};
 
 use super::{Encoded, KEY_VERSION, RecordError, decode_value, encode, key_to_json, value_to_json};
 
+// Type numbers at the start of the key.
 const SNAPSHOT: i16 = 0;
 const UPDATE: i16 = 1;
+
+/// Both types of values have a single version.
+const VALUE_VERSION: i16 = 0;
 
 record_schema! {
     /// Key of a share partition: group, topic and partition.
@@ -20,17 +24,21 @@ record_schema! {
         partition: i32;
     }
 
+    /// Complete state of a share partition.
     pub struct ShareSnapshotValue: versions 0..=0, flexible 0.. {
         snapshot_epoch: i32;
         state_epoch: i32;
         leader_epoch: i32;
         start_offset: i64;
         delivery_complete_count: i32 = -1, tag 0;
+        /// Time of the first snapshot with this content.
         create_timestamp: i64;
+        /// Differs from `create_timestamp` if the unchanged state was written again.
         write_timestamp: i64;
         state_batches: Vec<StateBatch>;
     }
 
+    /// Change to the state in the snapshot with the same `snapshot_epoch`.
     pub struct ShareUpdateValue: versions 0..=0, flexible 0.. {
         snapshot_epoch: i32;
         leader_epoch: i32;
@@ -49,13 +57,23 @@ pub enum ShareStateRecord {
 }
 
 impl ShareStateRecord {
+    pub fn key(&self) -> &ShareStateKey {
+        match self {
+            Self::Snapshot(key, _) | Self::Update(key, _) => key,
+        }
+    }
+
     pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Self, RecordError> {
-        let mut key = Reader::new(key);
-        let kind = key.i16()?;
-        let mut key = || ShareStateKey::decode(&mut key, KEY_VERSION);
-        match kind {
-            SNAPSHOT => Ok(Self::Snapshot(key()?, decode_value(value)?)),
-            UPDATE => Ok(Self::Update(key()?, decode_value(value)?)),
+        let mut reader = Reader::new(key);
+        match reader.i16()? {
+            SNAPSHOT => {
+                let key = ShareStateKey::decode(&mut reader, KEY_VERSION)?;
+                Ok(Self::Snapshot(key, decode_value(value)?))
+            }
+            UPDATE => {
+                let key = ShareStateKey::decode(&mut reader, KEY_VERSION)?;
+                Ok(Self::Update(key, decode_value(value)?))
+            }
             unknown => Err(RecordError::UnknownType(unknown)),
         }
     }
@@ -63,27 +81,27 @@ impl ShareStateRecord {
     pub fn encode(&self) -> Result<Encoded, RecordError> {
         match self {
             Self::Snapshot(key, value) => {
-                encode(SNAPSHOT, key, value.as_ref().map(|value| (value, 0)))
+                let value = value.as_ref().map(|value| (value, VALUE_VERSION));
+                encode(SNAPSHOT, key, value)
             }
-            Self::Update(key, value) => encode(UPDATE, key, value.as_ref().map(|value| (value, 0))),
+            Self::Update(key, value) => {
+                let value = value.as_ref().map(|value| (value, VALUE_VERSION));
+                encode(UPDATE, key, value)
+            }
         }
     }
 
-    /// Returns key and value as JSON. `value_version` is the version of the encoded value.
-    pub fn to_json(&self, value_version: i16) -> (String, Option<String>) {
+    /// Returns key and value as JSON. `version` is the version of the encoded value.
+    pub fn to_json(&self, version: i16) -> (String, Option<String>) {
         match self {
-            Self::Snapshot(key, value) => (
-                key_to_json(SNAPSHOT, key),
-                value
-                    .as_ref()
-                    .map(|value| value_to_json(value, value_version)),
-            ),
-            Self::Update(key, value) => (
-                key_to_json(UPDATE, key),
-                value
-                    .as_ref()
-                    .map(|value| value_to_json(value, value_version)),
-            ),
+            Self::Snapshot(key, value) => {
+                let value = value.as_ref().map(|value| value_to_json(value, version));
+                (key_to_json(SNAPSHOT, key), value)
+            }
+            Self::Update(key, value) => {
+                let value = value.as_ref().map(|value| value_to_json(value, version));
+                (key_to_json(UPDATE, key), value)
+            }
         }
     }
 }

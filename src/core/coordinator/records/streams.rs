@@ -3,6 +3,7 @@
 use ottla_base::record_schema;
 
 record_schema! {
+    /// Group epoch, and the inputs whose change increments it.
     pub struct StreamsGroupMetadataValue: versions 0..=0, flexible 0.. {
         epoch: i32;
         metadata_hash: i64;
@@ -17,6 +18,7 @@ record_schema! {
         value: String;
     }
 
+    /// Properties that a member sends in its heartbeats.
     pub struct StreamsGroupMemberMetadataValue: versions 0..=0, flexible 0.. {
         instance_id: Option<String>;
         rack_id: Option<String>;
@@ -29,11 +31,13 @@ record_schema! {
         client_tags: Vec<KeyValue>;
     }
 
+    /// Address at which a member serves interactive queries (`application.server`).
     pub struct UserEndpoint {
         host: String;
         port: u16;
     }
 
+    /// Target assignment of one member.
     pub struct StreamsGroupTargetAssignmentMemberValue: versions 0..=0, flexible 0.. {
         active_tasks: Vec<TaskIds>;
         standby_tasks: Vec<TaskIds>;
@@ -45,6 +49,7 @@ record_schema! {
         partitions: Vec<i32>;
     }
 
+    /// Progress of a member towards its target assignment.
     pub struct StreamsGroupCurrentMemberAssignmentValue: versions 0..=0, flexible 0.. {
         member_epoch: i32;
         previous_member_epoch: i32;
@@ -60,14 +65,17 @@ record_schema! {
     pub struct AssignedTasks {
         subtopology_id: String;
         partitions: Vec<i32>;
+        /// Member epoch in which each task was assigned. Only active tasks have it.
         assignment_epochs: Option<Vec<i32>>, tag 0;
     }
 
+    /// Topology of the application, as the first member has sent it.
     pub struct StreamsGroupTopologyValue: versions 0..=0, flexible 0.. {
         epoch: i32;
         subtopologies: Vec<Subtopology>;
     }
 
+    /// Part of a topology that has one task for each partition of its input topics.
     pub struct Subtopology {
         subtopology_id: String;
         source_topics: Vec<String>;
@@ -78,14 +86,17 @@ record_schema! {
         copartition_groups: Vec<CopartitionGroup>;
     }
 
+    /// Repartition or changelog topic.
     pub struct InternalTopic {
         name: String;
+        /// 0 if the coordinator derives the partition count from the topology.
         partitions: i32;
         replication_factor: i16;
         topic_configs: Vec<KeyValue>;
     }
 
-    /// Indexes into the topic lists of a subtopology.
+    /// Topics that must have equal partition counts, as indexes into the topic lists of a
+    /// subtopology.
     pub struct CopartitionGroup {
         source_topics: Vec<i16>;
         source_topic_regex: Vec<i16>;

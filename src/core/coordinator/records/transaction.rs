@@ -5,6 +5,7 @@ use ottla_base::schema::{Reader, Schema};
 
 use super::{Encoded, KEY_VERSION, RecordError, decode_value, encode, key_to_json, value_to_json};
 
+/// Type number at the start of the key.
 const TRANSACTION: i16 = 0;
 
 /// State of a transaction, with the numbers used in the record.
@@ -19,6 +20,7 @@ pub enum State {
 }
 
 impl State {
+    /// Returns Kafka's name for the state.
     pub fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -30,8 +32,8 @@ impl State {
         }
     }
 
-    /// Kafka never writes the numbers 6 (Dead) and 7 (PrepareEpochFence). It only uses these states
-    /// temporarily in memory.
+    /// Parses the state in a record. Kafka never writes the numbers 6 (Dead) and 7
+    /// (PrepareEpochFence). It only uses these states temporarily in memory.
     pub(crate) fn from_number(number: i8) -> Option<Self> {
         Some(match number {
             0 => Self::Empty,
@@ -64,6 +66,8 @@ record_schema! {
         transactional_id: String;
     }
 
+    /// Complete state of a transactional id. `transaction::state::Transaction` describes the
+    /// fields.
     pub struct TransactionValue: versions 0..=1, flexible 1.. {
         producer_id: i64;
         previous_producer_id: i64 = -1, versions 1.., tag 0;
@@ -71,7 +75,7 @@ record_schema! {
         producer_epoch: i16;
         next_producer_epoch: i16 = -1, versions 1.., tag 3;
         transaction_timeout_ms: i32;
-        /// Number of a `transaction::state::State`.
+        /// Number of a [`State`].
         transaction_status: i8;
         /// Null if no transaction has been started yet.
         transaction_partitions: Option<Vec<TransactionPartitions>>;
@@ -87,16 +91,18 @@ record_schema! {
 }
 
 impl TransactionValue {
-    /// Kafka's tools print the name of the state instead of its number.
+    /// Returns the value as JSON with the name of the state instead of its number, as Kafka's tools
+    /// print it.
     fn to_json_with_state_name(&self, version: i16) -> String {
         let number = self.transaction_status;
-        let name = State::from_number(number)
-            .map_or_else(|| number.to_string(), |state| state.name().to_owned());
-        value_to_json(self, version).replacen(
-            &format!(r#""transactionStatus":{number}"#),
-            &format!(r#""transactionStatus":"{name}""#),
-            1,
-        )
+        let name = match State::from_number(number) {
+            Some(state) => state.name().to_owned(),
+            None => number.to_string(),
+        };
+
+        let with_number = format!(r#""transactionStatus":{number}"#);
+        let with_name = format!(r#""transactionStatus":"{name}""#);
+        value_to_json(self, version).replacen(&with_number, &with_name, 1)
     }
 }
 
@@ -121,19 +127,17 @@ impl TransactionRecord {
 
     /// Returns key and value as JSON. `value_version` is the version of the encoded value.
     pub fn to_json(&self, value_version: i16) -> (String, Option<String>) {
-        let value = self.value.as_ref();
-        (
-            key_to_json(TRANSACTION, &self.key),
-            value.map(|value| value.to_json_with_state_name(value_version)),
-        )
+        let key = key_to_json(TRANSACTION, &self.key);
+        let value = self
+            .value
+            .as_ref()
+            .map(|value| value.to_json_with_state_name(value_version));
+        (key, value)
     }
 
     /// Encodes the record. `version` is 0 or 1, depending on the feature `transaction.version`.
     pub fn encode(&self, version: i16) -> Result<Encoded, RecordError> {
-        encode(
-            TRANSACTION,
-            &self.key,
-            self.value.as_ref().map(|value| (value, version)),
-        )
+        let value = self.value.as_ref().map(|value| (value, version));
+        encode(TRANSACTION, &self.key, value)
     }
 }

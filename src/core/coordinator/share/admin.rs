@@ -18,32 +18,40 @@ impl ModernGroups<Share> {
 
 impl ShareGroup {
     fn described(&self, topics: &Topics) -> DescribedShareGroup {
-        let member = |member: &Member| DescribedShareMember {
-            member_id: member.id.to_string(),
-            rack_id: member.rack_id.clone(),
-            member_epoch: member.epoch,
-            client_id: member.client_id.clone(),
-            client_host: member.client_host.clone(),
-            topic_names: member.topics.iter().cloned().collect(),
-            assignment: named(member.assigned.clone(), topics),
-        };
         DescribedShareGroup {
             group_id: self.id.to_string(),
             state: self.state().name(),
             epoch: self.epoch,
             assignment_epoch: self.assignment_epoch,
             assignor: assignor::NAME,
-            members: self.members().map(member).collect(),
+            members: self
+                .members()
+                .map(|member| described_member(member, topics))
+                .collect(),
         }
+    }
+}
+
+fn described_member(member: &Member, topics: &Topics) -> DescribedShareMember {
+    DescribedShareMember {
+        member_id: member.id.to_string(),
+        rack_id: member.rack_id.clone(),
+        member_epoch: member.epoch,
+        client_id: member.client_id.clone(),
+        client_host: member.client_host.clone(),
+        topic_names: member.topics.iter().cloned().collect(),
+        assignment: named(member.assigned.clone(), topics),
     }
 }
 
 /// Returns the records that remove a member. The group epoch is incremented, so its partitions are
 /// assigned to other members.
 pub(crate) fn removal(group: &ShareGroup, member: &Member, topics: &Topics) -> Vec<Record> {
-    let hash = metadata_hash::of_topics(group.subscribed(&member.id, None), topics);
-    let mut records = group.member_tombstones(&member.id).to_vec();
+    let remaining_topics = group.subscribed_names(&member.id, None);
+    let hash = metadata_hash::of_topics(remaining_topics, topics);
     let epoch = group.epoch.saturating_add(1);
+
+    let mut records = group.member_tombstones(&member.id).to_vec();
     records.push(group.epoch_record(epoch, hash));
     records.extend(group.empty_assignment_record(1, epoch));
     records

@@ -9,6 +9,7 @@ use ottla_base::Uuid;
 
 use crate::modern_group::assignment::Partitions;
 
+/// Name of the assignor in ShareGroupDescribe responses.
 pub const NAME: &str = "simple";
 
 /// Member properties that the assignor uses.
@@ -19,7 +20,11 @@ pub struct MemberSpec {
     pub target: Partitions,
 }
 
+/// Members by member id.
 pub type Members = BTreeMap<Arc<str>, MemberSpec>;
+
+/// Topic id and partition index.
+type TopicPartition = (Uuid, i32);
 
 /// Computes the target assignment. `assignable` contains the partitions whose state is initialized.
 pub fn assign(members: &Members, assignable: &Partitions) -> BTreeMap<Arc<str>, Partitions> {
@@ -27,128 +32,184 @@ pub fn assign(members: &Members, assignable: &Partitions) -> BTreeMap<Arc<str>, 
         .keys()
         .map(|id| (id.clone(), Partitions::new()))
         .collect();
+
+    for topics in topic_sets(members) {
+        let subscribers: Vec<_> = members
+            .iter()
+            .filter(|(_, member)| topics.iter().all(|topic| member.subscribed.contains(topic)))
+            .collect();
+        let partitions = partitions_of(&topics, assignable);
+        if subscribers.is_empty() || partitions.is_empty() {
+            continue;
+        }
+
+        let mut distribution = Distribution::new(&subscribers, partitions);
+        distribution.keep_previous_partitions();
+        distribution.fill_round_robin();
+        distribution.add_to(&mut assignment);
+    }
+
+    assignment
+}
+
+/// Returns the sets of topics that are distributed together. If all members have the same
+/// subscription, all topics form one set. Otherwise, each topic is assigned separately to its
+/// subscribers.
+fn topic_sets(members: &Members) -> Vec<Vec<Uuid>> {
     let mut subscriptions = members.values().map(|member| &member.subscribed);
     let first = subscriptions.next();
-    let all_the_same = subscriptions.all(|subscribed| Some(subscribed) == first);
+    let is_homogeneous = subscriptions.all(|subscribed| Some(subscribed) == first);
+
     let topics: BTreeSet<Uuid> = members
         .values()
         .flat_map(|member| member.subscribed.iter().copied())
         .collect();
-    // If all members have the same subscription, all topics are assigned together. Otherwise, each
-    // topic is assigned separately to its subscribers.
-    let together: Vec<Vec<Uuid>> = if all_the_same {
+    if is_homogeneous {
         vec![topics.into_iter().collect()]
     } else {
         topics.into_iter().map(|topic| vec![topic]).collect()
-    };
-    for topics in together {
-        let wants =
-            |member: &&MemberSpec| topics.iter().all(|topic| member.subscribed.contains(topic));
-        let readers = members.iter().filter(|(_, member)| wants(member)).collect();
-        let partitions = topics.iter().flat_map(|topic| {
-            let partitions = assignable.get(topic).into_iter().flatten();
-            partitions.map(|partition| (*topic, *partition))
-        });
-        for (member, topic, partition) in spread(readers, partitions.collect()) {
-            if let Some(partitions) = assignment.get_mut(member) {
-                partitions.entry(topic).or_default().insert(partition);
-            }
-        }
     }
-    assignment
 }
 
-struct Reader<'a> {
+/// Returns the assignable partitions of the given topics.
+fn partitions_of(topics: &[Uuid], assignable: &Partitions) -> Vec<TopicPartition> {
+    let mut partitions = Vec::new();
+    for topic in topics {
+        if let Some(indexes) = assignable.get(topic) {
+            partitions.extend(indexes.iter().map(|index| (*topic, *index)));
+        }
+    }
+    partitions
+}
+
+/// Distribution of the partitions of one set of topics among its subscribers.
+struct Distribution<'a> {
+    subscribers: Vec<Subscriber<'a>>,
+    /// The members that read each partition, as indexes into `subscribers`.
+    readers: BTreeMap<TopicPartition, BTreeSet<usize>>,
+    /// Number of members that each partition needs so that no member is idle.
+    readers_per_partition: usize,
+}
+
+struct Subscriber<'a> {
     id: &'a Arc<str>,
-    before: &'a Partitions,
+    previous_target: &'a Partitions,
     /// Number of partitions that the member can still take.
-    free: usize,
+    capacity: usize,
 }
 
-type Share<'a> = (&'a Arc<str>, Uuid, i32);
+impl<'a> Distribution<'a> {
+    /// Creates a distribution in which no partition is assigned yet.
+    fn new(members: &[(&'a Arc<str>, &'a MemberSpec)], partitions: Vec<TopicPartition>) -> Self {
+        debug_assert!(!members.is_empty() && !partitions.is_empty());
 
-fn spread<'a>(
-    members: Vec<(&'a Arc<str>, &'a MemberSpec)>,
-    partitions: Vec<(Uuid, i32)>,
-) -> Vec<Share<'a>> {
-    if members.is_empty() || partitions.is_empty() {
-        return Vec::new();
+        // A share is the assignment of one partition to one member. If the shares cannot be divided
+        // evenly, some members receive one more than others.
+        let readers_per_partition = members.len().div_ceil(partitions.len());
+        let shares = readers_per_partition * partitions.len();
+        let shares_before = |index: usize| (shares * index).div_ceil(members.len());
+
+        let subscribers = members
+            .iter()
+            .enumerate()
+            .map(|(index, (id, member))| Subscriber {
+                id,
+                previous_target: &member.target,
+                capacity: shares_before(index + 1) - shares_before(index),
+            })
+            .collect();
+        let readers = partitions
+            .into_iter()
+            .map(|partition| (partition, BTreeSet::new()))
+            .collect();
+
+        Self {
+            subscribers,
+            readers,
+            readers_per_partition,
+        }
     }
-    let readers_each = members.len().div_ceil(partitions.len());
-    let shares = readers_each * partitions.len();
-    // A share is the assignment of one partition to one member. If the shares cannot be divided
-    // evenly, some members receive one more than others.
-    let up_to = |index: usize| (shares * index).div_ceil(members.len());
-    let mut readers: Vec<Reader<'a>> = members
-        .iter()
-        .enumerate()
-        .map(|(index, (id, member))| Reader {
-            id,
-            before: &member.target,
-            free: up_to(index + 1) - up_to(index),
-        })
-        .collect();
-    let mut taken: BTreeMap<(Uuid, i32), BTreeSet<usize>> = partitions
-        .into_iter()
-        .map(|partition| (partition, BTreeSet::new()))
-        .collect();
-    for (index, reader) in readers.iter_mut().enumerate() {
-        let before = reader.before.iter();
-        let before = before.flat_map(|(topic, partitions)| {
-            partitions.iter().map(|partition| (*topic, *partition))
-        });
-        for partition in before {
-            let has_capacity = |readers: &&mut BTreeSet<usize>| readers.len() < readers_each;
-            if reader.free > 0
-                && let Some(readers) = taken.get_mut(&partition).filter(has_capacity)
+
+    /// Assigns each member its previous partitions, as long as both the member and the partition
+    /// have capacity.
+    fn keep_previous_partitions(&mut self) {
+        for (index, subscriber) in self.subscribers.iter_mut().enumerate() {
+            for (topic, partitions) in subscriber.previous_target {
+                for partition in partitions {
+                    if subscriber.capacity > 0
+                        && let Some(readers) = self.readers.get_mut(&(*topic, *partition))
+                        && readers.len() < self.readers_per_partition
+                    {
+                        readers.insert(index);
+                        subscriber.capacity -= 1;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Adds readers to the partitions that have too few. The members with capacity take turns.
+    fn fill_round_robin(&mut self) {
+        let mut queue: VecDeque<usize> = (0..self.subscribers.len()).collect();
+
+        for readers in self.readers.values_mut() {
+            // Counts successive members that already read this partition. If all queued members do,
+            // the partition stays below its number of readers.
+            let mut skipped = 0;
+
+            while readers.len() < self.readers_per_partition
+                && skipped < queue.len()
+                && let Some(index) = queue.pop_front()
             {
-                readers.insert(index);
-                reader.free -= 1;
+                let Some(subscriber) = self.subscribers.get_mut(index) else {
+                    continue;
+                };
+                // A member without capacity leaves the queue.
+                if subscriber.capacity == 0 {
+                    continue;
+                }
+                queue.push_back(index);
+
+                let is_new_reader = readers.insert(index);
+                if is_new_reader {
+                    subscriber.capacity -= 1;
+                    skipped = 0;
+                } else {
+                    skipped += 1;
+                }
             }
         }
     }
-    let mut waiting: VecDeque<usize> = (0..readers.len()).collect();
-    for of_partition in taken.values_mut() {
-        let mut passed_over = 0;
-        while of_partition.len() < readers_each && passed_over < waiting.len() {
-            let Some(index) = waiting.pop_front() else {
-                break;
-            };
-            let Some(reader) = readers.get_mut(index).filter(|reader| reader.free > 0) else {
-                continue;
-            };
-            waiting.push_back(index);
-            if of_partition.insert(index) {
-                (reader.free, passed_over) = (reader.free - 1, 0)
-            } else {
-                passed_over += 1
+
+    /// Adds the partitions to the target assignments of their readers.
+    fn add_to(self, assignment: &mut BTreeMap<Arc<str>, Partitions>) {
+        for ((topic, partition), readers) in self.readers {
+            for index in readers {
+                if let Some(subscriber) = self.subscribers.get(index)
+                    && let Some(target) = assignment.get_mut(subscriber.id)
+                {
+                    target.entry(topic).or_default().insert(partition);
+                }
             }
         }
     }
-    let shares = taken
-        .into_iter()
-        .flat_map(|((topic, partition), of_partition)| {
-            of_partition
-                .into_iter()
-                .map(move |index| (index, topic, partition))
-        });
-    shares
-        .filter_map(|(index, topic, partition)| Some((readers.get(index)?.id, topic, partition)))
-        .collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use proptest::collection::{btree_set, vec};
     use proptest::prelude::*;
 
     fn topic(number: u8) -> Uuid {
         Uuid::from_u128(number.into())
     }
 
-    fn partitions(of: &[(u8, i32)]) -> Partitions {
-        let with_partitions = of.iter().filter(|(_, count)| *count > 0);
-        with_partitions
+    /// Creates partitions from pairs of topic number and partition count.
+    fn partitions(counts: &[(u8, i32)]) -> Partitions {
+        counts
+            .iter()
+            .filter(|(_, count)| *count > 0)
             .map(|(number, count)| (topic(*number), (0..*count).collect()))
             .collect()
     }
@@ -158,8 +219,9 @@ mod tests {
             subscribed: topics.iter().copied().map(topic).collect(),
             target: Partitions::new(),
         };
-        let named = subscriptions.iter().enumerate();
-        named
+        subscriptions
+            .iter()
+            .enumerate()
             .map(|(index, topics)| (format!("m{index:03}").into(), spec(topics)))
             .collect()
     }
@@ -200,10 +262,12 @@ mod tests {
     fn members_keep_their_partitions() {
         let all = partitions(&[(1, 6)]);
         let first = assign(&members(&[&[1], &[1], &[1]]), &all);
+
         let mut next = members(&[&[1], &[1]]);
         for (id, member) in &mut next {
             member.target = first[id].clone();
         }
+
         let second = assign(&next, &all);
         for id in next.keys() {
             assert!(
@@ -216,25 +280,41 @@ mod tests {
     proptest! {
         #[test]
         fn every_member_and_every_partition_is_assigned(
-            subscriptions in proptest::collection::vec(proptest::collection::btree_set(0u8..4, 1..4), 1..12),
-            sizes in proptest::collection::vec(0i32..7, 4),
-            moves in proptest::collection::vec(0i32..7, 4),
+            subscriptions in vec(btree_set(0u8..4, 1..4), 1..12),
+            first_counts in vec(0i32..7, 4),
+            second_counts in vec(0i32..7, 4),
         ) {
-            let subscriptions: Vec<Vec<u8>> = subscriptions.into_iter().map(|topics| topics.into_iter().collect()).collect();
-            let mut group = members(&subscriptions.iter().map(Vec::as_slice).collect::<Vec<_>>());
-            let sized = |sizes: &[i32]| partitions(&(0u8..).zip(sizes.iter().copied()).collect::<Vec<_>>());
-            for assignable in [sized(&sizes), sized(&moves)] {
+            let subscriptions: Vec<Vec<u8>> =
+                subscriptions.into_iter().map(Vec::from_iter).collect();
+            let subscriptions: Vec<&[u8]> = subscriptions.iter().map(Vec::as_slice).collect();
+            let mut group = members(&subscriptions);
+
+            // The second assignment starts from the result of the first.
+            for counts in [first_counts, second_counts] {
+                let counts: Vec<(u8, i32)> = (0u8..).zip(counts).collect();
+                let assignable = partitions(&counts);
                 let assignment = assign(&group, &assignable);
+
                 for (topic, all) in &assignable {
-                    let read: BTreeSet<i32> = assignment.values().filter_map(|of| of.get(topic)).flatten().copied().collect();
-                    let is_subscribed = group.values().any(|member| member.subscribed.contains(topic));
-                    prop_assert_eq!(&read, if is_subscribed { all } else { &read }, "{:?}", assignment);
+                    let assigned: BTreeSet<i32> = assignment
+                        .values()
+                        .filter_map(|target| target.get(topic))
+                        .flatten()
+                        .copied()
+                        .collect();
+                    if group.values().any(|member| member.subscribed.contains(topic)) {
+                        prop_assert_eq!(&assigned, all, "{:?}", assignment);
+                    }
                 }
+
                 for (id, member) in &mut group {
-                    let has_any = member.subscribed.iter().any(|topic| assignable.contains_key(topic));
-                    prop_assert_eq!(assignment[id].is_empty(), !has_any, "{}: {:?}", id, assignment);
-                    prop_assert!(assignment[id].keys().all(|topic| member.subscribed.contains(topic)));
-                    member.target = assignment[id].clone();
+                    let target = &assignment[id];
+                    let subscribed = &member.subscribed;
+                    let has_any = subscribed.iter().any(|topic| assignable.contains_key(topic));
+                    prop_assert_eq!(target.is_empty(), !has_any, "{}: {:?}", id, assignment);
+                    prop_assert!(target.keys().all(|topic| subscribed.contains(topic)));
+
+                    member.target = target.clone();
                 }
             }
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::member::Member;
-use super::states::States;
+use super::states::{self, States};
 use crate::modern_group::assignment::{self, Partitions};
 use crate::modern_group::topics::Topics;
 use crate::modern_group::{GroupState, GroupType, ModernGroup};
@@ -18,13 +18,14 @@ pub struct Share;
 
 pub type ShareGroup = ModernGroup<Share>;
 
+/// Group state that only share groups have.
 #[derive(Debug, Default)]
 pub struct ShareGroupDetails {
     /// `None` until the first initialization of a partition state starts.
     pub states: Option<States>,
     /// Version of the topic metadata for which all partitions were initialized and assigned. Kept
     /// in memory only.
-    pub settled_at: Option<i64>,
+    pub settled_topics_version: Option<i64>,
 }
 
 impl GroupType for Share {
@@ -36,11 +37,10 @@ impl GroupType for Share {
     type Target = Partitions;
 
     fn target_record(key: MemberKey, target: &Partitions) -> Record {
-        let topic_partitions = assignment::to_record(target);
-        Record::ShareGroupTargetAssignmentMember(
-            key,
-            Some(TargetAssignmentMemberValue { topic_partitions }),
-        )
+        let value = TargetAssignmentMemberValue {
+            topic_partitions: assignment::to_record(target),
+        };
+        Record::ShareGroupTargetAssignmentMember(key, Some(value))
     }
 
     fn target_metadata_record(
@@ -74,45 +74,65 @@ impl GroupType for Share {
         }
     }
 
+    /// Any record may change the subscriptions or the partition states, so the next heartbeat must
+    /// check them again.
     fn before_replay(group: &mut ShareGroupDetails) {
-        group.settled_at = None;
+        group.settled_topics_version = None;
     }
 }
 
 impl ShareGroup {
-    /// Returns the subscribed topics of all members. `changed` replaces the stored member with the
-    /// id `without`.
-    pub fn subscribed<'a>(
+    /// Returns the subscribed topics of all members except the one with the id `excluded`.
+    /// `replacement` takes the place of that member.
+    pub fn subscribed_names<'a>(
         &'a self,
-        without: &str,
-        changed: Option<&'a Member>,
+        excluded: &str,
+        replacement: Option<&'a Member>,
     ) -> BTreeSet<&'a str> {
-        let others = self.members().filter(|member| *member.id != *without);
-        let members = others.chain(changed);
-        members
+        self.members()
+            .filter(|member| *member.id != *excluded)
+            .chain(replacement)
             .flat_map(|member| member.topics.iter().map(String::as_str))
             .collect()
     }
 
-    /// Returns whether there are assignable partitions that belong to no target assignment.
-    pub fn has_unassigned(&self, topics: &Topics) -> bool {
-        let Some(states) = self
-            .details
+    /// Returns the partitions whose state is initialized. Only these can be assigned to members.
+    pub fn assignable_partitions(&self) -> Partitions {
+        match &self.details.states {
+            Some(states) => states::partitions(&states.initialized),
+            None => Partitions::new(),
+        }
+    }
+
+    /// Returns whether the initialization of a partition state is pending.
+    pub fn is_initializing(&self) -> bool {
+        self.details
             .states
             .as_ref()
-            .filter(|states| !states.initialized.is_empty())
-        else {
+            .is_some_and(|states| !states.initializing.is_empty())
+    }
+
+    /// Returns whether there are assignable partitions that belong to no target assignment.
+    pub fn has_unassigned_partitions(&self, topics: &Topics) -> bool {
+        let Some(states) = &self.details.states else {
             return false;
         };
-        let subscribed = self.subscribed("", None);
+        if states.initialized.is_empty() {
+            return false;
+        }
+
+        // Member ids are not empty, so this excludes no member.
+        let subscribed = self.subscribed_names("", None);
+
         let mut assigned = Partitions::new();
         for (topic, partitions) in self.targets.values().flatten() {
             assigned.entry(*topic).or_default().extend(partitions);
         }
-        states.initialized.iter().any(|(topic, of_topic)| {
-            subscribed.contains(of_topic.name.as_str())
-                && topics.by_id(*topic).is_some()
-                && assigned.get(topic) != Some(&of_topic.partitions)
+
+        states.initialized.iter().any(|(topic_id, initialized)| {
+            subscribed.contains(initialized.name.as_str())
+                && topics.by_id(*topic_id).is_some()
+                && assigned.get(topic_id) != Some(&initialized.partitions)
         })
     }
 

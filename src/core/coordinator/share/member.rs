@@ -21,6 +21,7 @@ impl Member {
         if let Some(topics) = &request.topic_names {
             self.topics = topics.iter().cloned().collect();
         }
+
         self.client_id.clone_from(&request.client_id);
         self.client_host.clone_from(&request.client_host);
     }

@@ -10,7 +10,8 @@
 //!   groups](crate::modern_group).
 //! - `assignor`: the target assignment.
 //! - `heartbeat`: member requests; `offsets`: administrator requests.
-//! - `shard`: calls these; `replay`: reading the records; `admin`: describe.
+//! - `shard`: the entry point for heartbeats; `replay`: applies committed records; `admin`:
+//!   describes groups and removes members.
 
 mod admin;
 mod assignor;

@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ottla_base::ErrorCode;
+use ottla_base::{ErrorCode, Uuid};
 
 use super::group::ShareGroup;
-use super::states::{self, States, all_of};
+use super::states::{self, States, all_partitions};
 use crate::command::{
     AlterTopic, NewStates, NothingToDelete, Response, ShareStates, ShareStatesResponse,
     ShareStatesStep,
@@ -22,21 +22,24 @@ use crate::modern_group::topics::Topics;
 use crate::records::Record;
 use crate::shard::GroupShard;
 
+/// The records of a step, and the response to send after they are written.
 type RecordsAndResponse = (Vec<Record>, ShareStatesResponse);
 
 impl GroupShard {
+    /// Executes one step in the lifecycle of a group's share partition states.
     pub(crate) fn share_states(&mut self, request: ShareStates, token: Token) -> Outcome<Self> {
         let id: Arc<str> = request.group_id.as_str().into();
+
         let (records, response) = match self.share_states_step(&id, request.step) {
             Ok((records, response)) => (records, Response::ShareStates(response)),
             Err(error) => (Vec::new(), Response::Failed(error)),
         };
-        let response = Some((token, response));
-        let step = GroupOutcome {
-            response,
+
+        let outcome = GroupOutcome {
+            response: Some((token, response)),
             ..GroupOutcome::records(records)
         };
-        self.write_outcome(id, step)
+        self.write_outcome(id, outcome)
     }
 
     fn share_states_step(
@@ -46,79 +49,82 @@ impl GroupShard {
     ) -> Result<RecordsAndResponse, ErrorCode> {
         let topics = &*self.topics;
         let group = self.share.groups.get(id);
+
         match step {
+            // Requests of administrators.
             ShareStatesStep::List => {
-                let states = group.and_then(|group| group.details.states.as_ref());
-                let partitions = states.map(States::assignable).unwrap_or_default();
+                let partitions = group
+                    .map(ShareGroup::assignable_partitions)
+                    .unwrap_or_default();
                 Ok((Vec::new(), ShareStatesResponse::Partitions(partitions)))
             }
-            ShareStatesStep::Alter(altered) => self.alter(id, altered),
+            ShareStatesStep::Alter(altered) => self.alter_start_offsets(id, altered),
             ShareStatesStep::BeginDeletion(names) => {
                 let group = group.ok_or(ErrorCode::GroupIdNotFound)?;
                 check_empty(group)?;
                 Ok(start_deletion(group, names, topics))
             }
-            ShareStatesStep::BeginGroupDeletion => match group {
-                None => Ok((Vec::new(), ShareStatesResponse::NotShare)),
-                Some(group) => {
-                    check_empty(group)?;
-                    Ok(start_group_deletion(group, topics))
-                }
-            },
-            ShareStatesStep::Initialized(partitions) => Ok(change(group, topics, |states| {
-                states.finish(&partitions, topics)
-            })),
-            ShareStatesStep::NotInitialized(partitions) => Ok(change(group, topics, |states| {
-                states.cancel_initialization(&partitions)
-            })),
-            ShareStatesStep::Deleted(deleted) => Ok(change(group, topics, |states| {
-                states.deleting.retain(|topic| !deleted.contains(topic));
-            })),
+            ShareStatesStep::BeginGroupDeletion => {
+                let Some(group) = group else {
+                    return Ok((Vec::new(), ShareStatesResponse::NotShare));
+                };
+                check_empty(group)?;
+                Ok(start_group_deletion(group, topics))
+            }
+
+            // Results of requests to the share coordinator.
+            ShareStatesStep::Initialized(partitions) => {
+                let finish =
+                    |states: &mut States| states.finish_initialization(&partitions, topics);
+                Ok(change_states(group, topics, finish))
+            }
+            ShareStatesStep::NotInitialized(partitions) => {
+                let cancel = |states: &mut States| states.cancel_initialization(&partitions);
+                Ok(change_states(group, topics, cancel))
+            }
+            ShareStatesStep::Deleted(deleted) => {
+                let finish = |states: &mut States| states.finish_deletion(&deleted);
+                Ok(change_states(group, topics, finish))
+            }
         }
     }
 
     /// Alters the start offsets of a group. Creates the group if it does not exist.
-    fn alter(
+    fn alter_start_offsets(
         &self,
         id: &Arc<str>,
         altered: Vec<AlterTopic>,
     ) -> Result<RecordsAndResponse, ErrorCode> {
         let topics = &*self.topics;
-        let new_group = if self.has_group(id) {
+
+        let has_other_type = self.has_group(id);
+        if has_other_type {
             return Err(ErrorCode::GroupIdNotFound);
-        } else {
-            ShareGroup::new(id.clone())
-        };
+        }
+
+        let new_group = ShareGroup::new(id.clone());
         let group = self.share.groups.get(id).unwrap_or(&new_group);
         check_empty(group)?;
+
+        // One existing topic is enough to create the group, even if all its partitions are
+        // rejected.
+        let creates_group = group.details.states.is_none()
+            && altered
+                .iter()
+                .any(|topic| topics.by_name(&topic.name).is_some());
+
         let mut new_states = NewStates {
             // A new epoch fences the writes of partition leaders that still have the old state
             // (KAFKA-20910).
             state_epoch: group.epoch.saturating_add(1),
             start_offsets: BTreeMap::new(),
         };
-        let creates_group = group.details.states.is_none()
-            && altered
-                .iter()
-                .any(|topic| topics.by_name(&topic.name).is_some());
         let mut results = Vec::with_capacity(altered.len());
         for topic in altered {
-            let topic_image = topics.by_name(&topic.name);
-            let count = topic_image.map_or(0, |topic_image| topics.partition_count(topic_image.id));
-            let mut errors = Vec::with_capacity(topic.partitions.len());
-            for (partition, offset) in topic.partitions {
-                let topic_image = topic_image.filter(|_| (0..count).contains(&partition));
-                errors.push(match topic_image {
-                    None => (partition, ErrorCode::UnknownTopicOrPartition),
-                    Some(topic_image) => {
-                        let of_topic = new_states.start_offsets.entry(topic_image.id).or_default();
-                        of_topic.insert(partition, offset);
-                        (partition, ErrorCode::None)
-                    }
-                });
-            }
+            let errors = add_start_offsets(&mut new_states, &topic, topics);
             results.push((topic.name, errors));
         }
+
         let mut records = Vec::new();
         if !new_states.start_offsets.is_empty() || creates_group {
             let mut states = group.details.states.clone().unwrap_or_default();
@@ -126,19 +132,25 @@ impl GroupShard {
             records.push(group.epoch_record(new_states.state_epoch, group.metadata_hash));
             records.push(group.states_record(&states, topics));
         }
+
         Ok((records, ShareStatesResponse::Altering(results, new_states)))
     }
 
     /// Returns records that remove the deleted topics from the groups. The share coordinator
     /// deletes the states of these topics itself.
-    pub(crate) fn without_share_states(&self, gone: &BTreeSet<ottla_base::Uuid>) -> Vec<Record> {
-        let groups = self.share.groups.values();
-        let changed = groups.filter_map(|group| {
-            let mut states = group.details.states.clone()?;
-            let has_changed = states.remove_topics(gone);
-            has_changed.then(|| group.states_record(&states, &self.topics))
-        });
-        changed.collect()
+    pub(crate) fn remove_topics_from_share_groups(&self, deleted: &BTreeSet<Uuid>) -> Vec<Record> {
+        let mut records = Vec::new();
+        for group in self.share.groups.values() {
+            let Some(mut states) = group.details.states.clone() else {
+                continue;
+            };
+
+            let has_changed = states.remove_topics(deleted);
+            if has_changed {
+                records.push(group.states_record(&states, &self.topics));
+            }
+        }
+        records
     }
 }
 
@@ -150,9 +162,34 @@ fn check_empty(group: &ShareGroup) -> Result<(), ErrorCode> {
     }
 }
 
+/// Adds the requested start offsets of a topic to `new_states`. Returns the error code of each
+/// partition.
+fn add_start_offsets(
+    new_states: &mut NewStates,
+    altered: &AlterTopic,
+    topics: &Topics,
+) -> Vec<(i32, ErrorCode)> {
+    let topic_id = topics.by_name(&altered.name).map(|topic| topic.id);
+    let partition_count = topic_id.map_or(0, |id| topics.partition_count(id));
+
+    let mut errors = Vec::with_capacity(altered.partitions.len());
+    for &(partition, offset) in &altered.partitions {
+        if let Some(topic_id) = topic_id
+            && (0..partition_count).contains(&partition)
+        {
+            let start_offsets = new_states.start_offsets.entry(topic_id).or_default();
+            start_offsets.insert(partition, offset);
+            errors.push((partition, ErrorCode::None));
+        } else {
+            errors.push((partition, ErrorCode::UnknownTopicOrPartition));
+        }
+    }
+    errors
+}
+
 /// Changes the states of a group. The group may have been deleted in the meantime; no record is
 /// necessary then.
-fn change(
+fn change_states(
     group: Option<&ShareGroup>,
     topics: &Topics,
     change: impl FnOnce(&mut States),
@@ -160,75 +197,87 @@ fn change(
     let Some(group) = group else {
         return (Vec::new(), ShareStatesResponse::Done);
     };
+
     let before = group.details.states.clone().unwrap_or_default();
     let mut states = before.clone();
     change(&mut states);
-    let record = (states != before).then(|| group.states_record(&states, topics));
-    (record.into_iter().collect(), ShareStatesResponse::Done)
+
+    let mut records = Vec::new();
+    if states != before {
+        records.push(group.states_record(&states, topics));
+    }
+    (records, ShareStatesResponse::Done)
 }
 
+/// Marks the states of the named topics as being deleted. The response contains the partitions
+/// whose states the share coordinator must delete.
 fn start_deletion(group: &ShareGroup, names: Vec<String>, topics: &Topics) -> RecordsAndResponse {
-    let (mut nothing, mut deleted) = (Vec::new(), Partitions::new());
     let Some(mut states) = group.details.states.clone() else {
-        return (Vec::new(), ShareStatesResponse::Deleting(nothing, deleted));
+        return nothing_to_delete();
     };
+
+    let mut skipped = Vec::new();
+    let mut to_delete = Partitions::new();
     for name in names {
         let Some(topic) = topics.by_name(&name).map(|topic| topic.id) else {
-            nothing.push(NothingToDelete {
+            skipped.push(NothingToDelete {
                 topic: name,
                 is_unknown: true,
             });
             continue;
         };
+
         if let Some(initialized) = states.initialized.remove(&topic) {
             states.deleting.insert(topic);
-            deleted.insert(topic, initialized.partitions);
+            to_delete.insert(topic, initialized.partitions);
         } else if states.deleting.contains(&topic) {
             // An earlier deletion has not completed, so it is repeated.
-            deleted
+            to_delete
                 .entry(topic)
-                .or_insert_with(|| all_of(topic, topics));
+                .or_insert_with(|| all_partitions(topic, topics));
         } else {
-            nothing.push(NothingToDelete {
+            skipped.push(NothingToDelete {
                 topic: name,
                 is_unknown: false,
             });
         }
     }
-    let record = group.states_record(&states, topics);
-    (
-        vec![record],
-        ShareStatesResponse::Deleting(nothing, deleted),
-    )
+
+    let records = vec![group.states_record(&states, topics)];
+    (records, ShareStatesResponse::Deleting(skipped, to_delete))
 }
 
+/// Marks all states of the group as being deleted, including those with a pending initialization or
+/// deletion.
 fn start_group_deletion(group: &ShareGroup, topics: &Topics) -> RecordsAndResponse {
     let Some(states) = &group.details.states else {
-        return (
-            Vec::new(),
-            ShareStatesResponse::Deleting(Vec::new(), Partitions::new()),
-        );
+        return nothing_to_delete();
     };
-    let mut deleted = states::partitions(&states.initialized);
+
+    let mut to_delete = states::partitions(&states.initialized);
     for (topic, partitions) in states::partitions(&states.initializing) {
-        deleted.entry(topic).or_default().extend(partitions);
+        to_delete.entry(topic).or_default().extend(partitions);
     }
-    for topic in &states.deleting {
-        deleted
-            .entry(*topic)
-            .or_default()
-            .extend(all_of(*topic, topics));
+    for &topic in &states.deleting {
+        let partitions = all_partitions(topic, topics);
+        to_delete.entry(topic).or_default().extend(partitions);
     }
+
     // The group misses a topic deletion that happens while the coordinator partition has no leader.
     // The states were deleted with the topic, so deleting them again would fail.
-    deleted.retain(|topic, _| topics.by_id(*topic).is_some());
-    let going = States {
-        deleting: deleted.keys().copied().collect(),
+    to_delete.retain(|topic, _| topics.by_id(*topic).is_some());
+
+    let all_deleting = States {
+        deleting: to_delete.keys().copied().collect(),
         ..States::default()
     };
-    let record = group.states_record(&going, topics);
-    (
-        vec![record],
-        ShareStatesResponse::Deleting(Vec::new(), deleted),
-    )
+    let records = vec![group.states_record(&all_deleting, topics)];
+    let response = ShareStatesResponse::Deleting(Vec::new(), to_delete);
+    (records, response)
+}
+
+/// Returns the result of a deletion in a group that has never had a state.
+fn nothing_to_delete() -> RecordsAndResponse {
+    let response = ShareStatesResponse::Deleting(Vec::new(), Partitions::new());
+    (Vec::new(), response)
 }

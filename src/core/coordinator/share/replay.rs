@@ -11,12 +11,14 @@ impl ModernGroups<Share> {
     pub fn replay(&mut self, record: Record, now_ms: i64) {
         match record {
             Record::ShareGroupMetadata(key, value) => {
-                self.replay_epoch(&key, value.map(|value| (value.epoch, value.metadata_hash)));
+                let epoch_and_hash = value.map(|value| (value.epoch, value.metadata_hash));
+                self.replay_epoch(&key, epoch_and_hash);
             }
             Record::ShareGroupMemberMetadata(key, value) => {
                 let update = value.map(|value| |member: &mut Member| member.replay_metadata(value));
                 self.replay_member(&key, update);
             }
+
             Record::ShareGroupTargetAssignmentMetadata(key, value) => {
                 self.replay_target_metadata(&key, value);
             }
@@ -29,8 +31,10 @@ impl ModernGroups<Share> {
                     .map(|value| |member: &mut Member| member.replay_current_assignment(value));
                 self.replay_current_assignment(&key, update);
             }
+
             Record::ShareGroupStatePartitionMetadata(key, value) => {
-                self.change(&key.group, value.is_some(), |group| {
+                let may_create = value.is_some();
+                self.change(&key.group, may_create, |group| {
                     group.details.states = value.map(|value| States::from_record(value, now_ms));
                 });
             }

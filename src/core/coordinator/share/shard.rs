@@ -6,13 +6,17 @@ use ottla_base::ErrorCode;
 
 use super::admin;
 use super::group::ShareGroup;
-use super::heartbeat::{HeartbeatResult, MemberUpdate};
+use super::heartbeat::MemberUpdate;
 use crate::command::{HeartbeatError, Response, ShareHeartbeat, ShareHeartbeatResponse};
 use crate::machine::{Now, Outcome, Token};
 use crate::modern_group::{GroupOutcome, LEAVE_EPOCH, Wait};
 use crate::shard::GroupShard;
 
+/// The outcome of a heartbeat, and the response to send after its records are written.
+type OutcomeAndResponse = (GroupOutcome, ShareHeartbeatResponse);
+
 impl GroupShard {
+    /// Handles ShareGroupHeartbeat.
     pub(crate) fn share_heartbeat(
         &mut self,
         request: &ShareHeartbeat,
@@ -20,88 +24,98 @@ impl GroupShard {
         now: Now,
     ) -> Outcome<Self> {
         let id: Arc<str> = request.group_id.as_str().into();
-        let step = if request.member_epoch == LEAVE_EPOCH {
+        let result = if request.member_epoch == LEAVE_EPOCH {
             self.share_leave(&id, request)
         } else {
-            self.share_beat(&id, request, now)
+            self.update_share_member(&id, request, now)
         };
-        let (step, result) = match step {
-            Ok((step, response)) => (step, Ok(response)),
+
+        let (mut outcome, response) = match result {
+            Ok((outcome, response)) => (outcome, Ok(response)),
             Err(error) => {
-                let error = match error {
-                    ErrorCode::GroupIdNotFound => {
-                        self.no_group_for_heartbeat("Share", &id, request.member_epoch)
-                    }
-                    _ => HeartbeatError::of_member(error, &id, &request.member_id),
-                };
+                let error = self.share_heartbeat_error(error, request);
                 (GroupOutcome::default(), Err(error))
             }
         };
-        let response = Some((token, Response::ShareHeartbeat(result)));
-        self.write_outcome(id, GroupOutcome { response, ..step })
+
+        outcome.response = Some((token, Response::ShareHeartbeat(response)));
+        self.write_outcome(id, outcome)
     }
 
+    /// Adds the error message to an error code.
+    fn share_heartbeat_error(&self, error: ErrorCode, request: &ShareHeartbeat) -> HeartbeatError {
+        let id = &request.group_id;
+        match error {
+            ErrorCode::GroupIdNotFound => {
+                self.no_group_for_heartbeat("Share", id, request.member_epoch)
+            }
+            _ => HeartbeatError::of_member(error, id, &request.member_id),
+        }
+    }
+
+    /// Handles a heartbeat with which a member leaves the group.
     fn share_leave(
         &self,
         id: &Arc<str>,
         request: &ShareHeartbeat,
-    ) -> Result<(GroupOutcome, ShareHeartbeatResponse), ErrorCode> {
-        let group = self
-            .share
-            .groups
-            .get(id)
-            .ok_or(ErrorCode::GroupIdNotFound)?;
-        let member = group
-            .member(&request.member_id)
-            .ok_or(ErrorCode::UnknownMemberId)?;
-        let step = GroupOutcome::records(admin::removal(group, member, &self.topics));
+    ) -> Result<OutcomeAndResponse, ErrorCode> {
+        let Some(group) = self.share.groups.get(id) else {
+            return Err(ErrorCode::GroupIdNotFound);
+        };
+        let Some(member) = group.member(&request.member_id) else {
+            return Err(ErrorCode::UnknownMemberId);
+        };
+
+        let records = admin::removal(group, member, &self.topics);
         let response = ShareHeartbeatResponse {
             member_epoch: LEAVE_EPOCH,
             heartbeat_interval_ms: 0,
             assignment: None,
             new_states: None,
         };
-        Ok((step, response))
+        Ok((GroupOutcome::records(records), response))
     }
 
-    fn share_beat(
+    /// Handles a heartbeat with which a member joins or stays in the group, and extends its
+    /// session.
+    fn update_share_member(
         &mut self,
         id: &Arc<str>,
         request: &ShareHeartbeat,
         now: Now,
-    ) -> Result<(GroupOutcome, ShareHeartbeatResponse), ErrorCode> {
-        let config = self.managed_config(id);
-        let config = &config.share;
-        let new_group = match self.share.groups.get(id) {
-            Some(_) => None,
-            // Groups of other types are not replaced, even if they are empty.
-            None if request.member_epoch != 0 || self.has_group(id) => {
-                return Err(ErrorCode::GroupIdNotFound);
+    ) -> Result<OutcomeAndResponse, ErrorCode> {
+        let managed_config = self.managed_config(id);
+        let config = &managed_config.share;
+
+        // A join creates the group. Groups of other types are not replaced, even if they are empty.
+        let group = match self.share.groups.get(id) {
+            Some(group) => group,
+            None if request.member_epoch == 0 && !self.has_group(id) => {
+                &ShareGroup::new(id.clone())
             }
-            None => Some(ShareGroup::new(id.clone())),
+            None => return Err(ErrorCode::GroupIdNotFound),
         };
-        let group = new_group.as_ref().or_else(|| self.share.groups.get(id));
+
         let update = MemberUpdate {
-            group: group.ok_or(ErrorCode::GroupIdNotFound)?,
+            group,
             topics: &self.topics,
             config,
             executor: self.config.executor,
             now_ms: now.wall_ms,
             records: Vec::new(),
         };
-        let HeartbeatResult {
-            records,
-            response,
-            is_settled,
-        } = update.heartbeat(request)?;
-        let settled_at = is_settled.then(|| self.topics.version());
+        let result = update.heartbeat(request)?;
+
         if let Some(group) = self.share.groups.get_mut(id) {
-            group.details.settled_at = settled_at;
+            group.details.settled_topics_version =
+                result.is_settled.then_some(self.topics.version());
         }
+
         let member_id = request.member_id.as_str().into();
         let timeout_ms = config.session_timeout_ms;
         self.member_timers
             .start(Wait::Session, id, &member_id, timeout_ms, now);
-        Ok((GroupOutcome::records(records), response))
+
+        Ok((GroupOutcome::records(result.records), result.response))
     }
 }

@@ -12,6 +12,8 @@ use crate::records::{ShareGroupStatePartitionMetadataValue, ShareTopic, ShareTop
 /// Kafka's placeholder for the name of a topic that does not exist.
 const UNKNOWN_TOPIC: &str = "<UNKNOWN>";
 
+/// The group's view of its states in the share coordinator, as stored in the record
+/// ShareGroupStatePartitionMetadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct States {
     pub initializing: NamedTopics,
@@ -19,12 +21,13 @@ pub struct States {
     pub deleting: BTreeSet<Uuid>,
     /// Time when the record was replayed. Initializations that have been pending for too long are
     /// retried.
-    pub known_since_ms: i64,
+    pub replayed_at_ms: i64,
 }
 
 /// Topics with the names that they had when the record was written.
 pub type NamedTopics = BTreeMap<Uuid, TopicStates>;
 
+/// The partitions of one topic in [`States`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicStates {
     pub name: String,
@@ -32,72 +35,48 @@ pub struct TopicStates {
 }
 
 impl States {
-    pub fn from_record(value: ShareGroupStatePartitionMetadataValue, known_since_ms: i64) -> Self {
-        let topicwise = |topics: Vec<ShareTopicPartitions>| {
-            let topics = topics.into_iter().map(|topic| {
-                let states = TopicStates {
-                    name: topic.topic_name,
-                    partitions: topic.partitions.into_iter().collect(),
-                };
-                (topic.topic_id, states)
-            });
-            topics.collect()
-        };
+    pub fn from_record(value: ShareGroupStatePartitionMetadataValue, replayed_at_ms: i64) -> Self {
         Self {
-            initializing: topicwise(value.initializing_topics),
-            initialized: topicwise(value.initialized_topics),
+            initializing: topics_from_record(value.initializing_topics),
+            initialized: topics_from_record(value.initialized_topics),
             deleting: value
                 .deleting_topics
                 .iter()
                 .map(|topic| topic.topic_id)
                 .collect(),
-            known_since_ms,
+            replayed_at_ms,
         }
     }
 
     pub fn to_record(&self, topics: &Topics) -> ShareGroupStatePartitionMetadataValue {
-        let topicwise = |states: &NamedTopics| {
-            let states = states
-                .iter()
-                .map(|(topic_id, states)| ShareTopicPartitions {
-                    topic_id: *topic_id,
-                    topic_name: states.name.clone(),
-                    partitions: states.partitions.iter().copied().collect(),
-                });
-            states.collect()
-        };
         let deleting = self.deleting.iter().map(|topic_id| ShareTopic {
             topic_id: *topic_id,
             topic_name: name_of(*topic_id, topics),
         });
+
         ShareGroupStatePartitionMetadataValue {
-            initializing_topics: topicwise(&self.initializing),
-            initialized_topics: topicwise(&self.initialized),
+            initializing_topics: topics_to_record(&self.initializing),
+            initialized_topics: topics_to_record(&self.initialized),
             deleting_topics: deleting.collect(),
         }
-    }
-
-    pub fn assignable(&self) -> Partitions {
-        partitions(&self.initialized)
     }
 
     /// Returns whether the partition has a state. With `counts_initializing`, a pending
     /// initialization counts as well.
     pub fn has_state(&self, topic: Uuid, partition: i32, counts_initializing: bool) -> bool {
-        let has = |states: &NamedTopics| {
-            let of_topic = states.get(&topic);
-            of_topic.is_some_and(|of_topic| of_topic.partitions.contains(&partition))
-        };
-        has(&self.initialized) || (counts_initializing && has(&self.initializing))
+        contains(&self.initialized, topic, partition)
+            || (counts_initializing && contains(&self.initializing, topic, partition))
     }
 
+    /// Marks partitions as initializing. This supersedes a pending deletion of their topics.
     pub fn start_initialization(&mut self, partitions: &Partitions, topics: &Topics) {
         add(&mut self.initializing, partitions, topics);
         self.deleting
             .retain(|topic| !partitions.contains_key(topic));
     }
 
-    pub fn finish(&mut self, finished: &Partitions, topics: &Topics) {
+    /// Marks partitions as initialized, so that they can be assigned.
+    pub fn finish_initialization(&mut self, finished: &Partitions, topics: &Topics) {
         add(&mut self.initialized, finished, topics);
         self.cancel_initialization(finished);
     }
@@ -111,32 +90,69 @@ impl States {
                     .retain(|partition| !partitions.contains(partition));
             }
         }
+
         self.initializing
             .retain(|_, states| !states.partitions.is_empty());
+    }
+
+    /// Removes topics from the pending deletions.
+    pub fn finish_deletion(&mut self, deleted: &BTreeSet<Uuid>) {
+        self.deleting.retain(|topic| !deleted.contains(topic));
     }
 
     /// Removes topics. Returns whether any of them had a state.
     pub fn remove_topics(&mut self, topics: &BTreeSet<Uuid>) -> bool {
         let before = self.clone();
+
         self.initializing.retain(|topic, _| !topics.contains(topic));
         self.initialized.retain(|topic, _| !topics.contains(topic));
         self.deleting.retain(|topic| !topics.contains(topic));
+
         *self != before
     }
 }
 
+/// Returns the partitions without the topic names. Topics without partitions are omitted.
 pub fn partitions(states: &NamedTopics) -> Partitions {
-    let states = states
-        .iter()
-        .filter(|(_, states)| !states.partitions.is_empty());
     states
+        .iter()
+        .filter(|(_, states)| !states.partitions.is_empty())
         .map(|(topic, states)| (*topic, states.partitions.clone()))
         .collect()
 }
 
 /// Returns all partitions of a topic.
-pub fn all_of(topic: Uuid, topics: &Topics) -> BTreeSet<i32> {
+pub fn all_partitions(topic: Uuid, topics: &Topics) -> BTreeSet<i32> {
     (0..topics.partition_count(topic)).collect()
+}
+
+fn topics_from_record(topics: Vec<ShareTopicPartitions>) -> NamedTopics {
+    let mut named = NamedTopics::new();
+    for topic in topics {
+        let states = TopicStates {
+            name: topic.topic_name,
+            partitions: topic.partitions.into_iter().collect(),
+        };
+        named.insert(topic.topic_id, states);
+    }
+    named
+}
+
+fn topics_to_record(topics: &NamedTopics) -> Vec<ShareTopicPartitions> {
+    topics
+        .iter()
+        .map(|(topic_id, states)| ShareTopicPartitions {
+            topic_id: *topic_id,
+            topic_name: states.name.clone(),
+            partitions: states.partitions.iter().copied().collect(),
+        })
+        .collect()
+}
+
+fn contains(states: &NamedTopics, topic: Uuid, partition: i32) -> bool {
+    states
+        .get(&topic)
+        .is_some_and(|states| states.partitions.contains(&partition))
 }
 
 fn add(states: &mut NamedTopics, added: &Partitions, topics: &Topics) {

@@ -8,6 +8,7 @@ use crate::records::share_state::{ShareStateKey, StateBatch};
 
 #[derive(Clone, Debug)]
 pub enum Command {
+    /// Reads or changes the state of one share partition.
     OfPartition(PartitionCommand),
     /// Topics were deleted; their states are deleted as well.
     TopicsDeleted(BTreeSet<Uuid>),
@@ -18,6 +19,7 @@ pub enum Command {
     FindFirstNeeded,
 }
 
+/// An operation on the state of one share partition.
 #[derive(Clone, Debug)]
 pub struct PartitionCommand {
     pub key: ShareStateKey,
@@ -30,16 +32,14 @@ pub struct PartitionCommand {
 pub enum StateOperation {
     /// Initializes the state and replaces an existing one. With a start offset of -1, the partition
     /// leader determines the start offset.
-    Initialize {
-        state_epoch: i32,
-        start_offset: i64,
-    },
+    Initialize { state_epoch: i32, start_offset: i64 },
     /// Returns the state. A new leader epoch fences writes of the previous leader.
-    Read {
-        leader_epoch: i32,
-    },
+    Read { leader_epoch: i32 },
+    /// Applies the changes of the partition leader.
     Write(StateChange),
+    /// Deletes the state, if there is one.
     Delete,
+    /// Returns the epochs and the start offset. Unlike a read, this fences no leader.
     Summarize,
 }
 
@@ -66,6 +66,7 @@ pub enum Response {
     Failed(ErrorCode),
 }
 
+/// Response to [`StateOperation::Read`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct StateRead {
     pub state_epoch: i32,
@@ -74,6 +75,7 @@ pub struct StateRead {
     pub batches: Vec<StateBatch>,
 }
 
+/// Response to [`StateOperation::Summarize`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StateSummary {
     pub state_epoch: i32,

@@ -21,5 +21,9 @@ mod state;
 pub use command::{Command, Response};
 pub use shard::{ShareStateConfig, ShareStateShard};
 
+/// Start offset that is not set. In a new state, the partition leader determines the start offset.
+/// In an update, the previous one stays valid.
+pub(crate) const NO_START_OFFSET: i64 = -1;
+
 #[cfg(test)]
 mod script_tests;

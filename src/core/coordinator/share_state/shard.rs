@@ -9,24 +9,26 @@ use std::sync::Arc;
 
 use ottla_base::{ErrorCode, Uuid};
 
-use super::command::{
-    Command, PartitionCommand, Response, StateChange, StateOperation, StateSummary,
-};
-use super::state::{Limits, PartitionState, beginning};
+use super::NO_START_OFFSET;
+use super::command::{Command, PartitionCommand, Response, StateOperation, StateSummary};
+use super::state::{PartitionState, WriteContext, initial_snapshot};
 use crate::machine::{AfterCommit, DeferredRequest, Machine, Now, Outcome, Token};
 use crate::records::share_state::{ShareStateKey, ShareStateRecord};
 use crate::records::{Encoded, RecordError};
+use crate::transaction::state::NO_PRODUCER_ID;
 
 /// A deadline in the past, so queued requests are due immediately.
 const NOW_MS: i64 = 0;
+
 /// Summary for a partition without a state.
 const NO_SUMMARY: StateSummary = StateSummary {
     state_epoch: 0,
     leader_epoch: 0,
-    start_offset: -1,
+    start_offset: NO_START_OFFSET,
     delivery_complete_count: -1,
 };
 
+/// Share coordinator settings.
 #[derive(Clone, Debug)]
 pub struct ShareStateConfig {
     /// `share.coordinator.snapshot.update.records.per.snapshot`
@@ -35,10 +37,33 @@ pub struct ShareStateConfig {
     pub refresh_interval_ms: i64,
 }
 
-/// Group, topic and partition.
-type Key = (Arc<str>, Uuid, i32);
-type Waiting = VecDeque<(PartitionCommand, Token)>;
+/// A share partition. Unlike [`ShareStateKey`], it can be the key of an ordered map.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    group_id: Arc<str>,
+    topic_id: Uuid,
+    partition: i32,
+}
 
+impl Key {
+    fn from_record(key: &ShareStateKey) -> Self {
+        Self {
+            group_id: key.group_id.clone(),
+            topic_id: key.topic_id,
+            partition: key.partition,
+        }
+    }
+
+    fn to_record(&self) -> ShareStateKey {
+        ShareStateKey {
+            group_id: self.group_id.clone(),
+            topic_id: self.topic_id,
+            partition: self.partition,
+        }
+    }
+}
+
+/// The state machine of the share coordinator.
 #[derive(Debug)]
 pub struct ShareStateShard {
     config: ShareStateConfig,
@@ -46,9 +71,9 @@ pub struct ShareStateShard {
     /// States whose records are being written, with the requests that wait for each.
     writing: BTreeMap<Key, VecDeque<DeferredRequest<PartitionCommand>>>,
     /// Queued requests that can be executed now.
-    ready: Waiting,
+    ready: VecDeque<(PartitionCommand, Token)>,
     /// Offset of the last tombstone in the log.
-    deleted_at: Option<i64>,
+    last_tombstone_offset: Option<i64>,
 }
 
 impl ShareStateShard {
@@ -58,12 +83,19 @@ impl ShareStateShard {
             states: BTreeMap::new(),
             writing: BTreeMap::new(),
             ready: VecDeque::new(),
-            deleted_at: None,
+            last_tombstone_offset: None,
         }
     }
 
-    fn handle_one(&mut self, command: PartitionCommand, token: Token, now: Now) -> Outcome<Self> {
-        let key = key_of(&command.key);
+    /// Executes a request for one share partition, or queues it while a record of that partition is
+    /// being written.
+    fn handle_partition(
+        &mut self,
+        command: PartitionCommand,
+        token: Token,
+        now: Now,
+    ) -> Outcome<Self> {
+        let key = Key::from_record(&command.key);
         if let Some(waiting) = self.writing.get_mut(&key) {
             waiting.push_back(DeferredRequest {
                 command,
@@ -72,6 +104,7 @@ impl ShareStateShard {
             });
             return Outcome::default();
         }
+
         let (record, response) = match self.decide(&key, command, now) {
             Ok(decided) => decided,
             Err(error) => return Outcome::respond(token, Response::Failed(error)),
@@ -79,6 +112,7 @@ impl ShareStateShard {
         let Some(record) = record else {
             return Outcome::respond(token, response);
         };
+
         self.writing.insert(key, VecDeque::new());
         Outcome {
             records: vec![record.clone()],
@@ -95,141 +129,138 @@ impl ShareStateShard {
         command: PartitionCommand,
         now: Now,
     ) -> Result<(Option<ShareStateRecord>, Response), ErrorCode> {
-        let PartitionCommand {
-            key: of,
-            exists,
-            operation,
-        } = command;
-        if of.partition < 0 {
+        if command.key.partition < 0 {
             return Err(ErrorCode::InvalidRequest);
         }
         let state = self.states.get(key);
-        check(state, &operation)?;
-        if !exists {
+        check_epochs(state, &command.operation)?;
+        if !command.exists {
             return Err(ErrorCode::UnknownTopicOrPartition);
         }
-        let limits = Limits {
+
+        let record_key = command.key;
+        let context = WriteContext {
             updates_per_snapshot: self.config.updates_per_snapshot,
             now_ms: now.wall_ms,
         };
-        Ok(match (operation, state) {
-            (
-                StateOperation::Initialize {
-                    state_epoch,
-                    start_offset,
-                },
-                _,
-            ) => {
-                let value = beginning(state, state_epoch, start_offset, now.wall_ms);
-                (
-                    Some(ShareStateRecord::Snapshot(of, Some(value))),
-                    Response::Done,
-                )
+
+        match command.operation {
+            StateOperation::Write(change) => {
+                let state = state.ok_or(ErrorCode::InvalidRequest)?;
+                let leader_epoch = state.current.leader_epoch;
+                let record = state.change_record(record_key, &change, leader_epoch, context);
+                Ok((Some(record), Response::Done))
             }
-            (StateOperation::Summarize, state) => (
-                None,
-                Response::Summary(state.map_or(NO_SUMMARY, PartitionState::summary)),
-            ),
-            (StateOperation::Delete, state) => (
-                state.map(|_| ShareStateRecord::Snapshot(of, None)),
-                Response::Done,
-            ),
-            (StateOperation::Read { leader_epoch }, Some(state)) => {
-                let is_new = leader_epoch != state.leader_epoch;
-                let change = StateChange {
-                    start_offset: state.current.start_offset,
-                    delivery_complete_count: state.current.delivery_complete_count,
-                    ..StateChange::default()
+
+            StateOperation::Read { leader_epoch } => {
+                let state = state.ok_or(ErrorCode::InvalidRequest)?;
+
+                // The epoch of a new leader is persisted before the response, which fences the
+                // writes of the previous leader.
+                let record = if leader_epoch == state.leader_epoch {
+                    None
+                } else {
+                    Some(state.leader_epoch_record(record_key, leader_epoch, context))
                 };
-                let record = is_new.then(|| state.changed(of, &change, leader_epoch, limits));
-                (record, Response::State(state.read()))
+                Ok((record, Response::State(state.read())))
             }
-            (StateOperation::Write(change), Some(state)) => {
-                let record = state.changed(of, &change, state.current.leader_epoch, limits);
-                (Some(record), Response::Done)
+
+            StateOperation::Summarize => {
+                let summary = state.map_or(NO_SUMMARY, PartitionState::summary);
+                Ok((None, Response::Summary(summary)))
             }
-            (StateOperation::Read { .. } | StateOperation::Write(_), None) => {
-                return Err(ErrorCode::InvalidRequest);
+
+            StateOperation::Initialize {
+                state_epoch,
+                start_offset,
+            } => {
+                let snapshot = initial_snapshot(state, state_epoch, start_offset, now.wall_ms);
+                let record = ShareStateRecord::Snapshot(record_key, Some(snapshot));
+                Ok((Some(record), Response::Done))
             }
-        })
+
+            StateOperation::Delete if state.is_none() => Ok((None, Response::Done)),
+            StateOperation::Delete => {
+                let tombstone = ShareStateRecord::Snapshot(record_key, None);
+                Ok((Some(tombstone), Response::Done))
+            }
+        }
     }
 
+    /// Returns new snapshots of the states whose last snapshot is older than the refresh interval.
+    /// An old snapshot prevents the deletion of all later records in the log.
     fn refresh_old(&self, now: Now) -> Vec<ShareStateRecord> {
-        let is_refreshed = |state: &PartitionState| {
-            state.current.create_timestamp != state.current.write_timestamp
-        };
-        if self.states.values().all(is_refreshed) {
-            // No state has been updated since its last refresh, so the log does not grow and needs
-            // no new snapshots.
+        // If no state has been updated since its last refresh, the log does not grow and needs no
+        // new snapshots.
+        if self.states.values().all(PartitionState::is_refreshed) {
             return Vec::new();
         }
-        let is_old = |state: &PartitionState| {
+
+        let mut records = Vec::new();
+        for (key, state) in &self.states {
             let age_ms = now.wall_ms.saturating_sub(state.current.write_timestamp);
-            age_ms >= self.config.refresh_interval_ms && state.fits_into_snapshot()
-        };
-        let old = self.states.iter().filter(|(_, state)| is_old(state));
-        old.map(|(key, state)| state.refreshed(record_key(key), now.wall_ms))
-            .collect()
+            if age_ms >= self.config.refresh_interval_ms && state.fits_into_snapshot() {
+                records.push(state.refresh_record(key.to_record(), now.wall_ms));
+            }
+        }
+        records
     }
 
-    fn without_topics(&self, gone: &BTreeSet<Uuid>) -> Vec<ShareStateRecord> {
-        let keys = self
-            .states
+    /// Returns the tombstones for all states of the given topics.
+    fn tombstones_of_topics(&self, topic_ids: &BTreeSet<Uuid>) -> Vec<ShareStateRecord> {
+        self.states
             .keys()
-            .filter(|(_, topic, _)| gone.contains(topic));
-        keys.map(|key| ShareStateRecord::Snapshot(record_key(key), None))
+            .filter(|key| topic_ids.contains(&key.topic_id))
+            .map(|key| ShareStateRecord::Snapshot(key.to_record(), None))
             .collect()
     }
 
-    fn first_needed(&self) -> Option<i64> {
-        let snapshots = self.states.values().filter_map(|state| state.snapshot_at);
-        snapshots
-            .min()
-            .or(self.deleted_at)
-            .filter(|offset| *offset > 0)
+    /// Returns the offset before which the log can be deleted: that of the oldest snapshot in use,
+    /// or of the last tombstone if there is no such snapshot.
+    fn first_needed_offset(&self) -> Option<i64> {
+        let oldest_snapshot = self
+            .states
+            .values()
+            .filter_map(|state| state.snapshot_offset)
+            .min();
+        let offset = oldest_snapshot.or(self.last_tombstone_offset)?;
+
+        // No records precede offset 0.
+        (offset > 0).then_some(offset)
     }
 }
 
 /// Checks the leader epoch and the state epoch of the request.
-fn check(state: Option<&PartitionState>, operation: &StateOperation) -> Result<(), ErrorCode> {
+fn check_epochs(
+    state: Option<&PartitionState>,
+    operation: &StateOperation,
+) -> Result<(), ErrorCode> {
     let (leader_epoch, state_epoch) = match operation {
         StateOperation::Initialize { state_epoch, .. } => (None, Some(*state_epoch)),
         StateOperation::Read { leader_epoch } => (Some(*leader_epoch), None),
         StateOperation::Write(change) => (Some(change.leader_epoch), Some(change.state_epoch)),
         StateOperation::Delete | StateOperation::Summarize => return Ok(()),
     };
-    if leader_epoch
-        .into_iter()
-        .chain(state_epoch)
-        .any(i32::is_negative)
-    {
+
+    if leader_epoch.is_some_and(i32::is_negative) || state_epoch.is_some_and(i32::is_negative) {
         return Err(ErrorCode::InvalidRequest);
     }
+
     let Some(state) = state else {
         return match operation {
             StateOperation::Initialize { .. } => Ok(()),
             _ => Err(ErrorCode::InvalidRequest),
         };
     };
+
     if leader_epoch.is_some_and(|epoch| epoch < state.leader_epoch) {
         return Err(ErrorCode::FencedLeaderEpoch);
     }
     if state_epoch.is_some_and(|epoch| epoch < state.state_epoch) {
         return Err(ErrorCode::FencedStateEpoch);
     }
+
     Ok(())
-}
-
-fn key_of(key: &ShareStateKey) -> Key {
-    (key.group_id.clone(), key.topic_id, key.partition)
-}
-
-fn record_key((group_id, topic_id, partition): &Key) -> ShareStateKey {
-    ShareStateKey {
-        group_id: group_id.clone(),
-        topic_id: *topic_id,
-        partition: *partition,
-    }
 }
 
 /// Returns the outcome of an internal command that writes records. The records may be split into
@@ -266,11 +297,13 @@ impl Machine for ShareStateShard {
 
     fn handle(&mut self, command: Command, token: Token, now: Now) -> Outcome<Self> {
         match command {
-            Command::OfPartition(command) => self.handle_one(command, token, now),
-            Command::TopicsDeleted(gone) => splittable(self.without_topics(&gone), token),
+            Command::OfPartition(command) => self.handle_partition(command, token, now),
+            Command::TopicsDeleted(topic_ids) => {
+                splittable(self.tombstones_of_topics(&topic_ids), token)
+            }
             Command::RefreshOld => splittable(self.refresh_old(now), token),
             Command::FindFirstNeeded => {
-                Outcome::respond(token, Response::FirstNeeded(self.first_needed()))
+                Outcome::respond(token, Response::FirstNeeded(self.first_needed_offset()))
             }
         }
     }
@@ -281,7 +314,7 @@ impl Machine for ShareStateShard {
 
     fn expire(&mut self, now: Now) -> Option<Outcome<Self>> {
         let (command, token) = self.ready.pop_front()?;
-        Some(self.handle_one(command, token, now))
+        Some(self.handle_partition(command, token, now))
     }
 
     /// Updates follow the snapshot that they change and have a different key, so the snapshot must
@@ -293,18 +326,16 @@ impl Machine for ShareStateShard {
     fn replay(&mut self, offset: i64, _producer_id: i64, record: ShareStateRecord, _now: Now) {
         match record {
             ShareStateRecord::Snapshot(key, Some(value)) => {
-                let state = self.states.entry(key_of(&key)).or_default();
+                let state = self.states.entry(Key::from_record(&key)).or_default();
                 state.replay_snapshot(value, offset, self.config.updates_per_snapshot);
             }
             ShareStateRecord::Snapshot(key, None) => {
-                self.states.remove(&key_of(&key));
-                self.deleted_at = Some(offset);
+                self.states.remove(&Key::from_record(&key));
+                self.last_tombstone_offset = Some(offset);
             }
             ShareStateRecord::Update(key, Some(value)) => {
-                self.states
-                    .entry(key_of(&key))
-                    .or_default()
-                    .replay_update(&value);
+                let state = self.states.entry(Key::from_record(&key)).or_default();
+                state.replay_update(&value);
             }
             // Update tombstones are never written.
             ShareStateRecord::Update(_, None) => {}
@@ -314,6 +345,7 @@ impl Machine for ShareStateShard {
     /// This topic is never part of a transaction.
     fn end_transaction(&mut self, _producer_id: i64, _committed: bool) {}
 
+    /// The next step of a state depends on its record, so it must wait for the result of the write.
     fn continues_after_timeout(_: &Self::Resume) -> bool {
         false
     }
@@ -324,23 +356,23 @@ impl Machine for ShareStateShard {
         appended: Result<i64, ErrorCode>,
         now: Now,
     ) -> Outcome<Self> {
-        const NO_PRODUCER: i64 = -1;
-        let (ShareStateRecord::Snapshot(key, _) | ShareStateRecord::Update(key, _)) = &*record;
-        let waiting = self.writing.remove(&key_of(key)).unwrap_or_default();
-        self.ready.extend(
-            waiting
-                .into_iter()
-                .map(|deferred| (deferred.command, deferred.token)),
-        );
-        if let Ok(offset) = appended {
-            self.replay(offset, NO_PRODUCER, *record, now);
+        // The queued requests continue whether or not the write has succeeded.
+        let key = Key::from_record(record.key());
+        for deferred in self.writing.remove(&key).unwrap_or_default() {
+            self.ready.push_back((deferred.command, deferred.token));
         }
+
+        if let Ok(offset) = appended {
+            self.replay(offset, NO_PRODUCER_ID, *record, now);
+        }
+
         Outcome::default()
     }
 
     fn deferred_before(&self, uptime_ms: i64) -> Vec<Token> {
-        let late = DeferredRequest::expired_requests(self.writing.values(), uptime_ms);
-        late.map(|deferred| deferred.token).collect()
+        DeferredRequest::expired_requests(self.writing.values(), uptime_ms)
+            .map(|deferred| deferred.token)
+            .collect()
     }
 
     fn loaded(&mut self, _now: Now) -> Outcome<Self> {
@@ -348,10 +380,14 @@ impl Machine for ShareStateShard {
     }
 
     fn unloaded(&mut self) -> Vec<(Token, Response)> {
-        let deferred = std::mem::take(&mut self.writing).into_values().flatten();
+        let writing = std::mem::take(&mut self.writing);
+        let deferred = writing
+            .into_values()
+            .flatten()
+            .map(|deferred| deferred.token);
         let ready = self.ready.drain(..).map(|(_, token)| token);
+
         deferred
-            .map(|deferred| deferred.token)
             .chain(ready)
             .map(|token| (token, Response::Failed(ErrorCode::NotCoordinator)))
             .collect()

@@ -1,7 +1,11 @@
 //! State of one share partition and its conversion from and to records.
+//!
+//! The log contains a snapshot of each state, followed by updates. The methods that return a record
+//! do not change the state; it changes when the committed record is replayed.
 
 use std::cmp::Ordering;
 
+use super::NO_START_OFFSET;
 use super::batches::combine;
 use super::command::{StateChange, StateRead, StateSummary};
 use crate::records::share_state::{
@@ -9,26 +13,33 @@ use crate::records::share_state::{
 };
 
 /// Leader epoch of a state that no partition leader has read yet.
-const NO_LEADER_EPOCH: i32 = 0;
+const INITIAL_LEADER_EPOCH: i32 = 0;
+
+/// Leader epoch of an update that keeps the previous leader epoch.
+const UNCHANGED_LEADER_EPOCH: i32 = -1;
+
 /// Delivery-complete count of a state without a start offset.
-const NOTHING_COUNTED: i32 = -1;
+const UNKNOWN_COMPLETE_COUNT: i32 = -1;
+
 /// Maximum number of state batches in a snapshot. Each takes 20 bytes, and a record of more than 1
 /// MB cannot be written with the default settings. Larger states are changed by updates until they
 /// have shrunk.
 const SNAPSHOT_BATCHES_MAX: usize = 40_000;
 
+/// The committed state of one share partition.
 #[derive(Clone, Debug, Default)]
 pub struct PartitionState {
     /// The last snapshot with all later updates applied.
     pub current: ShareSnapshotValue,
     /// The highest leader epoch so far; requests with a lower one are fenced.
     pub leader_epoch: i32,
+    /// The highest state epoch so far; requests with a lower one are fenced.
     pub state_epoch: i32,
     /// Number of updates since the update limit last triggered a snapshot. Snapshots that are
     /// written for other reasons do not reset it.
     pub updates: i32,
     /// Offset of the last snapshot in the log.
-    pub snapshot_at: Option<i64>,
+    pub snapshot_offset: Option<i64>,
 }
 
 impl PartitionState {
@@ -51,14 +62,15 @@ impl PartitionState {
 
     /// Returns the record of a change: usually an update with the change only, and a complete
     /// snapshot after `updates_per_snapshot` updates.
-    pub fn changed(
+    pub fn change_record(
         &self,
         key: ShareStateKey,
         change: &StateChange,
         leader_epoch: i32,
-        limits: Limits,
+        context: WriteContext,
     ) -> ShareStateRecord {
         let current = &self.current;
+
         // A write that arrives late must not undo the progress of a newer one.
         let start_offset = change.start_offset.max(current.start_offset);
         let delivery_complete_count = match change.start_offset.cmp(&current.start_offset) {
@@ -68,32 +80,52 @@ impl PartitionState {
                 .max(current.delivery_complete_count),
             Ordering::Greater => change.delivery_complete_count,
         };
-        let is_snapshot_due = self.updates >= limits.updates_per_snapshot;
-        let all_batches =
-            is_snapshot_due.then(|| combine(&current.state_batches, &change.batches, start_offset));
-        let Some(state_batches) =
-            all_batches.filter(|batches| batches.len() <= SNAPSHOT_BATCHES_MAX)
-        else {
-            let value = ShareUpdateValue {
-                snapshot_epoch: current.snapshot_epoch,
-                leader_epoch,
-                start_offset,
-                delivery_complete_count,
-                state_batches: combine(&[], &change.batches, start_offset),
-            };
-            return ShareStateRecord::Update(key, Some(value));
-        };
-        let value = ShareSnapshotValue {
-            snapshot_epoch: current.snapshot_epoch.saturating_add(1),
-            state_epoch: current.state_epoch,
+
+        if self.updates >= context.updates_per_snapshot {
+            let state_batches = combine(&current.state_batches, &change.batches, start_offset);
+            if state_batches.len() <= SNAPSHOT_BATCHES_MAX {
+                let snapshot = ShareSnapshotValue {
+                    snapshot_epoch: self.next_snapshot_epoch(),
+                    state_epoch: current.state_epoch,
+                    leader_epoch,
+                    start_offset,
+                    delivery_complete_count,
+                    create_timestamp: context.now_ms,
+                    write_timestamp: context.now_ms,
+                    state_batches,
+                };
+                return ShareStateRecord::Snapshot(key, Some(snapshot));
+            }
+        }
+
+        let update = ShareUpdateValue {
+            snapshot_epoch: current.snapshot_epoch,
             leader_epoch,
             start_offset,
             delivery_complete_count,
-            create_timestamp: limits.now_ms,
-            write_timestamp: limits.now_ms,
-            state_batches,
+            state_batches: combine(&[], &change.batches, start_offset),
         };
-        ShareStateRecord::Snapshot(key, Some(value))
+        ShareStateRecord::Update(key, Some(update))
+    }
+
+    /// Returns the record that stores a new leader epoch and changes nothing else.
+    pub fn leader_epoch_record(
+        &self,
+        key: ShareStateKey,
+        leader_epoch: i32,
+        context: WriteContext,
+    ) -> ShareStateRecord {
+        let no_change = StateChange {
+            start_offset: self.current.start_offset,
+            delivery_complete_count: self.current.delivery_complete_count,
+            ..StateChange::default()
+        };
+        self.change_record(key, &no_change, leader_epoch, context)
+    }
+
+    /// Returns whether the last snapshot only repeats an earlier one: see [`Self::refresh_record`].
+    pub fn is_refreshed(&self) -> bool {
+        self.current.create_timestamp != self.current.write_timestamp
     }
 
     pub fn fits_into_snapshot(&self) -> bool {
@@ -101,15 +133,20 @@ impl PartitionState {
     }
 
     /// Returns a new snapshot of the unchanged state, to be written at the end of the log.
-    pub fn refreshed(&self, key: ShareStateKey, now_ms: i64) -> ShareStateRecord {
+    pub fn refresh_record(&self, key: ShareStateKey, now_ms: i64) -> ShareStateRecord {
         let value = ShareSnapshotValue {
-            snapshot_epoch: self.current.snapshot_epoch.saturating_add(1),
+            snapshot_epoch: self.next_snapshot_epoch(),
             write_timestamp: now_ms,
             ..self.current.clone()
         };
         ShareStateRecord::Snapshot(key, Some(value))
     }
 
+    fn next_snapshot_epoch(&self) -> i32 {
+        self.current.snapshot_epoch.saturating_add(1)
+    }
+
+    /// Applies a committed snapshot. `offset` is the offset of its record.
     pub fn replay_snapshot(
         &mut self,
         value: ShareSnapshotValue,
@@ -118,19 +155,25 @@ impl PartitionState {
     ) {
         self.leader_epoch = self.leader_epoch.max(value.leader_epoch);
         self.state_epoch = self.state_epoch.max(value.state_epoch);
+
         self.current = value;
-        self.snapshot_at = Some(offset);
+        self.snapshot_offset = Some(offset);
+
         if self.updates >= updates_per_snapshot {
             self.updates = 0;
         }
     }
 
+    /// Applies a committed update.
     pub fn replay_update(&mut self, value: &ShareUpdateValue) {
-        let current = &mut self.current;
         self.leader_epoch = self.leader_epoch.max(value.leader_epoch);
         self.updates = self.updates.saturating_add(1);
-        current.start_offset = moved(current.start_offset, value.start_offset);
-        if value.leader_epoch != -1 {
+
+        let current = &mut self.current;
+        if value.start_offset != NO_START_OFFSET {
+            current.start_offset = value.start_offset;
+        }
+        if value.leader_epoch != UNCHANGED_LEADER_EPOCH {
             current.leader_epoch = value.leader_epoch;
         }
         current.delivery_complete_count = value.delivery_complete_count;
@@ -142,39 +185,35 @@ impl PartitionState {
     }
 }
 
-/// Parameters that determine whether a change is written as an update or as a snapshot.
+/// The inputs of a write that come from the shard: its snapshot setting and the time.
 #[derive(Clone, Copy)]
-pub struct Limits {
+pub struct WriteContext {
     pub updates_per_snapshot: i32,
     pub now_ms: i64,
 }
 
 /// Returns the snapshot that initializes or resets a state.
-pub fn beginning(
-    before: Option<&PartitionState>,
+pub fn initial_snapshot(
+    previous: Option<&PartitionState>,
     state_epoch: i32,
     start_offset: i64,
     now_ms: i64,
 ) -> ShareSnapshotValue {
+    let delivery_complete_count = match start_offset {
+        NO_START_OFFSET => UNKNOWN_COMPLETE_COUNT,
+        _ => 0,
+    };
+
     ShareSnapshotValue {
-        snapshot_epoch: before.map_or(0, |before| before.current.snapshot_epoch.saturating_add(1)),
+        snapshot_epoch: previous.map_or(0, PartitionState::next_snapshot_epoch),
         state_epoch,
-        leader_epoch: NO_LEADER_EPOCH,
+        leader_epoch: INITIAL_LEADER_EPOCH,
         start_offset,
-        delivery_complete_count: if start_offset == -1 {
-            NOTHING_COUNTED
-        } else {
-            0
-        },
+        delivery_complete_count,
         create_timestamp: now_ms,
         write_timestamp: now_ms,
         state_batches: Vec::new(),
     }
-}
-
-/// Returns the new start offset; -1 keeps the previous one.
-fn moved(before: i64, to: i64) -> i64 {
-    if to == -1 { before } else { to }
 }
 
 #[cfg(test)]
@@ -193,7 +232,8 @@ mod tests {
             delivery_count: 1,
         };
         state.current.state_batches = (0..60_000).map(batch).collect();
-        let limits = Limits {
+
+        let context = WriteContext {
             updates_per_snapshot: 0,
             now_ms: 0,
         };
@@ -202,8 +242,9 @@ mod tests {
                 start_offset,
                 ..StateChange::default()
             };
-            state.changed(ShareStateKey::default(), &change, 0, limits)
+            state.change_record(ShareStateKey::default(), &change, 0, context)
         };
+
         assert!(matches!(record(0), ShareStateRecord::Update(..)));
         assert!(matches!(record(100_000), ShareStateRecord::Snapshot(..)));
     }

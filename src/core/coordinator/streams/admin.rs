@@ -2,7 +2,7 @@
 
 use super::configure::Configured;
 use super::group::{Streams, StreamsGroup};
-use super::member::{Member, pairs};
+use super::member::{Member, to_key_values};
 use super::topology::Topology;
 use crate::command::{DescribedStreamsGroup, DescribedStreamsMember, DescribedTopology};
 use crate::modern_group::ModernGroups;
@@ -16,13 +16,12 @@ impl ModernGroups<Streams> {
 
 impl StreamsGroup {
     fn described(&self) -> DescribedStreamsGroup {
-        let configured = self
-            .details
-            .memory
-            .configured
-            .as_deref()
-            .filter(|one| one.is_ready());
         let topology = self.details.topology.as_deref();
+        let configured = self.details.volatile.configured.as_deref();
+
+        // The computed partition counts are only shown once all internal topics exist.
+        let configured = configured.filter(|configured| configured.is_ready());
+
         DescribedStreamsGroup {
             group_id: self.id.to_string(),
             state: self.state().name(),
@@ -37,6 +36,8 @@ impl StreamsGroup {
     }
 
     fn described_member(&self, member: &Member) -> DescribedStreamsMember {
+        let offsets = self.details.task_offsets.get(&member.id);
+
         DescribedStreamsMember {
             member_id: member.id.to_string(),
             member_epoch: member.epoch,
@@ -47,13 +48,8 @@ impl StreamsGroup {
             topology_epoch: member.details.topology_epoch,
             process_id: member.details.process_id.to_string(),
             user_endpoint: member.details.user_endpoint.clone(),
-            client_tags: pairs(&member.details.client_tags),
-            offsets: self
-                .details
-                .task_offsets
-                .get(&member.id)
-                .cloned()
-                .unwrap_or_default(),
+            client_tags: to_key_values(&member.details.client_tags),
+            offsets: offsets.cloned().unwrap_or_default(),
             assignment: member.assigned.sets(),
             target_assignment: self.target_assignment(&member.id),
         }
@@ -61,43 +57,70 @@ impl StreamsGroup {
 }
 
 fn described_topology(topology: &Topology, configured: Option<&Configured>) -> DescribedTopology {
-    let internal = |topics: &[InternalTopic]| {
-        let sized =
-            |topic: &InternalTopic| configured.map_or_else(|| topic.clone(), |c| c.sized(topic));
-        let mut topics: Vec<InternalTopic> = topics.iter().map(sized).collect();
-        topics.sort_by(|a, b| a.name.cmp(&b.name));
-        topics
-    };
-    let sorted = |names: &[String]| {
-        let mut names = names.to_vec();
-        names.sort();
-        names
-    };
-    let subtopology = |one: &Subtopology| Subtopology {
-        subtopology_id: one.subtopology_id.clone(),
-        source_topics: sorted(&one.source_topics),
-        repartition_sink_topics: sorted(&one.repartition_sink_topics),
-        state_changelog_topics: internal(&one.state_changelog_topics),
-        repartition_source_topics: internal(&one.repartition_source_topics),
-        ..Subtopology::default()
-    };
+    let subtopologies = topology
+        .subtopologies
+        .values()
+        .map(|subtopology| described_subtopology(subtopology, configured))
+        .collect();
+
     DescribedTopology {
         epoch: topology.epoch,
-        subtopologies: topology.subtopologies.values().map(subtopology).collect(),
+        subtopologies,
     }
+}
+
+fn described_subtopology(
+    subtopology: &Subtopology,
+    configured: Option<&Configured>,
+) -> Subtopology {
+    Subtopology {
+        subtopology_id: subtopology.subtopology_id.clone(),
+        source_topics: sorted(&subtopology.source_topics),
+        repartition_sink_topics: sorted(&subtopology.repartition_sink_topics),
+        state_changelog_topics: described_topics(&subtopology.state_changelog_topics, configured),
+        repartition_source_topics: described_topics(
+            &subtopology.repartition_source_topics,
+            configured,
+        ),
+        ..Subtopology::default()
+    }
+}
+
+/// Returns internal topics sorted by name, with their partition counts if these are known.
+fn described_topics(
+    topics: &[InternalTopic],
+    configured: Option<&Configured>,
+) -> Vec<InternalTopic> {
+    let mut topics = match configured {
+        Some(configured) => topics
+            .iter()
+            .map(|topic| configured.with_partition_count(topic))
+            .collect(),
+        None => topics.to_vec(),
+    };
+    topics.sort_by(|a, b| a.name.cmp(&b.name));
+    topics
+}
+
+fn sorted(names: &[String]) -> Vec<String> {
+    let mut names = names.to_vec();
+    names.sort();
+    names
 }
 
 /// Returns the records that remove a member. The group epoch is incremented, so its tasks are
 /// assigned to other members.
 pub(crate) fn removal(group: &StreamsGroup, member: &Member) -> Vec<Record> {
-    let mut records = group.member_tombstones(&member.id).to_vec();
     let epoch = group.epoch.saturating_add(1);
-    records.push(group.epoch_record(
+    let epoch_record = group.epoch_record(
         epoch,
         group.metadata_hash,
         group.details.validated_topology_epoch,
         &group.details.assignment_configs,
-    ));
+    );
+
+    let mut records = group.member_tombstones(&member.id).to_vec();
+    records.push(epoch_record);
     records.extend(group.empty_assignment_record(1, epoch));
     records
 }

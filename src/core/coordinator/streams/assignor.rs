@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::task_offsets::TaskOffsets;
-use super::tasks::{TaskId, TaskSets, Tasks};
+use super::tasks::{TaskId, TaskSets};
 
 /// Name of the assignor in `group.streams.assignors`.
 pub const ASSIGNOR_NAME: &str = "sticky";
@@ -27,7 +27,7 @@ pub struct MemberSpec<'a> {
 /// A subtopology: its tasks, and whether they are stateful. Stateless tasks need no standbys.
 pub struct SubtopologySpec<'a> {
     pub id: &'a str,
-    pub tasks: i32,
+    pub task_count: i32,
     pub is_stateful: bool,
 }
 
@@ -38,30 +38,43 @@ pub fn assign(
     standby_replicas: usize,
 ) -> BTreeMap<Arc<str>, TaskSets> {
     let mut assignment = Assignment::new(members, subtopologies, standby_replicas);
+
     if !members.is_empty() {
-        assignment.assign_active(tasks(subtopologies, false));
+        assignment.assign_active(tasks_of(subtopologies.iter()));
+
         if standby_replicas > 0 {
-            assignment.assign_standbys(tasks(subtopologies, true), standby_replicas);
+            let stateful = subtopologies.iter().filter(|spec| spec.is_stateful);
+            assignment.assign_standbys(tasks_of(stateful), standby_replicas);
         }
     }
-    let members = assignment.members.into_iter();
-    members
+
+    assignment
+        .members
+        .into_iter()
         .map(|member| (member.id.clone(), member.assigned))
         .collect()
 }
 
-fn tasks(subtopologies: &[SubtopologySpec<'_>], only_stateful: bool) -> Vec<TaskId> {
-    let chosen = subtopologies
-        .iter()
-        .filter(|one| one.is_stateful || !only_stateful);
-    let tasks = chosen.flat_map(|one| {
-        let subtopology: Arc<str> = one.id.into();
-        (0..one.tasks).map(move |partition| TaskId {
+/// Returns all tasks of the given subtopologies.
+fn tasks_of<'a>(subtopologies: impl Iterator<Item = &'a SubtopologySpec<'a>>) -> Vec<TaskId> {
+    let mut tasks = Vec::new();
+    for spec in subtopologies {
+        let subtopology: Arc<str> = spec.id.into();
+        tasks.extend((0..spec.task_count).map(|partition| TaskId {
             subtopology: subtopology.clone(),
             partition,
-        })
-    });
-    tasks.collect()
+        }));
+    }
+    tasks
+}
+
+/// Suitability of a member that has state of a task. The field order defines the precedence, and
+/// greater is better.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct StateRank {
+    has_standby: bool,
+    /// The reported task offset; 0 if there is none.
+    offset: i64,
 }
 
 /// Returns the members with a standby or with local state of each task. Members with a standby come
@@ -70,17 +83,23 @@ fn members_with_state<'a>(members: &'a [MemberSpec<'a>]) -> BTreeMap<&'a TaskId,
     let mut candidates = Vec::new();
     for (index, member) in members.iter().enumerate() {
         let standby = &member.current.standby;
-        let reported = member.offsets.into_iter().flat_map(TaskOffsets::keys);
-        for task in standby
-            .iter()
-            .chain(reported.filter(|task| !standby.contains(*task)))
-        {
+        let local_only = member
+            .offsets
+            .into_iter()
+            .flat_map(TaskOffsets::keys)
+            .filter(|task| !standby.contains(*task));
+
+        for task in standby.iter().chain(local_only) {
             let offset = member.offsets.and_then(|offsets| offsets.get(task));
-            let rank = (standby.contains(task), offset.copied().unwrap_or_default());
-            candidates.push((Reverse(rank), index, task));
+            let rank = StateRank {
+                has_standby: standby.contains(task),
+                offset: offset.copied().unwrap_or_default(),
+            };
+            candidates.push((rank, index, task));
         }
     }
-    candidates.sort_by_key(|(rank, index, _)| (*rank, *index));
+    candidates.sort_by_key(|&(rank, index, _)| (Reverse(rank), index));
+
     let mut by_task: BTreeMap<&TaskId, Vec<MemberIndex>> = BTreeMap::new();
     for (_, index, task) in candidates {
         by_task.entry(task).or_default().push(index);
@@ -90,47 +109,71 @@ fn members_with_state<'a>(members: &'a [MemberSpec<'a>]) -> BTreeMap<&'a TaskId,
 
 /// Index of a member in [`Assignment::members`].
 type MemberIndex = usize;
+/// Index of a process in [`Assignment::processes`].
+type ProcessIndex = usize;
 
+#[derive(Clone, Copy)]
+enum Role {
+    Active,
+    Standby,
+}
+
+/// A target assignment that is being computed.
 struct Assignment<'a> {
     members: Vec<MemberLoad<'a>>,
+    /// Sorted by process id.
     processes: Vec<ProcessLoad>,
-    /// Load and index of each process.
-    by_load: BTreeSet<(u128, usize)>,
+    /// The [load](ProcessLoad::load) and index of each process, with the least loaded first.
+    by_load: BTreeSet<(u128, ProcessIndex)>,
+
+    /// The member that currently runs each active task.
     previous_active: BTreeMap<&'a TaskId, MemberIndex>,
     /// Members with a standby or with local state of each task, in the order of
     /// [`members_with_state`].
     with_state: BTreeMap<&'a TaskId, Vec<MemberIndex>>,
+
     active_quota: Quota,
+    /// Quota for active and standby tasks together.
     total_quota: Quota,
 }
 
+/// A member and the tasks that it has received so far.
 struct MemberLoad<'a> {
     id: &'a Arc<str>,
-    /// Index in [`Assignment::processes`].
-    process: usize,
-    tasks: usize,
+    process: ProcessIndex,
+    task_count: usize,
     assigned: TaskSets,
 }
 
 /// Members of one process, which share its resources.
 struct ProcessLoad {
     members: Vec<MemberIndex>,
+    /// The active and standby tasks of all these members.
     tasks: BTreeSet<TaskId>,
-    count: usize,
+    task_count: usize,
 }
 
 impl ProcessLoad {
+    fn new(members: Vec<MemberIndex>) -> Self {
+        debug_assert!(!members.is_empty(), "the load is divided by the members");
+        Self {
+            members,
+            tasks: BTreeSet::new(),
+            task_count: 0,
+        }
+    }
+
     /// Returns the number of tasks per member, with 64 fractional bits.
     fn load(&self) -> u128 {
-        ((self.count as u128) << 64) / self.members.len() as u128
+        ((self.task_count as u128) << 64) / self.members.len() as u128
     }
 }
 
 /// Maximum number of tasks per member so that all tasks can be assigned. When a member reaches it,
 /// the quota is recomputed for the remaining members and tasks.
 struct Quota {
-    tasks: usize,
-    members: usize,
+    remaining_tasks: usize,
+    remaining_members: usize,
     per_member: usize,
 }
 
@@ -141,23 +184,24 @@ impl Quota {
             _ => tasks.div_ceil(members),
         };
         Self {
-            tasks,
-            members,
+            remaining_tasks: tasks,
+            remaining_members: members,
             per_member,
         }
     }
 
-    fn decrement(&mut self, by_member: usize) {
-        if by_member == self.per_member {
-            *self = Self::new(
-                self.tasks.saturating_sub(by_member),
-                self.members.saturating_sub(1),
-            );
+    /// Called after a member has received a task, with its new number of tasks.
+    fn update(&mut self, member_task_count: usize) {
+        if member_task_count == self.per_member {
+            let tasks = self.remaining_tasks.saturating_sub(member_task_count);
+            let members = self.remaining_members.saturating_sub(1);
+            *self = Self::new(tasks, members);
         }
     }
 }
 
 impl<'a> Assignment<'a> {
+    /// Creates an assignment in which no member has a task yet.
     fn new(
         specs: &'a [MemberSpec<'a>],
         subtopologies: &[SubtopologySpec<'_>],
@@ -169,180 +213,221 @@ impl<'a> Assignment<'a> {
             by_process.entry(member.process_id).or_default().push(index);
             previous_active.extend(member.current.active.iter().map(|task| (task, index)));
         }
+
         let process_ids = Vec::from_iter(by_process.keys().copied());
-        let members = specs.iter().map(|spec| MemberLoad {
-            id: spec.id,
-            process: process_ids
-                .binary_search(&spec.process_id)
-                .unwrap_or_default(),
-            tasks: 0,
-            assigned: TaskSets::default(),
-        });
-        let members: Vec<MemberLoad<'_>> = members.collect();
-        let count = |one: &SubtopologySpec<'_>| usize::try_from(one.tasks).unwrap_or_default();
-        let active: usize = subtopologies.iter().map(count).sum();
-        let stateful: usize = subtopologies
-            .iter()
-            .filter(|one| one.is_stateful)
-            .map(count)
-            .sum();
+        let processes: Vec<ProcessLoad> = by_process.into_values().map(ProcessLoad::new).collect();
+        let by_load = (0..processes.len()).map(|index| (0, index)).collect();
+
+        let mut members = Vec::with_capacity(specs.len());
+        for spec in specs {
+            let process = process_ids.binary_search(&spec.process_id);
+            debug_assert!(process.is_ok());
+            members.push(MemberLoad {
+                id: spec.id,
+                process: process.unwrap_or_default(),
+                task_count: 0,
+                assigned: TaskSets::default(),
+            });
+        }
+
+        let mut active_count = 0;
+        let mut standby_count = 0;
+        for subtopology in subtopologies {
+            let task_count = usize::try_from(subtopology.task_count).unwrap_or_default();
+            active_count += task_count;
+            if subtopology.is_stateful {
+                standby_count += task_count * standby_replicas;
+            }
+        }
+
         Self {
-            active_quota: Quota::new(active, members.len()),
-            total_quota: Quota::new(active + stateful * standby_replicas, members.len()),
             members,
-            by_load: (0..by_process.len()).map(|index| (0, index)).collect(),
-            processes: by_process
-                .into_values()
-                .map(|members| ProcessLoad {
-                    members,
-                    tasks: BTreeSet::new(),
-                    count: 0,
-                })
-                .collect(),
+            processes,
+            by_load,
             previous_active,
             with_state: members_with_state(specs),
+            active_quota: Quota::new(active_count, specs.len()),
+            total_quota: Quota::new(active_count + standby_count, specs.len()),
         }
     }
 
+    /// Assigns the active tasks in three passes. Each pass takes the tasks that the previous one
+    /// has left.
     fn assign_active(&mut self, mut tasks: Vec<TaskId>) {
         // Sorted by partition, so a member receives the same partitions of all subtopologies.
         tasks.sort_by(|a, b| (a.partition, &a.subtopology).cmp(&(b.partition, &b.subtopology)));
+
+        // A task stays with the member that runs it.
         tasks.retain(|task| {
-            let previous = self.previous_active.get(task).copied();
-            !self.assign_to_previous_owner(previous, task)
+            let owner = self.previous_active.get(task).copied();
+            let is_assigned = self.try_assign_active(owner, task);
+            !is_assigned
         });
+
+        // Otherwise, it moves to a member that has its state and needs less time to restore it.
         tasks.retain(|task| {
-            let previous = self.best_with_state(task);
-            !self.assign_to_previous_owner(previous, task)
+            let candidate = self.best_with_state(task);
+            let is_assigned = self.try_assign_active(candidate, task);
+            !is_assigned
         });
+
+        // The remaining tasks even out the load.
         tasks.sort();
         for task in tasks {
             if let Some(member) = self.least_loaded(None) {
-                self.assign(member, task, true);
+                self.assign(member, task, Role::Active);
             }
         }
     }
 
-    /// Assigns an active task to its previous owner or to a member with its state, unless this
-    /// exceeds the quota.
-    fn assign_to_previous_owner(&mut self, member: Option<MemberIndex>, task: &TaskId) -> bool {
-        let quota = self.active_quota.per_member;
-        let has_capacity =
-            |index: &MemberIndex| self.members.get(*index).is_some_and(|m| m.tasks < quota);
-        match member.filter(has_capacity) {
-            Some(member) => {
-                self.assign(member, task.clone(), true);
-                true
-            }
-            None => false,
+    /// Assigns an active task to the candidate, unless this exceeds the quota. Returns whether the
+    /// task was assigned.
+    fn try_assign_active(&mut self, candidate: Option<MemberIndex>, task: &TaskId) -> bool {
+        let Some(member) = candidate else {
+            return false;
+        };
+        if !self.is_below_quota(member, &self.active_quota) {
+            return false;
         }
+
+        self.assign(member, task.clone(), Role::Active);
+        true
     }
 
     /// Assigns standby tasks. A process never has a task twice, because a standby next to the
     /// active task provides no redundancy.
     fn assign_standbys(&mut self, mut tasks: Vec<TaskId>, replicas: usize) {
+        // Both passes use the reverse order of the active tasks.
         tasks.sort_by(|a, b| (b.partition, &b.subtopology).cmp(&(a.partition, &a.subtopology)));
-        let mut left = Vec::new();
+
+        // Members that already have the state of a task come first.
+        let mut unassigned = Vec::new();
         for task in tasks {
-            for replica in 0..replicas {
-                let Some(member) = self.previous_owner(&task) else {
-                    left.push((task, replicas - replica));
+            for assigned_replicas in 0..replicas {
+                let Some(member) = self.sticky_standby_member(&task) else {
+                    unassigned.push((task, replicas - assigned_replicas));
                     break;
                 };
-                self.assign(member, task.clone(), false);
+                self.assign(member, task.clone(), Role::Standby);
             }
         }
-        left.sort_by(|(a, _), (b, _)| b.cmp(a));
-        for (task, replicas) in left {
-            for _ in 0..replicas {
+
+        // The remaining replicas even out the load.
+        unassigned.sort_by(|(a, _), (b, _)| b.cmp(a));
+        for (task, missing_replicas) in unassigned {
+            for _ in 0..missing_replicas {
                 let Some(member) = self.least_loaded(Some(&task)) else {
                     tracing::debug!(?task, "not enough processes for all standby tasks");
                     break;
                 };
-                self.assign(member, task.clone(), false);
+                self.assign(member, task.clone(), Role::Standby);
             }
         }
     }
 
     /// Returns the member that previously had the task or has its state, if it can take a standby.
-    fn previous_owner(&self, task: &TaskId) -> Option<MemberIndex> {
+    fn sticky_standby_member(&self, task: &TaskId) -> Option<MemberIndex> {
         let can_take = |member: &MemberIndex| {
-            let capacity = self.total_quota.per_member;
-            self.has_no_copy_of(*member, task)
-                && self
-                    .members
-                    .get(*member)
-                    .is_some_and(|m| m.tasks < capacity)
+            self.process_lacks(*member, task) && self.is_below_quota(*member, &self.total_quota)
         };
-        let active = self.previous_active.get(task).copied();
-        active
-            .filter(can_take)
-            .or_else(|| self.best_with_state(task).filter(can_take))
+
+        if let Some(previous_owner) = self.previous_active.get(task)
+            && can_take(previous_owner)
+        {
+            return Some(*previous_owner);
+        }
+        self.best_with_state(task).filter(can_take)
     }
 
     /// Returns the highest-ranked member with state of the task, among the processes that do not
     /// have the task yet. A lower-ranked member is preferred only if both the member and its
     /// process have less load.
     fn best_with_state(&self, task: &TaskId) -> Option<MemberIndex> {
-        let ranked = self.with_state.get(task)?.iter().copied();
-        let free = ranked.filter(|member| self.has_no_copy_of(*member, task));
-        let with_load = free.filter_map(|index| {
-            let member = self.members.get(index)?;
-            Some((self.processes.get(member.process)?, member.tasks, index))
-        });
-        let best = with_load.reduce(|best, next| {
-            let ((best_process, best_tasks, _), (process, tasks, _)) = (best, next);
-            if process.load() < best_process.load() && tasks < best_tasks {
-                next
-            } else {
-                best
+        let ranked = self.with_state.get(task)?;
+        let mut candidates = ranked
+            .iter()
+            .copied()
+            .filter(|member| self.process_lacks(*member, task));
+
+        let mut best = candidates.next()?;
+        for candidate in candidates {
+            if self.is_less_loaded(candidate, best) {
+                best = candidate;
             }
-        });
-        best.map(|(_, _, index)| index)
+        }
+        Some(best)
     }
 
-    fn has_no_copy_of(&self, member: MemberIndex, task: &TaskId) -> bool {
+    /// Returns the least loaded member of the least loaded process. With `without_task`, only
+    /// processes that do not have this task are considered.
+    fn least_loaded(&self, without_task: Option<&TaskId>) -> Option<MemberIndex> {
         let process = self
-            .members
-            .get(member)
-            .and_then(|m| self.processes.get(m.process));
-        process.is_some_and(|process| !process.tasks.contains(task))
-    }
-
-    /// Returns the least loaded member of the least loaded process. With `task`, only processes
-    /// that do not have this task are considered.
-    fn least_loaded(&self, task: Option<&TaskId>) -> Option<MemberIndex> {
-        let mut processes = self
             .by_load
             .iter()
-            .filter_map(|(_, index)| self.processes.get(*index));
-        let process =
-            processes.find(|process| task.is_none_or(|task| !process.tasks.contains(task)))?;
-        let members = process.members.iter().copied();
-        members.min_by_key(|index| self.members.get(*index).map(|member| member.tasks))
+            .filter_map(|(_, index)| self.processes.get(*index))
+            .find(|process| without_task.is_none_or(|task| !process.tasks.contains(task)))?;
+
+        let task_count =
+            |index: &MemberIndex| self.members.get(*index).map(|member| member.task_count);
+        process.members.iter().copied().min_by_key(task_count)
     }
 
-    fn assign(&mut self, index: MemberIndex, task: TaskId, is_active: bool) {
+    /// Returns whether both the member and its process have less load than those of `other`.
+    fn is_less_loaded(&self, index: MemberIndex, other: MemberIndex) -> bool {
+        let Some((member, process)) = self.member_and_process(index) else {
+            return false;
+        };
+        let Some((other_member, other_process)) = self.member_and_process(other) else {
+            return false;
+        };
+
+        process.load() < other_process.load() && member.task_count < other_member.task_count
+    }
+
+    /// Returns whether the member's process does not have the task in any role.
+    fn process_lacks(&self, index: MemberIndex, task: &TaskId) -> bool {
+        self.member_and_process(index)
+            .is_some_and(|(_, process)| !process.tasks.contains(task))
+    }
+
+    fn is_below_quota(&self, index: MemberIndex, quota: &Quota) -> bool {
+        self.members
+            .get(index)
+            .is_some_and(|member| member.task_count < quota.per_member)
+    }
+
+    fn member_and_process(&self, index: MemberIndex) -> Option<(&MemberLoad<'a>, &ProcessLoad)> {
+        let member = self.members.get(index)?;
+        let process = self.processes.get(member.process)?;
+        Some((member, process))
+    }
+
+    /// Adds a task to a member, and updates the loads and the quotas.
+    fn assign(&mut self, index: MemberIndex, task: TaskId, role: Role) {
         let Some(member) = self.members.get_mut(index) else {
             return;
         };
-        member.tasks += 1;
+        member.task_count += 1;
+
+        // The load is part of the key in `by_load`, so the entry must be replaced.
         if let Some(process) = self.processes.get_mut(member.process) {
             self.by_load.remove(&(process.load(), member.process));
-            process.count += 1;
+            process.task_count += 1;
             self.by_load.insert((process.load(), member.process));
             process.tasks.insert(task.clone());
         }
-        let role: &mut Tasks = if is_active {
-            &mut member.assigned.active
-        } else {
-            &mut member.assigned.standby
-        };
-        role.insert(task);
-        if is_active {
-            self.active_quota.decrement(member.tasks);
+        debug_assert_eq!(self.by_load.len(), self.processes.len());
+
+        match role {
+            Role::Active => {
+                member.assigned.active.insert(task);
+                self.active_quota.update(member.task_count);
+            }
+            Role::Standby => {
+                member.assigned.standby.insert(task);
+            }
         }
-        self.total_quota.decrement(member.tasks);
+        self.total_quota.update(member.task_count);
     }
 }
 
@@ -354,7 +439,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::streams::tasks::Tasks;
 
+    /// Process id and current tasks, by member id.
     type Members = BTreeMap<Arc<str>, (Arc<str>, TaskSets)>;
 
     /// Creates members from pairs of member id and process id.
@@ -379,11 +466,14 @@ mod tests {
                 offsets: None,
             })
             .collect();
+
         let assignment = assign(&specs, subtopologies, standbys);
         assert!(assignment.keys().eq(members.keys()));
+
         for (id, sets) in assignment {
             members.get_mut(&id).unwrap().1 = sets;
         }
+
         members
             .iter()
             .map(|(id, (_, sets))| shown(id, sets))
@@ -401,10 +491,10 @@ mod tests {
         format!("{id}: {} / {}", tasks(&sets.active), tasks(&sets.standby))
     }
 
-    fn part(id: &str, tasks: i32, is_stateful: bool) -> SubtopologySpec<'_> {
+    fn part(id: &str, task_count: i32, is_stateful: bool) -> SubtopologySpec<'_> {
         SubtopologySpec {
             id,
-            tasks,
+            task_count,
             is_stateful,
         }
     }
@@ -417,11 +507,13 @@ mod tests {
             assigned(&mut group, &parts, 0),
             ["a: 0_0 0_2 1_0 1_2 / ", "b: 0_1 0_3 1_1 1_3 / "]
         );
+
         group.extend(members(&[("c", "r")]));
         assert_eq!(
             assigned(&mut group, &parts, 0),
             ["a: 0_0 0_2 1_0 / ", "b: 0_1 0_3 1_1 / ", "c: 1_2 1_3 / "]
         );
+
         group.remove("a");
         assert_eq!(
             assigned(&mut group, &parts, 0),
@@ -435,6 +527,7 @@ mod tests {
         let mut group = members(&[("a", "p"), ("b", "q"), ("c", "r")]);
         let before = assigned(&mut group, &parts, 1);
         assert_eq!(before, ["a: 0_0 / 0_2", "b: 0_1 / 0_0", "c: 0_2 / 0_1"]);
+
         group.remove("c");
         assert_eq!(
             assigned(&mut group, &parts, 0),
@@ -481,6 +574,7 @@ mod tests {
             },
             offsets: Some(&offsets[index]),
         });
+
         let assignment = assign(&specs, &[part("0", 2, true)], 0);
         let owner = assignment
             .iter()
@@ -520,34 +614,55 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig {
+            failure_persistence: None,
+            ..ProptestConfig::default()
+        })]
 
         #[test]
-        fn every_task_is_somewhere_once(rounds in rounds(), tasks in 1i32..12, standbys in 0usize..3) {
+        fn every_task_is_somewhere_once(
+            rounds in rounds(),
+            tasks in 1i32..12,
+            standbys in 0usize..3,
+        ) {
             let parts = [part("0", tasks, true), part("1", tasks + 2, false)];
             let mut group = Members::new();
+
             for round in rounds {
-                let now: BTreeMap<Arc<str>, Arc<str>> = round
+                let processes: BTreeMap<Arc<str>, Arc<str>> = round
                     .iter()
                     .map(|(id, process)| (format!("m{id}").into(), format!("p{process}").into()))
                     .collect();
-                group.retain(|id, (process, _)| now.get(id) == Some(process));
-                for (id, process) in now {
+                group.retain(|id, (process, _)| processes.get(id) == Some(process));
+                for (id, process) in processes {
                     group.entry(id).or_insert((process, TaskSets::default()));
                 }
+
                 assigned(&mut group, &parts, standbys);
                 check(&group, tasks, standbys);
+
                 // As in Apache Kafka, the quotas depend on which member reaches its limit first. A
                 // second assignment may therefore still improve the balance.
                 assigned(&mut group, &parts, standbys);
-                let again = group.clone();
+                let settled = active_tasks(&group);
                 assigned(&mut group, &parts, standbys);
-                let active = |group: &Members| group.values().map(|(_, sets)| sets.active.clone()).collect::<Vec<_>>();
-                prop_assert_eq!(active(&group), active(&again), "nothing has changed, and tasks have moved");
+                prop_assert_eq!(
+                    active_tasks(&group),
+                    settled,
+                    "nothing has changed, and tasks have moved"
+                );
             }
         }
     }
 
+    fn active_tasks(group: &Members) -> Vec<Tasks> {
+        group
+            .values()
+            .map(|(_, sets)| sets.active.clone())
+            .collect()
+    }
+
+    /// Checks that each task is active once and has its standbys in other processes.
     fn check(group: &Members, tasks: i32, standbys: usize) {
         let active: Vec<&TaskId> = group.values().flat_map(|(_, sets)| &sets.active).collect();
         let distinct: BTreeSet<&TaskId> = active.iter().copied().collect();
@@ -555,6 +670,7 @@ mod tests {
             (active.len(), distinct.len()),
             (tasks as usize * 2 + 2, tasks as usize * 2 + 2)
         );
+
         let mut by_process: BTreeMap<&Arc<str>, Vec<&TaskId>> = BTreeMap::new();
         for (process, sets) in group.values() {
             by_process.entry(process).or_default().extend(sets.all());
@@ -563,6 +679,7 @@ mod tests {
             let distinct: BTreeSet<&&TaskId> = tasks.iter().collect();
             assert_eq!(distinct.len(), tasks.len(), "{process} has a task twice");
         }
+
         let copies = group
             .values()
             .map(|(_, sets)| sets.standby.len())

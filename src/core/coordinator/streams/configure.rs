@@ -8,10 +8,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use super::tasks::TaskId;
 use super::topology::{Topology, input_topics};
 use crate::command::{HeartbeatError, StreamsStatus, StreamsStatusCode};
 use crate::modern_group::topics::Topics;
-use crate::records::{InternalTopic, Subtopology};
+use crate::records::{CopartitionGroup, InternalTopic, Subtopology};
 
 /// Maximum number of topic names in a status message; the others are only counted.
 const NAMES_SHOWN_MAX: usize = 3;
@@ -21,39 +22,61 @@ const NAMES_SHOWN_MAX: usize = 3;
 /// per standby replica. Even a small topology can have many tasks, because each subtopology may
 /// read the same topic with thousands of partitions.
 const TASKS_MAX: i64 = 50_000;
+
 /// Maximum length of the subtopology ids of all tasks together, because each lookup of a task
 /// hashes the id. Kafka Streams uses numbers as ids.
 const TASK_ID_BYTES_MAX: i64 = 100 * TASKS_MAX;
 
+/// Partition count of an internal topic for which the application sets none.
+const UNSET_PARTITIONS: i32 = 0;
+
+/// Partition counts by topic name.
+type PartitionCounts = BTreeMap<String, i32>;
+
+/// A topology applied to the existing topics, like Kafka's `ConfiguredTopology`.
 #[derive(Debug, Default, PartialEq)]
 pub struct Configured {
     /// Hash of the topic metadata from which this configuration was derived.
     pub metadata_hash: i64,
     /// Number of tasks by subtopology; empty if the existing topics allow no tasks.
-    pub tasks: BTreeMap<String, i32>,
+    pub task_counts: BTreeMap<String, i32>,
     /// Partition counts of the internal topics, including missing ones.
-    pub partitions: BTreeMap<String, i32>,
+    pub partition_counts: PartitionCounts,
     /// Reason why no tasks can be assigned yet.
     pub problem: Option<StreamsStatus>,
     /// Internal topics to create, with their partition counts.
-    pub missing: Vec<InternalTopic>,
+    pub missing_topics: Vec<InternalTopic>,
 }
 
 impl Configured {
+    /// Returns whether all required topics exist with the right partition counts.
     pub fn is_ready(&self) -> bool {
         self.problem.is_none()
     }
 
     /// Returns the topic with its partition count, which the application may have left unset.
-    pub fn sized(&self, topic: &InternalTopic) -> InternalTopic {
-        let decided = self.partitions.get(&topic.name).copied();
-        InternalTopic {
-            partitions: match topic.partitions {
-                0 => decided.unwrap_or(0),
-                fixed => fixed,
-            },
-            ..topic.clone()
+    pub fn with_partition_count(&self, topic: &InternalTopic) -> InternalTopic {
+        let mut topic = topic.clone();
+        if topic.partitions == UNSET_PARTITIONS
+            && let Some(computed) = self.partition_counts.get(&topic.name)
+        {
+            topic.partitions = *computed;
         }
+        topic
+    }
+
+    /// Returns the number of tasks that the assignor distributes for a subtopology. There are none
+    /// until the group is ready.
+    pub fn assignable_task_count(&self, subtopology_id: &str) -> i32 {
+        match self.task_counts.get(subtopology_id) {
+            Some(count) if self.is_ready() => *count,
+            _ => 0,
+        }
+    }
+
+    pub fn has_task(&self, task: &TaskId) -> bool {
+        let count = self.task_counts.get(&*task.subtopology);
+        count.is_some_and(|count| (0..*count).contains(&task.partition))
     }
 }
 
@@ -65,23 +88,24 @@ enum TopologyError {
     Topology(HeartbeatError),
 }
 
+impl TopologyError {
+    fn incorrectly_partitioned(message: String) -> Self {
+        Self::Topics(StreamsStatusCode::IncorrectlyPartitionedTopics.with(message))
+    }
+}
+
 impl From<HeartbeatError> for TopologyError {
-    fn from(refusal: HeartbeatError) -> Self {
-        Self::Topology(refusal)
+    fn from(error: HeartbeatError) -> Self {
+        Self::Topology(error)
     }
 }
 
 /// Configures a topology. Fails if the topology itself is invalid, regardless of the existing
 /// topics.
 pub fn configure(topology: &Topology, topics: &Topics) -> Result<Configured, HeartbeatError> {
-    let counting = Counting {
-        topology,
-        topics,
-        decided: BTreeMap::new(),
-    };
-    match counting.configured() {
+    match Configurator::new(topology, topics).run() {
         Ok(configured) => Ok(configured),
-        Err(TopologyError::Topology(refusal)) => Err(refusal),
+        Err(TopologyError::Topology(error)) => Err(error),
         Err(TopologyError::Topics(problem)) => Ok(Configured {
             problem: Some(problem),
             ..Configured::default()
@@ -89,77 +113,75 @@ pub fn configure(topology: &Topology, topics: &Topics) -> Result<Configured, Hea
     }
 }
 
-struct Counting<'a> {
+/// The inputs of [`configure`], and its intermediate result.
+struct Configurator<'a> {
     topology: &'a Topology,
     topics: &'a Topics,
-    /// Computed partition counts of the internal topics.
-    decided: BTreeMap<String, i32>,
+    /// Partition counts of the internal topics that have been computed so far.
+    computed: PartitionCounts,
 }
 
-impl Counting<'_> {
-    fn configured(mut self) -> Result<Configured, TopologyError> {
-        self.require_sources()?;
-        self.decided = self.count_repartition_topics()?;
-        let mut repartitioned = Repartitioned::new(self.topology);
-        for subtopology in self.topology.subtopologies.values() {
-            for group in copartition_groups(subtopology) {
-                let partitions = self.common_partitions(&group, &mut repartitioned)?;
-                self.decided.extend(partitions);
-            }
+impl<'a> Configurator<'a> {
+    fn new(topology: &'a Topology, topics: &'a Topics) -> Self {
+        Self {
+            topology,
+            topics,
+            computed: PartitionCounts::new(),
         }
-        let mut tasks = BTreeMap::new();
-        for (id, subtopology) in &self.topology.subtopologies {
-            let widest = input_topics(subtopology)
-                .filter_map(|topic| self.count(topic))
-                .max();
-            let widest = widest.ok_or_else(|| {
-                HeartbeatError::topology(format!("Subtopology {id} has no source topics."))
-            })?;
-            tasks.insert(id.clone(), widest);
-            let changelogs = subtopology.state_changelog_topics.iter();
-            self.decided
-                .extend(changelogs.map(|topic| (topic.name.clone(), widest)));
-        }
-        check_task_count(&tasks)?;
+    }
+
+    fn run(mut self) -> Result<Configured, TopologyError> {
+        self.check_source_topics()?;
+
+        // Each step uses the partition counts of the previous ones.
+        self.computed = self.count_repartition_topics()?;
+        self.enforce_copartitioning()?;
+        let task_counts = self.count_tasks()?;
+        check_task_count(&task_counts)?;
+
         let mut configured = Configured {
-            tasks,
-            partitions: self.decided,
+            task_counts,
+            partition_counts: self.computed,
             ..Configured::default()
         };
-        configured.missing = missing_topics(self.topology, self.topics, &configured)?;
-        if !configured.missing.is_empty() {
-            let names = configured.missing.iter().map(|topic| topic.name.as_str());
-            let message = format!("Internal topics are missing: {}", some_of(names.collect()));
+
+        let missing = missing_topics(self.topology, self.topics, &configured)?;
+        if !missing.is_empty() {
+            let names = missing.iter().map(|topic| topic.name.as_str()).collect();
+            let message = format!("Internal topics are missing: {}", summarize(names));
             configured.problem = Some(StreamsStatusCode::MissingInternalTopics.with(message));
         }
+        configured.missing_topics = missing;
+
         Ok(configured)
     }
 
-    fn require_sources(&self) -> Result<(), TopologyError> {
-        let sources = self
+    /// Checks that all source topics exist.
+    fn check_source_topics(&self) -> Result<(), TopologyError> {
+        let missing: BTreeSet<&str> = self
             .topology
             .subtopologies
             .values()
-            .flat_map(|one| &one.source_topics);
-        let missing: BTreeSet<&str> = sources
+            .flat_map(|subtopology| &subtopology.source_topics)
             .map(String::as_str)
             .filter(|topic| self.topics.by_name(topic).is_none())
             .collect();
         if missing.is_empty() {
             return Ok(());
         }
-        let message = format!("Source topics {} are missing.", some_of(missing));
-        Err(TopologyError::Topics(
-            StreamsStatusCode::MissingSourceTopics.with(message),
-        ))
+
+        let message = format!("Source topics {} are missing.", summarize(missing));
+        let status = StreamsStatusCode::MissingSourceTopics.with(message);
+        Err(TopologyError::Topics(status))
     }
 
     /// Returns the partition count of a topic. For existing topics, the actual count takes
     /// precedence over the computed one.
-    fn count(&self, topic: &str) -> Option<i32> {
-        let existing = self.topics.by_name(topic);
-        let existing = existing.map(|topic| self.topics.partition_count(topic.id));
-        existing.or_else(|| self.decided.get(topic).copied())
+    fn partition_count(&self, topic: &str) -> Option<i32> {
+        match self.topics.by_name(topic) {
+            Some(existing) => Some(self.topics.partition_count(existing.id)),
+            None => self.computed.get(topic).copied(),
+        }
     }
 
     /// Computes the partition counts of the repartition topics. The count is the one that the
@@ -170,124 +192,250 @@ impl Counting<'_> {
     /// Kafka iterates over all subtopologies in rounds and uses the largest input known at that
     /// time. To obtain the same result, each subtopology is processed at its round and position,
     /// but only if one of its inputs has changed: a topology can be as large as a request.
-    fn count_repartition_topics(&self) -> Result<BTreeMap<String, i32>, HeartbeatError> {
+    fn count_repartition_topics(&self) -> Result<PartitionCounts, HeartbeatError> {
         let subtopologies: Vec<&Subtopology> = self.topology.subtopologies.values().collect();
+
+        // Find the readers of each topic, and start with the counts that the application sets.
         let mut readers: HashMap<&str, Vec<usize>> = HashMap::new();
-        let mut counts = BTreeMap::new();
+        let mut counts = PartitionCounts::new();
         for (index, subtopology) in subtopologies.iter().enumerate() {
             for topic in &subtopology.repartition_source_topics {
                 readers.entry(&topic.name).or_default().push(index);
-                if topic.partitions != 0 {
+                if topic.partitions != UNSET_PARTITIONS {
                     counts.insert(topic.name.clone(), topic.partitions);
                 }
             }
         }
+
+        // The queue is ordered by round and position. The first round visits all subtopologies.
         let mut queue: BTreeSet<(usize, usize)> =
             (0..subtopologies.len()).map(|index| (0, index)).collect();
-        let mut open: BTreeSet<usize> = (0..subtopologies.len()).collect();
+        let mut unresolved: BTreeMap<usize, &Subtopology> =
+            subtopologies.into_iter().enumerate().collect();
         while let Some((round, index)) = queue.pop_first() {
-            let subtopology = subtopologies.get(index).filter(|_| open.contains(&index));
-            let Some((subtopology, widest)) =
-                subtopology.and_then(|one| Some((one, self.widest_input(one, &counts)?)))
-            else {
+            let Some(&subtopology) = unresolved.get(&index) else {
                 continue;
             };
-            open.remove(&index);
+            let Some(largest) = self.largest_input(subtopology, &counts) else {
+                continue;
+            };
+            unresolved.remove(&index);
+
             for sink in &subtopology.repartition_sink_topics {
                 if counts.contains_key(sink) {
                     continue;
                 }
-                counts.insert(sink.clone(), widest);
-                let readers = readers.get(sink.as_str()).into_iter().flatten();
-                queue
-                    .extend(readers.map(|reader| (round + usize::from(*reader <= index), *reader)));
+                counts.insert(sink.clone(), largest);
+
+                // A reader at a later position sees the new count in this round, the others in the
+                // next one.
+                for &reader in readers.get(sink.as_str()).into_iter().flatten() {
+                    let reader_round = if reader > index { round } else { round + 1 };
+                    queue.insert((reader_round, reader));
+                }
             }
         }
-        let mut sinks = subtopologies
-            .iter()
-            .flat_map(|one| &one.repartition_sink_topics);
-        if sinks.any(|sink| !counts.contains_key(sink)) {
-            let message = "The repartition topics depend only on each other.";
-            return Err(HeartbeatError::topology(message));
-        }
-        match self
-            .topology
-            .repartition_topics()
-            .find(|topic| !counts.contains_key(&topic.name))
-        {
-            None => Ok(counts),
-            Some(topic) => Err(HeartbeatError::topology(format!(
-                "No subtopology writes to the repartition topic {}.",
-                topic.name
-            ))),
-        }
+
+        check_all_counted(self.topology, &counts)?;
+        Ok(counts)
     }
 
     /// Returns the largest partition count of the inputs for which it is known.
-    fn widest_input(
-        &self,
-        subtopology: &Subtopology,
-        counts: &BTreeMap<String, i32>,
-    ) -> Option<i32> {
-        let sources = subtopology.source_topics.iter();
-        let repartitioned = subtopology.repartition_source_topics.iter();
-        repartitioned
-            .filter_map(|topic| counts.get(&topic.name).copied())
-            .chain(sources.filter_map(|topic| self.count(topic)))
-            .max()
+    fn largest_input(&self, subtopology: &Subtopology, counts: &PartitionCounts) -> Option<i32> {
+        let repartition_counts = subtopology
+            .repartition_source_topics
+            .iter()
+            .filter_map(|topic| counts.get(&topic.name).copied());
+        let source_counts = subtopology
+            .source_topics
+            .iter()
+            .filter_map(|topic| self.partition_count(topic));
+
+        repartition_counts.chain(source_counts).max()
     }
 
-    /// Copartitioned topics must have equal partition counts. Missing topics receive the count of
-    /// the others.
-    fn common_partitions(
-        &self,
-        group: &BTreeSet<&str>,
-        repartitioned: &mut Repartitioned<'_>,
-    ) -> Result<BTreeMap<String, i32>, TopologyError> {
-        let with_count = |name: &str| (name.to_owned(), self.count(name).unwrap_or(0));
-        let (internal, external): (BTreeSet<&str>, BTreeSet<&str>) = group
+    /// Gives the repartition topics of each copartition group the partition count of that group.
+    fn enforce_copartitioning(&mut self) -> Result<(), TopologyError> {
+        let mut repartition = RepartitionTopics::new(self.topology);
+
+        for subtopology in self.topology.subtopologies.values() {
+            for group in &subtopology.copartition_groups {
+                let names = copartitioned_topics(subtopology, group);
+                self.copartition(&names, &mut repartition)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Copartitioned topics must have equal partition counts. The source topics determine the
+    /// count. Without any, the counts that the application sets do, and otherwise the largest
+    /// repartition topic.
+    fn copartition(
+        &mut self,
+        names: &BTreeSet<&str>,
+        repartition: &mut RepartitionTopics<'_>,
+    ) -> Result<(), TopologyError> {
+        if names.is_empty() {
+            return Ok(());
+        }
+        let (internal, sources): (BTreeSet<&str>, BTreeSet<&str>) = names
             .iter()
             .copied()
-            .partition(|name| repartitioned.all.contains(name));
-        let common = if group.is_empty() {
-            None
-        } else if external.is_empty() {
-            match repartitioned.common(with_count)? {
-                None => internal.iter().filter_map(|name| self.count(name)).max(),
-                common => common,
-            }
+            .partition(|name| repartition.all.contains(name));
+
+        let common = if !sources.is_empty() {
+            Some(self.common_count(&sources)?)
+        } else if !repartition.fixed.is_empty() {
+            Some(self.common_fixed_count(repartition)?)
         } else {
-            Some(one_of(&external.into_iter().map(with_count).collect())?)
+            internal
+                .iter()
+                .filter_map(|name| self.partition_count(name))
+                .max()
         };
         let Some(common) = common else {
-            return Ok(BTreeMap::new());
+            return Ok(());
         };
-        let differs =
-            |name: &&str| repartitioned.fixed.contains(name) && self.count(name) != Some(common);
-        if let Some(name) = internal.iter().copied().find(differs) {
-            let message = format!(
-                "Number of partitions [{}] of repartition topic [{name}] doesn't match number of \
-                 partitions [{common}] of the source topic.",
-                self.count(name).unwrap_or(0)
-            );
-            return Err(TopologyError::Topics(mispartitioned(message)));
+
+        // A count that the application has set cannot be adjusted.
+        for name in internal.intersection(&repartition.fixed) {
+            let count = self.partition_count(name);
+            if count != Some(common) {
+                let message = format!(
+                    "Number of partitions [{}] of repartition topic [{name}] doesn't match number \
+                     of partitions [{common}] of the source topic.",
+                    count.unwrap_or(0)
+                );
+                return Err(TopologyError::incorrectly_partitioned(message));
+            }
         }
-        Ok(internal
-            .into_iter()
-            .map(|name| (name.to_owned(), common))
-            .collect())
+
+        for name in internal {
+            self.computed.insert(name.to_owned(), common);
+        }
+        Ok(())
+    }
+
+    /// Returns the common partition count of all topics with a fixed count. As in Kafka, this
+    /// includes topics that are not copartitioned. Copartitioning does not change fixed counts, so
+    /// they are compared only once.
+    fn common_fixed_count(
+        &self,
+        repartition: &mut RepartitionTopics<'_>,
+    ) -> Result<i32, TopologyError> {
+        if let Some(count) = repartition.common_fixed_count {
+            return Ok(count);
+        }
+
+        let count = self.common_count(&repartition.fixed)?;
+        repartition.common_fixed_count = Some(count);
+        Ok(count)
+    }
+
+    /// Returns the common partition count of the topics. Fails if the counts differ.
+    fn common_count(&self, names: &BTreeSet<&str>) -> Result<i32, TopologyError> {
+        let count_of = |name: &str| self.partition_count(name).unwrap_or(0);
+
+        let distinct: BTreeSet<i32> = names.iter().map(|name| count_of(name)).collect();
+        if distinct.len() == 1
+            && let Some(count) = distinct.first()
+        {
+            return Ok(*count);
+        }
+
+        let all: Vec<String> = names
+            .iter()
+            .map(|name| format!("{name}={count}", count = count_of(name)))
+            .collect();
+        let all = all.join(", ");
+        let message =
+            format!("Following topics do not have the same number of partitions: [{{{all}}}]");
+        Err(TopologyError::incorrectly_partitioned(message))
+    }
+
+    /// Returns the number of tasks of each subtopology, which is the partition count of its largest
+    /// input. Its changelog topics receive the same count.
+    fn count_tasks(&mut self) -> Result<BTreeMap<String, i32>, HeartbeatError> {
+        let mut task_counts = BTreeMap::new();
+        for (id, subtopology) in &self.topology.subtopologies {
+            let largest = input_topics(subtopology)
+                .filter_map(|topic| self.partition_count(topic))
+                .max();
+            let Some(task_count) = largest else {
+                let message = format!("Subtopology {id} has no source topics.");
+                return Err(HeartbeatError::topology(message));
+            };
+
+            task_counts.insert(id.clone(), task_count);
+            for changelog in &subtopology.state_changelog_topics {
+                self.computed.insert(changelog.name.clone(), task_count);
+            }
+        }
+        Ok(task_counts)
     }
 }
 
-fn check_task_count(tasks: &BTreeMap<String, i32>) -> Result<(), HeartbeatError> {
-    let count: i64 = tasks.values().map(|count| i64::from(*count)).sum();
+/// The repartition topics of all subtopologies.
+struct RepartitionTopics<'a> {
+    all: BTreeSet<&'a str>,
+    /// Topics whose partition count is set by the application.
+    fixed: BTreeSet<&'a str>,
+    /// The common partition count of all `fixed` topics; computed on first use.
+    common_fixed_count: Option<i32>,
+}
+
+impl<'a> RepartitionTopics<'a> {
+    fn new(topology: &'a Topology) -> Self {
+        let mut all = BTreeSet::new();
+        let mut fixed = BTreeSet::new();
+        for topic in topology.repartition_topics() {
+            all.insert(topic.name.as_str());
+            if topic.partitions != UNSET_PARTITIONS {
+                fixed.insert(topic.name.as_str());
+            }
+        }
+
+        Self {
+            all,
+            fixed,
+            common_fixed_count: None,
+        }
+    }
+}
+
+/// Checks that each repartition topic has received a partition count.
+fn check_all_counted(topology: &Topology, counts: &PartitionCounts) -> Result<(), HeartbeatError> {
+    for subtopology in topology.subtopologies.values() {
+        let sinks = &subtopology.repartition_sink_topics;
+        if sinks.iter().any(|sink| !counts.contains_key(sink)) {
+            let message = "The repartition topics depend only on each other.";
+            return Err(HeartbeatError::topology(message));
+        }
+    }
+
+    for topic in topology.repartition_topics() {
+        if !counts.contains_key(&topic.name) {
+            let message = format!(
+                "No subtopology writes to the repartition topic {}.",
+                topic.name
+            );
+            return Err(HeartbeatError::topology(message));
+        }
+    }
+
+    Ok(())
+}
+
+/// Checks the tasks against [`TASKS_MAX`] and [`TASK_ID_BYTES_MAX`].
+fn check_task_count(task_counts: &BTreeMap<String, i32>) -> Result<(), HeartbeatError> {
+    let count: i64 = task_counts.values().map(|count| i64::from(*count)).sum();
     if count > TASKS_MAX {
         let message =
             format!("The application has {count} tasks; a group can have at most {TASKS_MAX}.");
         return Err(HeartbeatError::topology(message));
     }
 
-    let id_bytes: i64 = tasks
+    let id_bytes: i64 = task_counts
         .iter()
         .map(|(id, count)| id.len() as i64 * i64::from(*count))
         .sum();
@@ -295,72 +443,30 @@ fn check_task_count(tasks: &BTreeMap<String, i32>) -> Result<(), HeartbeatError>
         let message = format!("The subtopology ids are too long for {count} tasks.");
         return Err(HeartbeatError::topology(message));
     }
+
     Ok(())
 }
 
-/// The repartition topics of all subtopologies.
-struct Repartitioned<'a> {
-    all: BTreeSet<&'a str>,
-    /// Topics whose partition count is set by the application.
-    fixed: BTreeSet<&'a str>,
-    /// The common partition count of all `fixed` topics; computed on first use.
-    common: Option<i32>,
+/// Returns the names of the topics in a copartition group, which refers to them by index.
+fn copartitioned_topics<'a>(
+    subtopology: &'a Subtopology,
+    group: &CopartitionGroup,
+) -> BTreeSet<&'a str> {
+    let sources = select(&subtopology.source_topics, &group.source_topics).map(String::as_str);
+    let repartition = select(
+        &subtopology.repartition_source_topics,
+        &group.repartition_source_topics,
+    )
+    .map(|topic| topic.name.as_str());
+
+    sources.chain(repartition).collect()
 }
 
-impl<'a> Repartitioned<'a> {
-    fn new(topology: &'a Topology) -> Self {
-        let topics = || topology.repartition_topics();
-        let fixed = topics().filter(|topic| topic.partitions != 0);
-        Self {
-            all: topics().map(|topic| topic.name.as_str()).collect(),
-            fixed: fixed.map(|topic| topic.name.as_str()).collect(),
-            common: None,
-        }
-    }
-
-    /// Returns the common partition count of all topics with a fixed count, or `None` if there are
-    /// none. As in Kafka, this includes topics that are not copartitioned. Copartitioning does not
-    /// change fixed counts, so they are compared only once.
-    fn common(
-        &mut self,
-        with_count: impl Fn(&str) -> (String, i32),
-    ) -> Result<Option<i32>, TopologyError> {
-        if self.common.is_none() && !self.fixed.is_empty() {
-            let fixed = self.fixed.iter().map(|name| with_count(name)).collect();
-            self.common = Some(one_of(&fixed)?);
-        }
-        Ok(self.common)
-    }
-}
-
-/// Returns the common partition count. Fails if the counts differ.
-fn one_of(partitions: &BTreeMap<String, i32>) -> Result<i32, TopologyError> {
-    let counts: BTreeSet<i32> = partitions.values().copied().collect();
-    match (counts.first(), counts.len()) {
-        (Some(count), 1) => Ok(*count),
-        _ => {
-            let all = partitions
-                .iter()
-                .map(|(name, count)| format!("{name}={count}"));
-            let all = all.collect::<Vec<_>>().join(", ");
-            Err(TopologyError::Topics(mispartitioned(format!(
-                "Following topics do not have the same number of partitions: [{{{all}}}]"
-            ))))
-        }
-    }
-}
-
-/// Returns the topic names of each copartition group.
-fn copartition_groups(subtopology: &Subtopology) -> impl Iterator<Item = BTreeSet<&str>> {
-    let at = |position: &i16| usize::try_from(*position).ok();
-    subtopology.copartition_groups.iter().map(move |group| {
-        let sources = group.source_topics.iter().filter_map(at);
-        let sources = sources.filter_map(|at| subtopology.source_topics.get(at));
-        let internal = group.repartition_source_topics.iter().filter_map(at);
-        let internal = internal.filter_map(|at| subtopology.repartition_source_topics.get(at));
-        let internal = internal.map(|topic| topic.name.as_str());
-        sources.map(String::as_str).chain(internal).collect()
-    })
+/// Returns the items at the given indexes. Invalid indexes are skipped.
+fn select<'a, T>(items: &'a [T], indexes: &[i16]) -> impl Iterator<Item = &'a T> {
+    indexes
+        .iter()
+        .filter_map(|index| items.get(usize::try_from(*index).ok()?))
 }
 
 /// Returns the missing internal topics. Fails if an existing one does not match its configuration.
@@ -372,38 +478,39 @@ fn missing_topics(
     let changelogs = topology
         .subtopologies
         .values()
-        .flat_map(|one| &one.state_changelog_topics);
+        .flat_map(|subtopology| &subtopology.state_changelog_topics);
     let internal: BTreeMap<&str, &InternalTopic> = topology
         .repartition_topics()
         .chain(changelogs)
         .map(|topic| (topic.name.as_str(), topic))
         .collect();
+
     let mut missing = Vec::new();
     for (name, topic) in internal {
-        let required = configured.sized(topic);
+        let required = configured.with_partition_count(topic);
         let Some(existing) = topics.by_name(name) else {
             missing.push(required);
             continue;
         };
+
         let found = topics.partition_count(existing.id);
         if found != required.partitions {
-            return Err(TopologyError::Topics(mispartitioned(format!(
+            let message = format!(
                 "Existing topic {name} has different number of partitions: expected {}, found \
                  {found}",
                 required.partitions
-            ))));
+            );
+            return Err(TopologyError::incorrectly_partitioned(message));
         }
     }
     Ok(missing)
 }
 
-fn mispartitioned(message: String) -> StreamsStatus {
-    StreamsStatusCode::IncorrectlyPartitionedTopics.with(message)
-}
-
-fn some_of(names: BTreeSet<&str>) -> String {
+/// Lists the first few topic names for a status message, and counts the others.
+fn summarize(names: BTreeSet<&str>) -> String {
     let shown: Vec<&str> = names.iter().copied().take(NAMES_SHOWN_MAX).collect();
     let shown = shown.join(", ");
+
     match names.len().saturating_sub(NAMES_SHOWN_MAX) {
         0 => shown,
         more => format!("{shown} and {more} additional topics"),
@@ -420,7 +527,7 @@ mod tests {
 
     use super::*;
     use crate::modern_group::topics::Topic;
-    use crate::records::{CopartitionGroup, StreamsGroupTopologyValue};
+    use crate::records::StreamsGroupTopologyValue;
 
     fn topics(all: &[(&str, usize)]) -> Topics {
         let topic = |(id, (name, partitions)): (u128, &(&str, usize))| Topic {
@@ -469,9 +576,10 @@ mod tests {
         let link = |id: usize| part(id, &[], vec![internal(id + 1, 0)], vec![format!("r{id}")]);
         let mut parts: Vec<Subtopology> = (1..LENGTH).map(link).collect();
         parts.push(part(LENGTH, &["t"], Vec::new(), vec![format!("r{LENGTH}")]));
+
         let configured = configure(&topology(parts), &topics(&[("t", 2)])).unwrap();
-        assert_eq!(configured.partitions.get("r2"), Some(&2));
-        assert_eq!(configured.missing.len(), LENGTH - 1);
+        assert_eq!(configured.partition_counts.get("r2"), Some(&2));
+        assert_eq!(configured.missing_topics.len(), LENGTH - 1);
     }
 
     #[test]
@@ -486,8 +594,9 @@ mod tests {
             copartition_groups: (0..TOPICS).map(join).collect(),
             ..part(0, &[], fixed, Vec::new())
         };
+
         let configured = configure(&topology(vec![joined]), &topics(&[])).unwrap();
-        assert_eq!(configured.missing.len(), TOPICS);
+        assert_eq!(configured.missing_topics.len(), TOPICS);
     }
 
     #[test]
@@ -500,6 +609,7 @@ mod tests {
             )
         };
         let topics = topics(&[("t", 1_000)]);
+
         assert!(configure(&reads(50), &topics).is_ok());
         assert!(configure(&reads(51), &topics).is_err());
     }
@@ -508,20 +618,23 @@ mod tests {
     /// subtopologies until nothing changes.
     fn counted_in_rounds(topology: &Topology, topics: &Topics) -> BTreeMap<String, i32> {
         let mut counts = BTreeMap::new();
+
         // Each pass that makes progress determines at least one topic.
         for _ in 0..=topology.subtopologies.len() {
             for part in topology.subtopologies.values() {
                 for sink in &part.repartition_sink_topics {
-                    let sources = part.source_topics.iter();
-                    let sources = sources.filter_map(|name| topics.by_name(name));
-                    let repartitioned = part.repartition_source_topics.iter();
-                    let repartitioned =
-                        repartitioned.filter_map(|topic| counts.get(&topic.name).copied());
-                    let widest = repartitioned
-                        .chain(sources.map(|topic| topics.partition_count(topic.id)))
-                        .max();
-                    if let Some(widest) = widest.filter(|_| !counts.contains_key(sink)) {
-                        counts.insert(sink.clone(), widest);
+                    let source_counts = part
+                        .source_topics
+                        .iter()
+                        .filter_map(|name| topics.by_name(name))
+                        .map(|topic| topics.partition_count(topic.id));
+                    let repartition_counts = part
+                        .repartition_source_topics
+                        .iter()
+                        .filter_map(|topic| counts.get(&topic.name).copied());
+
+                    if let Some(largest) = repartition_counts.chain(source_counts).max() {
+                        counts.entry(sink.clone()).or_insert(largest);
                     }
                 }
             }
@@ -529,28 +642,41 @@ mod tests {
         counts
     }
 
+    /// Generates topologies whose subtopologies read and write up to two of six repartition topics.
+    fn topologies() -> impl Strategy<Value = Topology> {
+        const SOURCES: [&[&str]; 4] = [&[], &[], &["narrow"], &["wide"]];
+        let topic_ids = || prop::collection::vec(0_usize..6, 0..3);
+        let shape = (0..SOURCES.len(), topic_ids(), topic_ids());
+
+        prop::collection::vec(shape, 1..7).prop_map(|shapes| {
+            let mut parts = Vec::new();
+            for (id, (sources, reads, writes)) in shapes.into_iter().enumerate() {
+                let reads = reads.iter().map(|id| internal(*id, 0)).collect();
+                let writes = writes.iter().map(|id| format!("r{id}")).collect();
+                parts.push(part(id, SOURCES[sources], reads, writes));
+            }
+            topology(parts)
+        })
+    }
+
     proptest! {
-        #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig {
+            failure_persistence: None,
+            ..ProptestConfig::default()
+        })]
 
         #[test]
-        fn repartition_topics_have_as_many_partitions_as_in_kafka(
-            parts in prop::collection::vec((0_usize..4, prop::collection::vec(0_usize..6, 0..3), prop::collection::vec(0_usize..6, 0..3)), 1..7)
-        ) {
-            const SOURCES: [&[&str]; 4] = [&[], &[], &["narrow"], &["wide"]];
-            let part = |(id, (sources, reads, writes)): (usize, &(usize, Vec<usize>, Vec<usize>))| {
-                let reads = reads.iter().map(|id| internal(*id, 0)).collect();
-                part(id, SOURCES[*sources], reads, writes.iter().map(|id| format!("r{id}")).collect())
-            };
-            let topology = topology(parts.iter().enumerate().map(part).collect());
+        fn repartition_topics_have_as_many_partitions_as_in_kafka(topology in topologies()) {
             let topics = topics(&[("narrow", 2), ("wide", 5)]);
             let expected = counted_in_rounds(&topology, &topics);
-            let counting = Counting { topology: &topology, topics: &topics, decided: BTreeMap::new() };
-            match counting.count_repartition_topics() {
+
+            match Configurator::new(&topology, &topics).count_repartition_topics() {
                 Ok(counts) => prop_assert_eq!(counts, expected),
                 Err(_) => {
-                    let sinks = topology.subtopologies.values().flat_map(|part| part.repartition_sink_topics.iter().cloned());
-                    let read = topology.repartition_topics().map(|topic| topic.name.clone());
-                    prop_assert!(sinks.chain(read).any(|name| !expected.contains_key(&name)));
+                    let parts = topology.subtopologies.values();
+                    let written = parts.flat_map(|part| &part.repartition_sink_topics);
+                    let read = topology.repartition_topics().map(|topic| &topic.name);
+                    prop_assert!(written.chain(read).any(|name| !expected.contains_key(name)));
                 }
             }
         }

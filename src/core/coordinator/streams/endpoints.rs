@@ -9,7 +9,6 @@ use super::tasks::TaskId;
 use super::topology::{Topology, input_topics};
 use crate::command::EndpointPartitions;
 use crate::modern_group::topics::Topics;
-use crate::records::Subtopology;
 
 /// Returns the partitions of all members with an endpoint. `updated` replaces the stored version of
 /// that member. Warm-up tasks count as standby tasks.
@@ -19,19 +18,22 @@ pub fn of_members(
     topology: &Topology,
     topics: &Topics,
 ) -> Vec<EndpointPartitions> {
-    let others = group.other_members(updated);
     let inputs = inputs(topology, topics);
-    let endpoint = |member: &Member| {
-        Some(EndpointPartitions {
-            endpoint: member.details.user_endpoint.clone()?,
-            active: partitions(member.assigned.active.keys(), &inputs),
-            standby: partitions(
-                member.assigned.standby.union(&member.assigned.warmup),
-                &inputs,
-            ),
-        })
-    };
-    others.chain([updated]).filter_map(endpoint).collect()
+
+    let mut endpoints = Vec::new();
+    for member in group.other_members(updated).chain([updated]) {
+        let Some(endpoint) = &member.details.user_endpoint else {
+            continue;
+        };
+
+        let tasks = &member.assigned;
+        endpoints.push(EndpointPartitions {
+            endpoint: endpoint.clone(),
+            active: partitions(tasks.active.keys(), &inputs),
+            standby: partitions(tasks.standby.union(&tasks.warmup), &inputs),
+        });
+    }
+    endpoints
 }
 
 /// Input topics with their partition counts, by subtopology.
@@ -44,11 +46,13 @@ fn inputs<'a>(topology: &'a Topology, topics: &Topics) -> Inputs<'a> {
         let topic = topics.by_name(name)?;
         Some((name, topics.partition_count(topic.id)))
     };
-    let inputs = |(id, one): (&'a String, &'a Subtopology)| {
-        let inputs = input_topics(one).filter_map(with_count).collect();
-        (id.as_str(), inputs)
-    };
-    topology.subtopologies.iter().map(inputs).collect()
+
+    let mut inputs = Inputs::new();
+    for (id, subtopology) in &topology.subtopologies {
+        let existing = input_topics(subtopology).filter_map(with_count).collect();
+        inputs.insert(id, existing);
+    }
+    inputs
 }
 
 /// Returns the partitions of the given tasks. Task `n` reads partition `n` of each input topic that
@@ -59,11 +63,18 @@ fn partitions<'a>(
 ) -> BTreeMap<String, Vec<i32>> {
     let mut partitions: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for task in tasks {
-        let inputs = inputs.get(&*task.subtopology).into_iter().flatten();
-        for (name, _) in inputs.filter(|(_, count)| task.partition < *count) {
-            partitions.entry(name).or_default().push(task.partition);
+        let Some(topics) = inputs.get(&*task.subtopology) else {
+            continue;
+        };
+        for &(name, partition_count) in topics {
+            if task.partition < partition_count {
+                partitions.entry(name).or_default().push(task.partition);
+            }
         }
     }
-    let owned = |(name, partitions): (&str, Vec<i32>)| (name.to_owned(), partitions);
-    partitions.into_iter().map(owned).collect()
+
+    partitions
+        .into_iter()
+        .map(|(name, partitions)| (name.to_owned(), partitions))
+        .collect()
 }

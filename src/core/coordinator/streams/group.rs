@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::configure::Configured;
-use super::member::{Member, StreamsMemberDetails, pairs};
+use super::member::{Member, StreamsMemberDetails, to_key_values};
 use super::task_offsets::ReportedOffsets;
-use super::tasks::{self, OwnedTasks, TaskId, TaskSets};
+use super::tasks::{self, OwnedTasks, TaskId, TaskSets, Tasks};
 use super::topology::{Topology, input_topics};
 use crate::modern_group::{GroupState, GroupType, ModernGroup};
 use crate::records::{
@@ -20,17 +20,21 @@ pub struct Streams;
 
 pub type StreamsGroup = ModernGroup<Streams>;
 
+/// Group state that only streams groups have.
 #[derive(Debug, Default)]
 pub struct StreamsGroupDetails {
     /// Topology epoch that was last validated against the topics; -1 if the validation failed.
     pub validated_topology_epoch: i32,
     /// Assignor configuration with which the last target assignment was computed.
     pub assignment_configs: BTreeMap<String, String>,
+    /// `None` until the first member has joined.
     pub topology: Option<Arc<Topology>>,
     pub description_epochs: DescriptionEpochs,
-    pub memory: VolatileState,
+
+    pub volatile: VolatileState,
     /// Reported task offsets by member id. They are not persisted.
     pub task_offsets: HashMap<Arc<str>, ReportedOffsets>,
+    /// Derived from the current assignments of the members.
     owners: Owners,
 }
 
@@ -55,9 +59,10 @@ impl Default for DescriptionEpochs {
 /// State that is not persisted, because it can be recomputed or may be lost.
 #[derive(Clone, Debug, Default)]
 pub struct VolatileState {
+    /// The topology applied to the existing topics, as of the last heartbeat.
     pub configured: Option<Arc<Configured>>,
     /// Version of the topic metadata for which the metadata hash was last confirmed.
-    pub hash_checked_at: Option<i64>,
+    pub checked_topics_version: Option<i64>,
     /// Incremented when the endpoint of a member changes, or the tasks of a member with an
     /// endpoint.
     pub endpoint_epoch: i32,
@@ -65,13 +70,25 @@ pub struct VolatileState {
     pub shutdown_requested_by: Option<Arc<str>>,
 }
 
+impl VolatileState {
+    /// Stores a request to shut down the application. Only the first request is kept.
+    pub fn request_shutdown(&mut self, member_id: &Arc<str>) {
+        if self.shutdown_requested_by.is_none() {
+            self.shutdown_requested_by = Some(member_id.clone());
+        }
+    }
+}
+
+/// The ids of the processes that have each standby or warm-up task. Contains no empty sets.
+type ReplicaOwners = HashMap<TaskId, BTreeSet<Arc<str>>>;
+
 /// Process of each active task, and the processes with standby or warm-up tasks. While a process
 /// has an entry, conflicting assignments of the task are blocked.
 #[derive(Debug, Default)]
 struct Owners {
     active: HashMap<TaskId, Arc<str>>,
-    standby: HashMap<TaskId, BTreeSet<Arc<str>>>,
-    warmup: HashMap<TaskId, BTreeSet<Arc<str>>>,
+    standby: ReplicaOwners,
+    warmup: ReplicaOwners,
 }
 
 impl GroupType for Streams {
@@ -113,13 +130,13 @@ impl GroupType for Streams {
         ]
     }
 
+    /// A group with members is not ready until its topology matches the existing topics.
     fn state(group: &StreamsGroup) -> GroupState {
-        let topology_epoch = group
-            .details
-            .topology
-            .as_ref()
-            .map(|topology| topology.epoch);
-        if !group.is_empty() && topology_epoch != Some(group.details.validated_topology_epoch) {
+        let details = &group.details;
+        let topology_epoch = details.topology.as_ref().map(|topology| topology.epoch);
+        let is_validated = topology_epoch == Some(details.validated_topology_epoch);
+
+        if !group.is_empty() && !is_validated {
             GroupState::NotReady
         } else {
             group.assignment_state()
@@ -138,9 +155,14 @@ impl GroupType for Streams {
 impl StreamsGroup {
     /// Returns the topics that the application reads, or none if the group has no members.
     pub fn subscribed_names(&self) -> BTreeSet<&str> {
-        let topology = self.details.topology.iter().filter(|_| !self.is_empty());
-        let subtopologies = topology.flat_map(|topology| topology.subtopologies.values());
-        subtopologies.flat_map(input_topics).collect()
+        match &self.details.topology {
+            Some(topology) if !self.is_empty() => topology
+                .subtopologies
+                .values()
+                .flat_map(input_topics)
+                .collect(),
+            _ => BTreeSet::new(),
+        }
     }
 
     /// Returns whether a process has the active task.
@@ -149,11 +171,8 @@ impl StreamsGroup {
     }
 
     pub fn is_active_at(&self, task: &TaskId, process: &str) -> bool {
-        self.details
-            .owners
-            .active
-            .get(task)
-            .is_some_and(|owner| **owner == *process)
+        let owner = self.details.owners.active.get(task);
+        owner.is_some_and(|owner| **owner == *process)
     }
 
     pub fn is_standby_at(&self, task: &TaskId, process: &str) -> bool {
@@ -166,6 +185,7 @@ impl StreamsGroup {
         processes.is_some_and(|processes| processes.contains(process))
     }
 
+    /// Returns the record of a new group epoch, with the inputs that the epoch is based on.
     pub fn epoch_record(
         &self,
         epoch: i32,
@@ -177,7 +197,7 @@ impl StreamsGroup {
             epoch,
             metadata_hash,
             validated_topology_epoch,
-            last_assignment_configs: Some(pairs(assignment_configs)),
+            last_assignment_configs: Some(to_key_values(assignment_configs)),
             stored_description_topology_epoch: self.details.description_epochs.stored,
             failed_description_topology_epoch: self.details.description_epochs.failed,
         };
@@ -186,15 +206,16 @@ impl StreamsGroup {
 }
 
 impl Owners {
+    /// Registers the member's process as an owner of its tasks, including those that it has not
+    /// revoked yet.
     fn claim(&mut self, member: &Member) {
         let process = &member.details.process_id;
         for tasks in [&member.assigned, &member.pending_revocation] {
             for task in tasks.active.keys() {
                 self.active.insert(task.clone(), process.clone());
             }
-            self.passive(tasks, |processes| {
-                processes.insert(process.clone());
-            });
+            add_replicas(&mut self.standby, &tasks.standby, process);
+            add_replicas(&mut self.warmup, &tasks.warmup, process);
         }
     }
 
@@ -209,24 +230,28 @@ impl Owners {
                     self.active.remove(task);
                 }
             }
-            self.passive(tasks, |processes| {
-                processes.remove(process);
-            });
+            remove_replicas(&mut self.standby, &tasks.standby, process);
+            remove_replicas(&mut self.warmup, &tasks.warmup, process);
         }
     }
+}
 
-    fn passive(&mut self, tasks: &OwnedTasks, change: impl Fn(&mut BTreeSet<Arc<str>>)) {
-        for (tasks, owners) in [
-            (&tasks.standby, &mut self.standby),
-            (&tasks.warmup, &mut self.warmup),
-        ] {
-            for task in tasks {
-                let processes = owners.entry(task.clone()).or_default();
-                change(processes);
-                if processes.is_empty() {
-                    owners.remove(task);
-                }
-            }
+fn add_replicas(owners: &mut ReplicaOwners, tasks: &Tasks, process: &Arc<str>) {
+    for task in tasks {
+        let processes = owners.entry(task.clone()).or_default();
+        processes.insert(process.clone());
+    }
+}
+
+fn remove_replicas(owners: &mut ReplicaOwners, tasks: &Tasks, process: &str) {
+    for task in tasks {
+        let Some(processes) = owners.get_mut(task) else {
+            continue;
+        };
+
+        processes.remove(process);
+        if processes.is_empty() {
+            owners.remove(task);
         }
     }
 }

@@ -17,8 +17,10 @@ const STABLE: i8 = 1;
 
 pub type Member = modern_group::Member<Streams>;
 
+/// Member properties that only streams groups have.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct StreamsMemberDetails {
+    /// Epoch of the topology with which the member has joined.
     pub topology_epoch: i32,
     /// Members of the same process share its state directory.
     pub process_id: Arc<str>,
@@ -33,11 +35,9 @@ impl Member {
         let mut member = self.clone();
         member.epoch = LEAVE_STATIC_EPOCH;
         member.pending_revocation = OwnedTasks::default();
-        member
-            .assigned
-            .active
-            .values_mut()
-            .for_each(|epoch| *epoch = 0);
+        for assignment_epoch in member.assigned.active.values_mut() {
+            *assignment_epoch = 0;
+        }
         member
     }
 
@@ -59,23 +59,25 @@ impl Member {
             topology_epoch: self.details.topology_epoch,
             process_id: self.details.process_id.to_string(),
             user_endpoint: self.details.user_endpoint.clone(),
-            client_tags: pairs(&self.details.client_tags),
+            client_tags: to_key_values(&self.details.client_tags),
         };
         Record::StreamsGroupMemberMetadata(member_key(group, &self.id), Some(value))
     }
 
     pub fn current_assignment_record(&self, group: &str) -> Record {
-        let (has, loses) = (&self.assigned, &self.pending_revocation);
+        let assigned = &self.assigned;
+        let revoking = &self.pending_revocation;
+
         let value = StreamsGroupCurrentMemberAssignmentValue {
             member_epoch: self.epoch,
             previous_member_epoch: self.previous_epoch,
             state: self.state.code(STABLE),
-            active_tasks: tasks::active_to_record(&has.active),
-            standby_tasks: tasks::passive_to_record(&has.standby),
-            warmup_tasks: tasks::passive_to_record(&has.warmup),
-            active_tasks_pending_revocation: tasks::active_to_record(&loses.active),
-            standby_tasks_pending_revocation: tasks::passive_to_record(&loses.standby),
-            warmup_tasks_pending_revocation: tasks::passive_to_record(&loses.warmup),
+            active_tasks: tasks::active_to_record(&assigned.active),
+            standby_tasks: tasks::passive_to_record(&assigned.standby),
+            warmup_tasks: tasks::passive_to_record(&assigned.warmup),
+            active_tasks_pending_revocation: tasks::active_to_record(&revoking.active),
+            standby_tasks_pending_revocation: tasks::passive_to_record(&revoking.standby),
+            warmup_tasks_pending_revocation: tasks::passive_to_record(&revoking.warmup),
         };
         Record::StreamsGroupCurrentMemberAssignment(member_key(group, &self.id), Some(value))
     }
@@ -86,16 +88,18 @@ impl Member {
         self.client_id = value.client_id;
         self.client_host = value.client_host;
         self.rebalance_timeout_ms = value.rebalance_timeout_ms;
+
         self.details.topology_epoch = value.topology_epoch;
         self.details.process_id = value.process_id.into();
         self.details.user_endpoint = value.user_endpoint;
-        self.details.client_tags = map(value.client_tags);
+        self.details.client_tags = from_key_values(value.client_tags);
     }
 
     pub fn replay_current_assignment(&mut self, value: StreamsGroupCurrentMemberAssignmentValue) {
         self.epoch = value.member_epoch;
         self.previous_epoch = value.previous_member_epoch;
         self.state = MemberState::from_code(value.state, STABLE);
+
         self.assigned = OwnedTasks {
             active: tasks::active_from_record(value.active_tasks, value.member_epoch),
             standby: tasks::passive_from_record(value.standby_tasks),
@@ -112,15 +116,17 @@ impl Member {
     }
 }
 
-pub fn pairs(map: &BTreeMap<String, String>) -> Vec<KeyValue> {
-    let pair = |(key, value): (&String, &String)| KeyValue {
-        key: key.clone(),
-        value: value.clone(),
-    };
-    map.iter().map(pair).collect()
+/// Converts a map to the list in which records store it.
+pub fn to_key_values(map: &BTreeMap<String, String>) -> Vec<KeyValue> {
+    map.iter()
+        .map(|(key, value)| KeyValue {
+            key: key.clone(),
+            value: value.clone(),
+        })
+        .collect()
 }
 
-pub fn map(pairs: Vec<KeyValue>) -> BTreeMap<String, String> {
+pub fn from_key_values(pairs: Vec<KeyValue>) -> BTreeMap<String, String> {
     pairs
         .into_iter()
         .map(|pair| (pair.key, pair.value))

@@ -13,7 +13,7 @@
 //! - `reconcile`: a member's next step towards its target.
 //! - `heartbeat`: one step of a group on behalf of one member; `endpoints`: partitions by process,
 //!   for queries.
-//! - `shard`: calls these; `replay`: reading the records.
+//! - `shard`: the entry point for requests and timers; `replay`: applies committed records.
 //! - `commit`: checks of offset commits and fetches; `admin`: describe.
 //!
 //! As in Kafka 4.4, the assignor creates no warm-up tasks, and source topics by regular expression

@@ -14,6 +14,7 @@ use super::member::Member;
 use super::tasks::{OwnedTasks, TaskId, TaskSets};
 use crate::modern_group::MemberState;
 
+/// The inputs for one step of a member towards its target, like Kafka's `CurrentAssignmentBuilder`.
 pub struct Reconciliation<'a> {
     pub group: &'a StreamsGroup,
     pub target_epoch: i32,
@@ -37,18 +38,27 @@ struct Difference {
 }
 
 impl Reconciliation<'_> {
+    /// Takes the next step, if the member can take one.
     pub fn apply(&self, member: &mut Member) -> Result<(), MustRejoin> {
         match member.state {
+            // The member has reached its target.
             MemberState::Stable if member.epoch == self.target_epoch => {}
+
+            // The target is new, or other members may have released tasks in the meantime.
+            MemberState::Stable | MemberState::UnreleasedPartitions => {
+                self.advance(member, member.epoch)
+            }
+
+            // The member has not confirmed the revocation yet.
             MemberState::UnrevokedPartitions if self.may_own(&member.pending_revocation) => {}
+
             // Increment the member epoch, as Kafka does: members see the epoch in the heartbeat
             // response.
             MemberState::UnrevokedPartitions => {
                 self.advance(member, member.epoch.saturating_add(1))
             }
-            MemberState::Stable | MemberState::UnreleasedPartitions => {
-                self.advance(member, member.epoch)
-            }
+
+            // A member in an unknown state can only continue if it owns no tasks.
             MemberState::Unknown if self.owned.is_some_and(TaskSets::is_empty) => {
                 self.advance(member, self.target_epoch);
             }
@@ -66,48 +76,73 @@ impl Reconciliation<'_> {
     /// Moves the member towards its target. It stays in `epoch` while it has tasks to revoke, and
     /// otherwise advances to the target epoch.
     fn advance(&self, member: &mut Member, epoch: i32) {
-        let Difference {
-            mut retained,
-            revoked,
-            added,
-            is_incomplete,
-        } = self.difference(member);
-        if !revoked.is_empty() && self.may_own(&revoked) {
-            return member.start_revocation(epoch, retained, revoked);
+        let difference = self.difference(member);
+        if !difference.revoked.is_empty() && self.may_own(&difference.revoked) {
+            member.start_revocation(epoch, difference.retained, difference.revoked);
+            return;
         }
-        retained
+
+        // A standby or warm-up task ends when the member receives the active task.
+        let added = difference.added;
+        let mut assigned = difference.retained;
+        assigned
             .standby
             .retain(|task| !added.active.contains_key(task));
-        retained
+        assigned
             .warmup
             .retain(|task| !added.active.contains_key(task));
-        retained.active.extend(added.active);
-        retained.standby.extend(added.standby);
-        retained.warmup.extend(added.warmup);
-        member.assign(self.target_epoch, retained, !is_incomplete);
+
+        assigned.active.extend(added.active);
+        assigned.standby.extend(added.standby);
+        assigned.warmup.extend(added.warmup);
+        member.assign(self.target_epoch, assigned, !difference.is_incomplete);
     }
 
     fn difference(&self, member: &Member) -> Difference {
         let mut difference = Difference::default();
-        self.compare_active(member, &mut difference);
-        self.compare_replicas(member, &mut difference);
+        self.split_current_tasks(member, &mut difference);
+        self.add_active_tasks(member, &mut difference);
+        self.add_standby_tasks(member, &mut difference);
+        self.add_warmup_tasks(member, &mut difference);
         difference
     }
 
-    fn compare_active(&self, member: &Member, difference: &mut Difference) {
-        let current = &member.assigned.active;
-        (difference.retained.active, difference.revoked.active) = current
+    /// Divides the current tasks into retained and revoked ones. A standby or warm-up task that is
+    /// to become active is retained.
+    fn split_current_tasks(&self, member: &Member, difference: &mut Difference) {
+        let current = &member.assigned;
+        let target = self.target;
+        let Difference {
+            retained, revoked, ..
+        } = difference;
+
+        (retained.active, revoked.active) = current
+            .active
             .clone()
             .into_iter()
-            .partition(|(task, _)| self.target.active.contains(task));
-        for task in self
-            .target
-            .active
+            .partition(|(task, _)| target.active.contains(task));
+        (retained.standby, revoked.standby) = current
+            .standby
             .iter()
-            .filter(|task| !current.contains_key(*task))
-        {
-            if self.group.is_active_anywhere(task) || self.is_replica_of_other_member(member, task)
-            {
+            .cloned()
+            .partition(|task| target.standby.contains(task) || target.active.contains(task));
+        (retained.warmup, revoked.warmup) = current
+            .warmup
+            .iter()
+            .cloned()
+            .partition(|task| target.warmup.contains(task) || target.active.contains(task));
+    }
+
+    /// Adds the new active tasks of the target that their previous owners have released.
+    fn add_active_tasks(&self, member: &Member, difference: &mut Difference) {
+        for task in &self.target.active {
+            if member.assigned.active.contains_key(task) {
+                continue;
+            }
+
+            let is_unreleased = self.group.is_active_anywhere(task)
+                || self.is_replica_of_other_member(member, task);
+            if is_unreleased {
                 difference.is_incomplete = true;
             } else {
                 difference
@@ -118,40 +153,47 @@ impl Reconciliation<'_> {
         }
     }
 
-    /// Compares the standby and warm-up tasks.
-    fn compare_replicas(&self, member: &Member, difference: &mut Difference) {
-        let (current, target) = (&member.assigned, self.target);
-        let Difference {
-            retained,
-            revoked,
-            added,
-            is_incomplete,
-        } = difference;
-        (retained.standby, revoked.standby) = (current.standby.iter().cloned())
-            .partition(|task| target.standby.contains(task) || target.active.contains(task));
-        (retained.warmup, revoked.warmup) = (current.warmup.iter().cloned())
-            .partition(|task| target.warmup.contains(task) || target.active.contains(task));
+    /// Adds the new standby tasks of the target that no other member of the process has.
+    fn add_standby_tasks(&self, member: &Member, difference: &mut Difference) {
+        let current = &member.assigned;
         let process = &*member.details.process_id;
-        for task in target.standby.difference(&current.standby) {
+
+        for task in self.target.standby.difference(&current.standby) {
             let is_demoted = current.active.contains_key(task);
-            let is_active_here = self.group.is_active_at(task, process) && !is_demoted;
-            if is_active_here || self.is_replica_of_other_member(member, task) {
-                *is_incomplete = true;
-            } else if is_demoted || revoked.warmup.remove(task) {
-                retained.standby.insert(task.clone());
+            let is_active_in_other_member = self.group.is_active_at(task, process) && !is_demoted;
+            if is_active_in_other_member || self.is_replica_of_other_member(member, task) {
+                difference.is_incomplete = true;
+                continue;
+            }
+
+            // A task that only changes its role counts as retained, so that the member keeps it
+            // during a revocation.
+            if is_demoted || difference.revoked.warmup.remove(task) {
+                difference.retained.standby.insert(task.clone());
             } else {
-                added.standby.insert(task.clone());
+                difference.added.standby.insert(task.clone());
             }
         }
-        for task in target.warmup.difference(&current.warmup) {
+    }
+
+    /// Adds the new warm-up tasks of the target that are not active in the process, and that no
+    /// other member of the process has.
+    fn add_warmup_tasks(&self, member: &Member, difference: &mut Difference) {
+        let process = &*member.details.process_id;
+
+        for task in self.target.warmup.difference(&member.assigned.warmup) {
             if self.group.is_active_at(task, process)
                 || self.is_replica_of_other_member(member, task)
             {
-                *is_incomplete = true;
-            } else if revoked.standby.remove(task) {
-                retained.warmup.insert(task.clone());
+                difference.is_incomplete = true;
+                continue;
+            }
+
+            let was_standby = difference.revoked.standby.remove(task);
+            if was_standby {
+                difference.retained.warmup.insert(task.clone());
             } else {
-                added.warmup.insert(task.clone());
+                difference.added.warmup.insert(task.clone());
             }
         }
     }
@@ -159,7 +201,9 @@ impl Reconciliation<'_> {
     /// Returns whether the member's process has a standby or warm-up task that is not assigned to
     /// the member itself.
     fn is_replica_of_other_member(&self, member: &Member, task: &TaskId) -> bool {
-        let (process, current) = (&*member.details.process_id, &member.assigned);
+        let process = &*member.details.process_id;
+        let current = &member.assigned;
+
         (self.group.is_standby_at(task, process) && !current.standby.contains(task))
             || (self.group.is_warmup_at(task, process) && !current.warmup.contains(task))
     }
@@ -185,32 +229,26 @@ mod tests {
 
     /// Returns a member in its own process, with task 0 in this role.
     fn member(id: &str, role: &str) -> Member {
-        let TaskSets {
-            active,
-            standby,
-            warmup,
-        } = in_role(role);
-        let active = active.into_iter().map(|task| (task, 1)).collect();
+        let tasks = in_role(role);
+        let owned = OwnedTasks {
+            active: tasks.active.into_iter().map(|task| (task, 1)).collect(),
+            standby: tasks.standby,
+            warmup: tasks.warmup,
+        };
+
         let mut member = Member::new(id.into());
         member.details.process_id = id.into();
-        member.assign(
-            1,
-            OwnedTasks {
-                active,
-                standby,
-                warmup,
-            },
-            true,
-        );
+        member.assign(1, owned, true);
         member
     }
 
     /// Reconciles the first member with a target that contains task 0 in this role.
     fn step(members: &[Member], role: &str) -> (MemberState, TaskSets) {
         let mut group = StreamsGroup::new("g".into());
-        members
-            .iter()
-            .for_each(|member| group.insert(member.clone()));
+        for member in members {
+            group.insert(member.clone());
+        }
+
         let mut member = members[0].clone();
         let reconciliation = Reconciliation {
             group: &group,

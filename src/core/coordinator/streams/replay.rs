@@ -7,7 +7,10 @@ use super::member::{self, Member};
 use super::tasks::{self, TaskSets};
 use super::topology::Topology;
 use crate::modern_group::ModernGroups;
-use crate::records::{Record, StreamsGroupTargetAssignmentMemberValue};
+use crate::records::{
+    GroupKey, MemberKey, Record, StreamsGroupMemberMetadataValue, StreamsGroupMetadataValue,
+    StreamsGroupTargetAssignmentMemberValue, StreamsGroupTopologyValue,
+};
 
 /// Returns the group id if this is a streams group record other than a tombstone.
 pub fn group_of(record: &Record) -> Option<&str> {
@@ -26,30 +29,8 @@ impl ModernGroups<Streams> {
     /// Applies a record. Returns the record as an error if it does not belong to a streams group.
     pub fn replay(&mut self, record: Record) -> Result<(), Box<Record>> {
         match record {
-            Record::StreamsGroupMetadata(key, value) => {
-                self.replay_epoch(
-                    &key,
-                    value
-                        .as_ref()
-                        .map(|value| (value.epoch, value.metadata_hash)),
-                );
-                self.change(&key.group, false, |group| {
-                    let value = value.unwrap_or_default();
-                    let configs = value.last_assignment_configs.unwrap_or_default();
-                    group.details.validated_topology_epoch = value.validated_topology_epoch;
-                    group.details.assignment_configs = member::map(configs);
-                    group.details.description_epochs = DescriptionEpochs {
-                        stored: value.stored_description_topology_epoch,
-                        failed: value.failed_description_topology_epoch,
-                    };
-                });
-            }
-            Record::StreamsGroupTopology(key, value) => {
-                self.change(&key.group, value.is_some(), |group| {
-                    group.details.topology = value.map(Topology::from_record).map(Arc::new);
-                    group.details.memory.configured = None;
-                });
-            }
+            Record::StreamsGroupMetadata(key, value) => self.replay_group_metadata(&key, value),
+            Record::StreamsGroupTopology(key, value) => self.replay_topology(&key, value),
             Record::StreamsGroupTargetAssignmentMetadata(key, value) => {
                 self.replay_target_metadata(&key, value);
             }
@@ -57,17 +38,7 @@ impl ModernGroups<Streams> {
                 self.replay_target(&key, value.map(target_assignment));
             }
             Record::StreamsGroupMemberMetadata(key, value) => {
-                let update = value.map(|value| |member: &mut Member| member.replay_metadata(value));
-                self.replay_member(&key, update);
-                self.change(&key.group, false, |group| {
-                    if group.member(&key.member).is_none() {
-                        group.details.task_offsets.remove(key.member.as_str());
-                    }
-                    // A requested shutdown ends when the last member has left.
-                    if group.is_empty() {
-                        group.details.memory.shutdown_requested_by = None;
-                    }
-                });
+                self.replay_member_metadata(&key, value);
             }
             Record::StreamsGroupCurrentMemberAssignment(key, value) => {
                 let update = value
@@ -77,6 +48,58 @@ impl ModernGroups<Streams> {
             other => return Err(Box::new(other)),
         }
         Ok(())
+    }
+
+    fn replay_group_metadata(&mut self, key: &GroupKey, value: Option<StreamsGroupMetadataValue>) {
+        let epoch_and_hash = value
+            .as_ref()
+            .map(|value| (value.epoch, value.metadata_hash));
+        self.replay_epoch(key, epoch_and_hash);
+
+        // A tombstone has removed the group, so it has no details to update.
+        let Some(value) = value else {
+            return;
+        };
+        self.change(&key.group, false, |group| {
+            let configs = value.last_assignment_configs.unwrap_or_default();
+            group.details.validated_topology_epoch = value.validated_topology_epoch;
+            group.details.assignment_configs = member::from_key_values(configs);
+            group.details.description_epochs = DescriptionEpochs {
+                stored: value.stored_description_topology_epoch,
+                failed: value.failed_description_topology_epoch,
+            };
+        });
+    }
+
+    fn replay_topology(&mut self, key: &GroupKey, value: Option<StreamsGroupTopologyValue>) {
+        let may_create = value.is_some();
+        self.change(&key.group, may_create, |group| {
+            group.details.topology = value.map(Topology::from_record).map(Arc::new);
+
+            // The cached configuration was derived from the previous topology.
+            group.details.volatile.configured = None;
+        });
+    }
+
+    fn replay_member_metadata(
+        &mut self,
+        key: &MemberKey,
+        value: Option<StreamsGroupMemberMetadataValue>,
+    ) {
+        let update = value.map(|value| |member: &mut Member| member.replay_metadata(value));
+        self.replay_member(key, update);
+
+        self.change(&key.group, false, |group| {
+            // Reported offsets have no record of their own, so they are removed with the member.
+            if group.member(&key.member).is_none() {
+                group.details.task_offsets.remove(key.member.as_str());
+            }
+
+            // A requested shutdown ends when the last member has left.
+            if group.is_empty() {
+                group.details.volatile.shutdown_requested_by = None;
+            }
+        });
     }
 }
 
@@ -91,7 +114,6 @@ fn target_assignment(value: StreamsGroupTargetAssignmentMemberValue) -> TaskSets
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::records::{GroupKey, StreamsGroupMetadataValue};
     use crate::streams::group::StreamsGroup;
     use crate::{GroupShard, Machine};
 
@@ -108,7 +130,9 @@ mod tests {
                 other => panic!("{other:?}"),
             }
         };
+
         assert_eq!(rewritten(&StreamsGroup::new("g".into())), (-1, -1));
+
         let value = StreamsGroupMetadataValue {
             stored_description_topology_epoch: -2,
             failed_description_topology_epoch: 4,

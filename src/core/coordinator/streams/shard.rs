@@ -6,19 +6,21 @@ use ottla_base::ErrorCode;
 
 use super::admin;
 use super::group::StreamsGroup;
-use super::heartbeat::{HeartbeatResult, MemberUpdate, sender};
+use super::heartbeat::{MemberUpdate, sender};
 use crate::classic::State;
-use crate::command::{HeartbeatError, StreamsHeartbeat, StreamsHeartbeatResponse};
-use crate::command::{JoinGroup, Joined, Response};
+use crate::command::{
+    HeartbeatError, JoinGroup, Joined, Response, StreamsHeartbeat, StreamsHeartbeatResponse,
+};
 use crate::machine::{Now, Outcome, Token};
 use crate::modern_group::{GroupOutcome, LEAVE_STATIC_EPOCH, Wait};
 use crate::records::{GroupKey, Record};
 use crate::shard::GroupShard;
 
-/// Outcome of a heartbeat and its response.
-type RecordsAndResponse = (GroupOutcome, StreamsHeartbeatResponse);
+/// The outcome of a heartbeat, and the response to send after its records are written.
+type OutcomeAndResponse = (GroupOutcome, StreamsHeartbeatResponse);
 
 impl GroupShard {
+    /// Handles StreamsGroupHeartbeat.
     pub(crate) fn streams_heartbeat(
         &mut self,
         request: &StreamsHeartbeat,
@@ -29,41 +31,44 @@ impl GroupShard {
         let result = if request.member_epoch < 0 {
             self.streams_leave(&id, request)
         } else {
-            self.streams_beat(&id, request, now)
+            self.update_streams_member(&id, request, now)
         };
-        let (step, response) = match result {
-            Ok((step, response)) => (step, Ok(Box::new(response))),
-            Err(refusal) => (GroupOutcome::default(), Err(refusal)),
+
+        let (mut outcome, response) = match result {
+            Ok((outcome, response)) => (outcome, Ok(Box::new(response))),
+            Err(error) => (GroupOutcome::default(), Err(error)),
         };
-        let response = Some((token, Response::StreamsHeartbeat(response)));
-        self.write_outcome(id, GroupOutcome { response, ..step })
+
+        outcome.response = Some((token, Response::StreamsHeartbeat(response)));
+        self.write_outcome(id, outcome)
     }
 
     fn no_streams_group(&self, request: &StreamsHeartbeat) -> HeartbeatError {
         self.no_group_for_heartbeat("Streams", &request.group_id, request.member_epoch)
     }
 
+    /// Handles a heartbeat with which a member leaves the group. A static member that leaves
+    /// temporarily keeps its tasks.
     fn streams_leave(
         &mut self,
         id: &Arc<str>,
         request: &StreamsHeartbeat,
-    ) -> Result<RecordsAndResponse, HeartbeatError> {
+    ) -> Result<OutcomeAndResponse, HeartbeatError> {
         let Some(group) = self.streams.groups.get_mut(id) else {
             return Err(self.no_streams_group(request));
         };
         let member = sender(group, request)?;
-        let step = GroupOutcome::records(match request.member_epoch {
+
+        let records = match request.member_epoch {
             LEAVE_STATIC_EPOCH => vec![member.after_static_leave().current_assignment_record(id)],
             _ => admin::removal(group, member),
-        });
+        };
+
         if request.shutdown_application {
-            let member = member.id.clone();
-            group
-                .details
-                .memory
-                .shutdown_requested_by
-                .get_or_insert(member);
+            let member_id = member.id.clone();
+            group.details.volatile.request_shutdown(&member_id);
         }
+
         let response = StreamsHeartbeatResponse {
             member_epoch: request.member_epoch,
             heartbeat_interval_ms: 0,
@@ -75,95 +80,96 @@ impl GroupShard {
             endpoints: None,
             missing_topics: Vec::new(),
         };
-        Ok((step, response))
+        Ok((GroupOutcome::records(records), response))
     }
 
-    fn streams_beat(
+    /// Handles a heartbeat with which a member joins or stays in the group, and updates its timers.
+    fn update_streams_member(
         &mut self,
         id: &Arc<str>,
         request: &StreamsHeartbeat,
         now: Now,
-    ) -> Result<RecordsAndResponse, HeartbeatError> {
-        let config = self.managed_config(id);
-        let config = &config.streams;
-        let (new_group, records) = self.group_for_streams_join(id, request)?;
-        let group = match &new_group {
+    ) -> Result<OutcomeAndResponse, HeartbeatError> {
+        let managed_config = self.managed_config(id);
+        let config = &managed_config.streams;
+
+        let mut records = Vec::new();
+        let group = match self.streams.groups.get(id) {
             Some(group) => group,
-            None => self
-                .streams
-                .groups
-                .get(id)
-                .ok_or_else(|| self.no_streams_group(request))?,
+            None => &self.new_streams_group(id, request, &mut records)?,
         };
-        let begins = group.is_empty() && config.initial_rebalance_delay_ms > 0;
-        let is_waiting = self.member_timers.is_running(Wait::FirstAssignment, id, id);
+
+        // The first member starts the initial rebalance delay, so that the members of a starting
+        // application receive their tasks in one assignment.
+        let needs_delay = group.is_empty() && config.initial_rebalance_delay_ms > 0;
+        let is_delay_running = self.member_timers.is_running(Wait::FirstAssignment, id, id);
+
         let update = MemberUpdate {
             group,
-            is_new_group: new_group.is_some() && !self.groups.contains_key(id),
+            is_new_group: !self.streams.contains(id) && !self.groups.contains_key(id),
             topics: &self.topics,
             config,
             executor: self.config.executor,
             now_ms: now.wall_ms,
-            is_delayed: begins || is_waiting,
+            is_delayed: needs_delay || is_delay_running,
             is_oversized: self.is_oversized(id, now),
             records,
             status: Vec::new(),
             offsets: None,
         };
-        let HeartbeatResult {
-            records,
-            response,
-            member,
-            reconciled,
-            memory,
-            offsets,
-        } = update.heartbeat(request)?;
-        if begins && !is_waiting {
+        let result = update.heartbeat(request)?;
+        let member = &result.member;
+
+        if needs_delay && !is_delay_running {
             let delay_ms = config.initial_rebalance_delay_ms;
             self.member_timers
                 .start(Wait::FirstAssignment, id, id, delay_ms, now);
         }
+
+        // State without records takes effect immediately. A new group only exists after its records
+        // are replayed.
         if let Some(group) = self.streams.groups.get_mut(id) {
-            group.details.memory = memory;
-            if let Some(offsets) = offsets {
+            group.details.volatile = result.volatile;
+            if let Some(offsets) = result.offsets {
                 group.store_offsets(member.id.clone(), offsets);
             }
         }
+
         let timeout_ms = config.session_timeout_ms;
         self.member_timers
             .start(Wait::Session, id, &member.id, timeout_ms, now);
-        if reconciled {
-            self.member_timers.revocation(id, &member, now);
+        if result.has_new_assignment {
+            self.member_timers.revocation(id, member, now);
         }
-        Ok((GroupOutcome::records(records), response))
+
+        Ok((GroupOutcome::records(result.records), result.response))
     }
 
-    /// Returns the new group if the join has to create one, and the records for it. An empty
-    /// classic group is replaced.
-    fn group_for_streams_join(
+    /// Returns the group that a join creates. An empty classic group with the same id is replaced:
+    /// its tombstone is added to `records`.
+    fn new_streams_group(
         &self,
         id: &Arc<str>,
         request: &StreamsHeartbeat,
-    ) -> Result<(Option<StreamsGroup>, Vec<Record>), HeartbeatError> {
-        if self.streams.contains(id) {
-            return Ok((None, Vec::new()));
-        }
-        let is_taken = self.consumer.contains(id) || self.share.contains(id);
-        let classic = self.groups.get(id);
-        if request.member_epoch != 0
-            || is_taken
-            || classic.is_some_and(|group| !group.is_in(State::Empty))
-        {
+        records: &mut Vec<Record>,
+    ) -> Result<StreamsGroup, HeartbeatError> {
+        let is_join = request.member_epoch == 0;
+        let has_other_type = self.consumer.contains(id) || self.share.contains(id);
+        if !is_join || has_other_type {
             return Err(self.no_streams_group(request));
         }
-        let key = GroupKey {
-            group: id.to_string(),
-        };
-        let records = classic.map(|_| Record::GroupMetadata(key, None));
-        Ok((
-            Some(StreamsGroup::new(id.clone())),
-            records.into_iter().collect(),
-        ))
+
+        if let Some(classic) = self.groups.get(id) {
+            if !classic.is_in(State::Empty) {
+                return Err(self.no_streams_group(request));
+            }
+            let key = GroupKey {
+                group: id.to_string(),
+            };
+            records.push(Record::GroupMetadata(key, None));
+        }
+
+        Ok(StreamsGroup::new(id.clone()))
     }
 
     /// Handles JoinGroup for a streams group. An empty group is replaced by a classic one;
@@ -175,17 +181,12 @@ impl GroupShard {
         now: Now,
     ) -> Outcome<Self> {
         let id: Arc<str> = request.group_id.as_str().into();
-        match self
-            .streams
-            .groups
-            .get(&id)
-            .filter(|group| group.is_empty())
-        {
-            Some(group) => {
+        match self.streams.groups.get(&id) {
+            Some(group) if group.is_empty() => {
                 let records = group.tombstones(None);
                 self.make_classic(id, records, request, token, now)
             }
-            None => {
+            _ => {
                 let joined = Joined::error("", ErrorCode::InconsistentGroupProtocol);
                 Outcome::respond(token, Response::Joined(joined))
             }
@@ -195,15 +196,17 @@ impl GroupShard {
     /// Computes the first assignment after the initial rebalance delay. If the tasks are not known
     /// yet, the next heartbeat computes it.
     pub(crate) fn first_assignment(&mut self, id: Arc<str>, now: Now) -> Outcome<Self> {
-        let config = self.managed_config(&id);
-        let waiting = self.streams.groups.get(&id);
-        let waiting =
-            waiting.filter(|group| !group.is_empty() && group.epoch > group.assignment_epoch);
-        let ready =
-            waiting.and_then(|group| Some((group, group.details.memory.configured.clone()?)));
-        let Some((group, configured)) = ready else {
+        let Some(group) = self.streams.groups.get(&id) else {
             return Outcome::default();
         };
+        if group.is_empty() || group.assignment_epoch >= group.epoch {
+            return Outcome::default();
+        }
+        let Some(configured) = &group.details.volatile.configured else {
+            return Outcome::default();
+        };
+
+        let config = self.managed_config(&id);
         let update = MemberUpdate {
             group,
             is_new_group: false,
@@ -217,7 +220,8 @@ impl GroupShard {
             status: Vec::new(),
             offsets: None,
         };
-        let step = GroupOutcome::records(update.first_assignment(&configured));
-        self.write_outcome(id, step)
+        let records = update.first_assignment(configured);
+
+        self.write_outcome(id, GroupOutcome::records(records))
     }
 }

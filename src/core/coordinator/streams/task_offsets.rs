@@ -38,6 +38,7 @@ impl StreamsGroup {
         if request.task_offsets.is_none() && request.task_end_offsets.is_none() {
             return Ok(None);
         }
+
         let stored = self.details.task_offsets.get(request.member_id.as_str());
         let mut reported = stored.cloned().unwrap_or_default();
         if let Some(offsets) = &request.task_offsets {
@@ -46,38 +47,46 @@ impl StreamsGroup {
         if let Some(offsets) = &request.task_end_offsets {
             reported.end_offsets = by_task(offsets)?;
         }
+
         Ok(Some(reported))
     }
 
+    /// Replaces the stored offsets of a member, which may still be joining.
     pub(super) fn store_offsets(&mut self, member: Arc<str>, reported: ReportedOffsets) {
-        let mut all = std::mem::take(&mut self.details.task_offsets);
-        // A join whose records could not be written leaves an entry without a member.
+        let mut by_member = std::mem::take(&mut self.details.task_offsets);
+
+        // A join whose records could not be written leaves an entry without a member. The next join
+        // removes it.
         if self.member(&member).is_none() {
-            all.retain(|id, _| self.member(id).is_some());
+            by_member.retain(|id, _| self.member(id).is_some());
         }
-        all.insert(member, reported);
-        self.details.task_offsets = all;
+
+        by_member.insert(member, reported);
+        self.details.task_offsets = by_member;
     }
 }
 
+/// Converts the list in a request to a map. Fails if the list is too large or contains a task
+/// twice.
 fn by_task(list: &[(TaskId, i64)]) -> Result<TaskOffsets, HeartbeatError> {
-    let invalid = |message| Err(HeartbeatError::new(ErrorCode::InvalidRequest, message));
-    let bytes = list
+    let size_bytes: usize = list
         .iter()
-        .map(|(task, _)| ENTRY_BYTES + task.subtopology.len());
-    if bytes.sum::<usize>() > LIST_BYTES_MAX {
-        return invalid(format!(
-            "The list of {} task offsets is too large.",
-            list.len()
-        ));
+        .map(|(task, _)| ENTRY_BYTES + task.subtopology.len())
+        .sum();
+    if size_bytes > LIST_BYTES_MAX {
+        let message = format!("The list of {} task offsets is too large.", list.len());
+        return Err(HeartbeatError::new(ErrorCode::InvalidRequest, message));
     }
+
     let mut offsets = TaskOffsets::new();
     for (task, offset) in list {
-        if offsets.insert(task.clone(), *offset).is_some() {
-            return invalid(format!(
+        let previous = offsets.insert(task.clone(), *offset);
+        if previous.is_some() {
+            let message = format!(
                 "Task {}_{} has more than one offset.",
                 task.subtopology, task.partition
-            ));
+            );
+            return Err(HeartbeatError::new(ErrorCode::InvalidRequest, message));
         }
     }
     Ok(offsets)
@@ -97,6 +106,7 @@ mod tests {
             };
             (0..tasks).map(|partition| (task(partition), 1)).collect()
         };
+
         assert_eq!(by_task(&list("0", 16_000)).unwrap().len(), 16_000);
         for too_large in [list("0", 17_000), list(&"0".repeat(30_000), 300)] {
             assert_eq!(

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use crate::records::{AssignedTasks, TaskIds};
 
+/// Identifies a task. Tasks are ordered by subtopology id, then by partition.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct TaskId {
     pub subtopology: Arc<str>,
@@ -15,10 +16,12 @@ pub struct TaskId {
 
 impl Ord for TaskId {
     fn cmp(&self, other: &Self) -> Ordering {
-        // The tasks of a subtopology usually share its id, which can have 32 KiB.
+        // The tasks of a subtopology usually share one allocation of its id. This avoids comparing
+        // the id, which can have 32 KiB.
         if Arc::ptr_eq(&self.subtopology, &other.subtopology) {
             return self.partition.cmp(&other.partition);
         }
+
         (&self.subtopology, self.partition).cmp(&(&other.subtopology, other.partition))
     }
 }
@@ -53,6 +56,7 @@ impl TaskSets {
         self.active.is_empty() && self.standby.is_empty() && self.warmup.is_empty()
     }
 
+    /// Returns the tasks of all roles.
     pub fn all(&self) -> impl Iterator<Item = &TaskId> {
         self.active.iter().chain(&self.standby).chain(&self.warmup)
     }
@@ -64,6 +68,7 @@ impl TaskSets {
             || !self.warmup.is_disjoint(&other.warmup)
     }
 
+    /// Returns whether `owned` contains each of these tasks in the same role.
     pub fn is_part_of(&self, owned: &OwnedTasks) -> bool {
         self.active
             .iter()
@@ -88,9 +93,10 @@ impl OwnedTasks {
     }
 }
 
-pub fn from_record(all: Vec<TaskIds>) -> Tasks {
+/// Converts lists of partitions by subtopology to tasks. A subtopology may appear more than once.
+pub fn from_record(lists: Vec<TaskIds>) -> Tasks {
     let mut by_subtopology: BTreeMap<Arc<str>, BTreeSet<i32>> = BTreeMap::new();
-    for ids in all {
+    for ids in lists {
         by_subtopology
             .entry(ids.subtopology_id.into())
             .or_default()
@@ -98,76 +104,89 @@ pub fn from_record(all: Vec<TaskIds>) -> Tasks {
     }
 
     // In sorted order, only the first task of each subtopology needs a comparison of the ids.
-    let tasks = by_subtopology
+    by_subtopology
         .into_iter()
         .flat_map(|(subtopology, partitions)| {
             partitions.into_iter().map(move |partition| TaskId {
                 subtopology: subtopology.clone(),
                 partition,
             })
-        });
-    tasks.collect()
+        })
+        .collect()
 }
 
+/// Converts tasks to one list of partitions per subtopology.
 pub fn to_record(tasks: &Tasks) -> Vec<TaskIds> {
-    let mut all: Vec<TaskIds> = Vec::new();
+    let mut lists: Vec<TaskIds> = Vec::new();
     for task in tasks {
-        match all.last_mut() {
+        // The tasks are sorted, so those of one subtopology are adjacent.
+        match lists.last_mut() {
             Some(last) if *last.subtopology_id == *task.subtopology => {
                 last.partitions.push(task.partition)
             }
-            _ => all.push(TaskIds {
+            _ => lists.push(TaskIds {
                 subtopology_id: task.subtopology.to_string(),
                 partitions: vec![task.partition],
             }),
         }
     }
-    all
+    lists
 }
 
 /// Restores active tasks from a record. Records of older releases contain no epoch per task; the
 /// member epoch is used instead.
-pub fn active_from_record(all: Vec<AssignedTasks>, member_epoch: i32) -> BTreeMap<TaskId, i32> {
+pub fn active_from_record(lists: Vec<AssignedTasks>, member_epoch: i32) -> BTreeMap<TaskId, i32> {
     let mut tasks = BTreeMap::new();
-    for assigned in all {
+    for assigned in lists {
         let subtopology: Arc<str> = assigned.subtopology_id.into();
-        let epochs = assigned
-            .assignment_epochs
-            .filter(|epochs| epochs.len() == assigned.partitions.len())
-            .unwrap_or_else(|| vec![member_epoch; assigned.partitions.len()]);
+        let task_count = assigned.partitions.len();
+        let epochs = match assigned.assignment_epochs {
+            Some(epochs) if epochs.len() == task_count => epochs,
+            _ => vec![member_epoch; task_count],
+        };
+
         for (partition, epoch) in assigned.partitions.into_iter().zip(epochs) {
-            let subtopology = subtopology.clone();
-            tasks.insert(
-                TaskId {
-                    subtopology,
-                    partition,
-                },
-                epoch,
-            );
+            let task = TaskId {
+                subtopology: subtopology.clone(),
+                partition,
+            };
+            tasks.insert(task, epoch);
         }
     }
     tasks
 }
 
+/// Converts active tasks to one list of partitions and assignment epochs per subtopology.
 pub fn active_to_record(tasks: &BTreeMap<TaskId, i32>) -> Vec<AssignedTasks> {
-    let grouped = to_record(&tasks.keys().cloned().collect());
+    let task_ids: Tasks = tasks.keys().cloned().collect();
+
+    // The lists keep the order of the map, so each list takes the next epochs.
     let mut epochs = tasks.values().copied();
-    let with_epochs = |ids: TaskIds| AssignedTasks {
-        assignment_epochs: Some(epochs.by_ref().take(ids.partitions.len()).collect()),
-        subtopology_id: ids.subtopology_id,
-        partitions: ids.partitions,
-    };
-    grouped.into_iter().map(with_epochs).collect()
+    let mut lists = Vec::new();
+    for ids in to_record(&task_ids) {
+        let assignment_epochs = epochs.by_ref().take(ids.partitions.len()).collect();
+        lists.push(AssignedTasks {
+            subtopology_id: ids.subtopology_id,
+            partitions: ids.partitions,
+            assignment_epochs: Some(assignment_epochs),
+        });
+    }
+    debug_assert_eq!(epochs.len(), 0, "each epoch belongs to one task");
+
+    lists
 }
 
-pub fn passive_from_record(all: Vec<AssignedTasks>) -> Tasks {
-    let ids = |assigned: AssignedTasks| TaskIds {
+/// Restores standby or warm-up tasks from a record.
+pub fn passive_from_record(lists: Vec<AssignedTasks>) -> Tasks {
+    let task_ids = |assigned: AssignedTasks| TaskIds {
         subtopology_id: assigned.subtopology_id,
         partitions: assigned.partitions,
     };
-    from_record(all.into_iter().map(ids).collect())
+    from_record(lists.into_iter().map(task_ids).collect())
 }
 
+/// Converts standby or warm-up tasks for a record. They commit no offsets and therefore have no
+/// assignment epochs.
 pub fn passive_to_record(tasks: &Tasks) -> Vec<AssignedTasks> {
     let without_epochs = |ids: TaskIds| AssignedTasks {
         subtopology_id: ids.subtopology_id,

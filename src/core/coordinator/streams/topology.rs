@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::command::HeartbeatError;
 use crate::records::{InternalTopic, StreamsGroupTopologyValue, Subtopology};
 
+/// The subtopologies of an application, with the topics that they read and write.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Topology {
     pub epoch: i32,
@@ -14,12 +15,15 @@ pub struct Topology {
 
 impl Topology {
     pub fn from_record(value: StreamsGroupTopologyValue) -> Self {
-        let subtopologies = value.subtopologies.into_iter();
+        let subtopologies = value
+            .subtopologies
+            .into_iter()
+            .map(|subtopology| (subtopology.subtopology_id.clone(), subtopology))
+            .collect();
+
         Self {
             epoch: value.epoch,
-            subtopologies: subtopologies
-                .map(|one| (one.subtopology_id.clone(), one))
-                .collect(),
+            subtopologies,
         }
     }
 
@@ -43,6 +47,7 @@ impl Topology {
         readers
     }
 
+    /// Returns the repartition topics that subtopologies read, once for each reader.
     pub fn repartition_topics(&self) -> impl Iterator<Item = &InternalTopic> {
         self.subtopologies
             .values()
@@ -52,12 +57,12 @@ impl Topology {
 
 /// Returns the input topics of a subtopology: source topics and repartition topics.
 pub fn input_topics(subtopology: &Subtopology) -> impl Iterator<Item = &str> {
-    let repartitioned = subtopology.repartition_source_topics.iter();
-    subtopology
-        .source_topics
+    let sources = subtopology.source_topics.iter().map(String::as_str);
+    let repartition = subtopology
+        .repartition_source_topics
         .iter()
-        .map(String::as_str)
-        .chain(repartitioned.map(|topic| topic.name.as_str()))
+        .map(|topic| topic.name.as_str());
+    sources.chain(repartition)
 }
 
 /// Checks the requirements for a valid topology that do not depend on the existing topics.
@@ -68,43 +73,58 @@ pub fn check(value: &StreamsGroupTopologyValue) -> Result<(), HeartbeatError> {
         let message = format!("Invalid topology epoch {}.", value.epoch);
         return Err(HeartbeatError::topology(message));
     }
+
     let mut ids = BTreeSet::new();
     for subtopology in &value.subtopologies {
         let id = &subtopology.subtopology_id;
         if !ids.insert(id) {
-            return Err(HeartbeatError::topology(format!(
-                "Subtopology {id} appears twice."
-            )));
+            let message = format!("Subtopology {id} appears twice.");
+            return Err(HeartbeatError::topology(message));
         }
-        let is_known = |positions: &[i16], count: usize| {
-            positions
-                .iter()
-                .all(|position| usize::try_from(*position).is_ok_and(|position| position < count))
-        };
-        let are_known = subtopology.copartition_groups.iter().all(|group| {
-            is_known(&group.source_topics, subtopology.source_topics.len())
-                && is_known(
-                    &group.repartition_source_topics,
-                    subtopology.repartition_source_topics.len(),
-                )
-        });
-        if !are_known {
+
+        check_copartition_groups(subtopology)?;
+        check_partition_counts(subtopology)?;
+    }
+    Ok(())
+}
+
+/// Checks that the indexes in the copartition groups refer to topics of the subtopology.
+fn check_copartition_groups(subtopology: &Subtopology) -> Result<(), HeartbeatError> {
+    let id = &subtopology.subtopology_id;
+    let source_count = subtopology.source_topics.len();
+    let repartition_count = subtopology.repartition_source_topics.len();
+
+    for group in &subtopology.copartition_groups {
+        let is_valid = are_in_bounds(&group.source_topics, source_count)
+            && are_in_bounds(&group.repartition_source_topics, repartition_count);
+        if !is_valid {
             let message = format!("Subtopology {id} has a copartition group with unknown topics.");
             return Err(HeartbeatError::topology(message));
         }
-        if let Some(topic) = subtopology
-            .state_changelog_topics
-            .iter()
-            .find(|topic| topic.partitions != 0)
-        {
+    }
+    Ok(())
+}
+
+fn are_in_bounds(indexes: &[i16], len: usize) -> bool {
+    indexes
+        .iter()
+        .all(|index| usize::try_from(*index).is_ok_and(|index| index < len))
+}
+
+/// Checks the partition counts that the application sets for internal topics; 0 means unset.
+fn check_partition_counts(subtopology: &Subtopology) -> Result<(), HeartbeatError> {
+    for topic in &subtopology.state_changelog_topics {
+        if topic.partitions != 0 {
             let message = format!(
                 "The number of partitions of a changelog topic cannot be set, but {} has {}.",
                 topic.name, topic.partitions
             );
             return Err(HeartbeatError::topology(message));
         }
-        let mut repartitioned = subtopology.repartition_source_topics.iter();
-        if let Some(topic) = repartitioned.find(|topic| topic.partitions < 0) {
+    }
+
+    for topic in &subtopology.repartition_source_topics {
+        if topic.partitions < 0 {
             let message = format!(
                 "{} cannot have {} partitions.",
                 topic.name, topic.partitions
@@ -112,6 +132,7 @@ pub fn check(value: &StreamsGroupTopologyValue) -> Result<(), HeartbeatError> {
             return Err(HeartbeatError::topology(message));
         }
     }
+
     Ok(())
 }
 

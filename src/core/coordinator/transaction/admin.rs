@@ -6,9 +6,10 @@ use ottla_base::ErrorCode;
 
 use super::command::{Description, ListTransactions, ListedTransaction, Response};
 use super::shard::{Entry, StateRecord, TransactionShard};
-use super::state::{PASSING_STATES, State, Transaction};
+use super::state::{State, TRANSIENT_STATES, Transaction};
 use crate::machine::{AfterCommit, Now, Outcome, Token};
 
+/// The states that a stored transaction can have.
 const STATES: [State; 6] = [
     State::Empty,
     State::Ongoing,
@@ -19,6 +20,7 @@ const STATES: [State; 6] = [
 ];
 
 impl TransactionShard {
+    /// Handles DescribeTransactions for one transactional id.
     pub(super) fn describe(&self, id: String) -> Response {
         if id.is_empty() {
             return Response::Failed(ErrorCode::InvalidRequest);
@@ -26,6 +28,7 @@ impl TransactionShard {
         let Some(Entry { current, .. }) = self.entries.get(id.as_str()) else {
             return Response::Failed(ErrorCode::TransactionalIdNotFound);
         };
+
         Response::Described(Description {
             transactional_id: id,
             state: current.state.name(),
@@ -37,10 +40,12 @@ impl TransactionShard {
         })
     }
 
+    /// Handles ListTransactions. The result is sorted by transactional id.
     pub(super) fn list(&self, filters: &ListTransactions, now: Now) -> Response {
-        let entries = self.entries.iter();
-        let selected = entries.filter(|(_, entry)| passes(&entry.current, filters, now.wall_ms));
-        let mut transactions: Vec<ListedTransaction> = selected
+        let mut transactions: Vec<ListedTransaction> = self
+            .entries
+            .iter()
+            .filter(|(_, entry)| matches_filters(&entry.current, filters, now.wall_ms))
             .map(|(id, entry)| ListedTransaction {
                 transactional_id: id.to_string(),
                 producer_id: entry.current.producer_id,
@@ -48,6 +53,7 @@ impl TransactionShard {
             })
             .collect();
         transactions.sort_unstable_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
+
         Response::Listed(transactions)
     }
 
@@ -55,13 +61,14 @@ impl TransactionShard {
     /// record is being written.
     pub(super) fn expire_ids(&mut self, token: Token, now: Now) -> Outcome<Self> {
         let idle_since_ms = now.wall_ms - self.config.id_expiration_ms;
-        let is_idle = |entry: &Entry| {
-            let is_open = entry.has_pending_transition() || entry.current.state == State::Ongoing;
-            !is_open && entry.current.last_update_ms <= idle_since_ms
-        };
-        let idle = self.entries.iter().filter(|(_, entry)| is_idle(entry));
-        let mut ids: Vec<Arc<str>> = idle.map(|(id, _)| id.clone()).collect();
+        let mut ids: Vec<Arc<str>> = self
+            .entries
+            .iter()
+            .filter(|(_, entry)| is_idle_since(entry, idle_since_ms))
+            .map(|(id, _)| id.clone())
+            .collect();
         ids.sort_unstable();
+
         let value_version = self.value_version();
         let tombstone = |transactional_id| StateRecord {
             transactional_id,
@@ -69,6 +76,7 @@ impl TransactionShard {
             value_version,
         };
         let records: Vec<StateRecord> = ids.into_iter().map(tombstone).collect();
+
         Outcome {
             splittable: true,
             then: AfterCommit::Replay,
@@ -81,7 +89,7 @@ impl ListTransactions {
     /// Returns the state filters that do not match any known state.
     pub fn unknown_states(&self) -> impl Iterator<Item = &str> {
         let is_known = |name: &str| {
-            STATES.iter().any(|state| state.name() == name) || PASSING_STATES.contains(&name)
+            STATES.iter().any(|state| state.name() == name) || TRANSIENT_STATES.contains(&name)
         };
         self.states
             .iter()
@@ -90,14 +98,26 @@ impl ListTransactions {
     }
 }
 
+/// Returns whether a transactional id has no unfinished transaction and has not changed after the
+/// given time.
+fn is_idle_since(entry: &Entry, since_ms: i64) -> bool {
+    let is_open = entry.has_pending_transition() || entry.current.state == State::Ongoing;
+    !is_open && entry.current.last_update_ms <= since_ms
+}
+
 /// Checks a transaction against the filters. As in Kafka, an id without a transaction counts as
 /// running since timestamp 0.
-fn passes(transaction: &Transaction, filters: &ListTransactions, now_ms: i64) -> bool {
-    let state = transaction.state.name();
-    let by_id =
-        filters.producer_ids.is_empty() || filters.producer_ids.contains(&transaction.producer_id);
-    let by_state = filters.states.is_empty() || filters.states.contains(state);
-    let by_duration =
-        filters.duration_ms < 0 || now_ms - transaction.start_ms > filters.duration_ms;
-    by_id && by_state && by_duration
+fn matches_filters(transaction: &Transaction, filters: &ListTransactions, now_ms: i64) -> bool {
+    let ListTransactions {
+        states,
+        producer_ids,
+        duration_ms,
+    } = filters;
+
+    let matches_producer =
+        producer_ids.is_empty() || producer_ids.contains(&transaction.producer_id);
+    let matches_state = states.is_empty() || states.contains(transaction.state.name());
+    let matches_duration = *duration_ms < 0 || now_ms - transaction.start_ms > *duration_ms;
+
+    matches_producer && matches_state && matches_duration
 }

@@ -7,6 +7,7 @@ use ottla_base::ErrorCode;
 
 use super::state::Partitions;
 
+/// A request of a client, or a message from the runtime of the coordinator.
 #[derive(Clone, Debug)]
 pub enum Command {
     InitProducerId(InitProducerId),
@@ -15,14 +16,18 @@ pub enum Command {
     /// Checks whether the partitions are part of the transaction; changes nothing.
     VerifyPartitions(AddPartitions),
     EndTransaction(EndTransaction),
+
+    /// Describes the transactional id.
     Describe(String),
     /// Shared by all coordinator partitions instead of copied, because the filters may be as large
     /// as a request.
     List(Arc<ListTransactions>),
+
     /// Deletes transactional ids that have been idle for longer than the expiration time.
     ExpireIds,
     /// Finalized level of `transaction.version`.
     SetVersion(i16),
+
     /// Requests the next [`Work`]. The response is sent when there is some.
     NextWork,
     /// Result of [`Work::WriteMarkers`].
@@ -31,17 +36,20 @@ pub enum Command {
     ProducerIdFetched(Arc<str>, Result<i64, ErrorCode>),
 }
 
+/// InitProducerId request of a transactional producer.
 #[derive(Clone, Debug, Default)]
 pub struct InitProducerId {
     pub transactional_id: String,
     pub timeout_ms: i32,
     /// Current id and epoch of the producer, if it wants to continue with them (KIP-360).
     pub expected: Option<(i64, i16)>,
+    /// The producer takes part in a two-phase commit, so its transactions never time out (KIP-939).
     pub two_phase_commit: bool,
     /// An unused producer id, in case one is needed; see [`Response::NeedsProducerId`].
     pub fresh_producer_id: Option<i64>,
 }
 
+/// The part of an AddPartitionsToTxn request that belongs to one transaction.
 #[derive(Clone, Debug, Default)]
 pub struct AddPartitions {
     pub transactional_id: String,
@@ -52,11 +60,13 @@ pub struct AddPartitions {
     pub client_version: i16,
 }
 
+/// EndTxn request.
 #[derive(Clone, Debug, Default)]
 pub struct EndTransaction {
     pub transactional_id: String,
     pub producer_id: i64,
     pub producer_epoch: i16,
+    /// `false` aborts the transaction.
     pub committed: bool,
     /// The `transaction.version` of the client: 0 or 2.
     pub client_version: i16,
@@ -74,11 +84,13 @@ pub struct ListTransactions {
     pub duration_ms: i64,
 }
 
+/// The responses of the partition leaders to [`Markers`].
 #[derive(Clone, Debug)]
 pub struct MarkersWritten {
     pub transactional_id: Arc<str>,
     pub producer_id: i64,
     pub producer_epoch: i16,
+    /// Topic, partition and error code.
     pub results: Vec<(Arc<str>, i32, ErrorCode)>,
 }
 
@@ -90,6 +102,8 @@ pub enum Response {
     },
     /// The command must be repeated with an unused producer id.
     NeedsProducerId,
+    /// Topic, partition and error code. TRANSACTION_ABORTABLE means that the partition is not part
+    /// of the transaction.
     Verified(Vec<(Arc<str>, i32, ErrorCode)>),
     /// Producer id and epoch for the next transaction; -1 if the producer keeps its current ones.
     Ended {
@@ -103,6 +117,7 @@ pub enum Response {
     Failed(ErrorCode),
 }
 
+/// One transaction in a DescribeTransactions response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Description {
     pub transactional_id: String,
@@ -114,6 +129,7 @@ pub struct Description {
     pub partitions: Arc<Partitions>,
 }
 
+/// One transaction in a ListTransactions response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedTransaction {
     pub transactional_id: String,

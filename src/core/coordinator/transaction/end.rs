@@ -8,7 +8,9 @@ use tracing::{info, warn};
 
 use super::command::{EndTransaction, Response, Work};
 use super::shard::{Entry, TransactionShard};
-use super::state::{EPOCH_BUMP_VERSION, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, State, Transaction};
+use super::state::{
+    CLIENT_EPOCH_MAX, EPOCH_BUMP_VERSION, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, State, Transaction,
+};
 use crate::machine::{Now, Outcome, Token};
 
 /// Response to clients with `transaction.version` 0 or 1, which keep their producer id and epoch.
@@ -21,12 +23,14 @@ const ENDED: Response = Response::Ended {
 enum End {
     /// The transaction moves to this state, and the response follows.
     To(Transaction, Response),
-    /// Response to a retry of a completed request, or to an invalid request. The state does not
-    /// change.
-    Already(Response),
+    /// The state does not change, because the request is a retry of a completed one or needs a new
+    /// producer id first.
+    Unchanged(Response),
 }
 
 impl TransactionShard {
+    /// Handles EndTxn. The response is sent when the Prepare record is committed; the markers are
+    /// written afterwards.
     pub(super) fn end_transaction_of(
         &mut self,
         request: &EndTransaction,
@@ -39,16 +43,18 @@ impl TransactionShard {
         let Some(entry) = self.entries.get(request.transactional_id.as_str()) else {
             return Outcome::respond(token, Response::Failed(ErrorCode::InvalidProducerIdMapping));
         };
+
         let end = if request.client_version >= EPOCH_BUMP_VERSION {
             end_with_bump(entry, request, now)
         } else {
             end_without_bump(entry, request, now)
         };
+
         match end {
             Ok(End::To(next, response)) => {
                 self.write(&request.transactional_id, next, Some((token, response)))
             }
-            Ok(End::Already(response)) => Outcome::respond(token, response),
+            Ok(End::Unchanged(response)) => Outcome::respond(token, response),
             Err(ErrorCode::InvalidTxnState) => self.reject_as_invalid(request, token),
             Err(error) => Outcome::respond(token, Response::Failed(error)),
         }
@@ -60,76 +66,90 @@ impl TransactionShard {
     /// This write succeeds only on the current coordinator; on any other broker it fails, and the
     /// client looks up the new coordinator.
     fn reject_as_invalid(&self, request: &EndTransaction, token: Token) -> Outcome<Self> {
-        let refused = Response::Failed(ErrorCode::InvalidTxnState);
-        let Some((id, entry)) = self
-            .entries
-            .get_key_value(request.transactional_id.as_str())
-        else {
-            return Outcome::respond(token, refused);
+        let rejection = Response::Failed(ErrorCode::InvalidTxnState);
+        let id = request.transactional_id.as_str();
+        let Some((id, entry)) = self.entries.get_key_value(id) else {
+            return Outcome::respond(token, rejection);
         };
+
         let state = entry.current.state.name();
-        warn!(transactional_id = %id, state, committed = request.committed, "rejected EndTxn: transaction state does not allow it");
+        warn!(
+            transactional_id = %id,
+            state,
+            committed = request.committed,
+            "rejected EndTxn: transaction state does not allow it"
+        );
+
         // Without other replicas, this is the only coordinator and no write is needed. While a
         // record is being written, writing the current state would revert it.
         if !self.is_replicated || entry.is_writing {
-            return Outcome::respond(token, refused);
+            return Outcome::respond(token, rejection);
         }
+
         Outcome {
             records: vec![self.record(id.clone(), entry.current.clone())],
-            delayed_responses: vec![(token, refused)],
+            delayed_responses: vec![(token, rejection)],
             ..Outcome::default()
         }
     }
 
     /// Returns the state with which the coordinator aborts an open transaction and fences its
     /// producer. Returns `None` if this requires a new producer id and none was passed.
-    pub(super) fn abort(
+    pub(super) fn fencing_abort(
         &self,
         id: &str,
         fresh_producer_id: Option<i64>,
         now: Now,
     ) -> Option<Transaction> {
         let current = &self.entries.get(id)?.current;
+
         if self.version >= EPOCH_BUMP_VERSION {
             let next_producer_id = next_producer_id(current, fresh_producer_id)?;
-            return Some(current.prepared_with_bump(
-                false,
-                next_producer_id,
-                self.version,
-                now.wall_ms,
-            ));
+            let next =
+                current.prepared_with_bump(false, next_producer_id, self.version, now.wall_ms);
+            return Some(next);
         }
-        let fenced = Transaction {
+
+        // In older versions, the end of a transaction keeps the epoch. It is incremented here to
+        // fence the producer.
+        Some(Transaction {
             producer_epoch: current.producer_epoch.saturating_add(1),
             last_producer_epoch: NO_PRODUCER_EPOCH,
             ..current.prepared(false, now.wall_ms)
-        };
-        Some(fenced)
+        })
     }
 
+    /// Aborts a transaction whose timeout has expired. If this requires a new producer id, one is
+    /// requested, and the function is called again with it.
     pub(super) fn abort_timed_out(
         &mut self,
         id: &Arc<str>,
         fresh_producer_id: Option<i64>,
         now: Now,
     ) -> Outcome<Self> {
-        let has_timed_out = |entry: &&Entry| {
-            !entry.has_pending_transition() && entry.current.has_timed_out(now.wall_ms)
+        // The transaction may have ended since its timeout was detected.
+        let has_timed_out = match self.entries.get(id) {
+            Some(entry) => {
+                !entry.has_pending_transition() && entry.current.has_timed_out(now.wall_ms)
+            }
+            None => false,
         };
-        if self.entries.get(id).filter(has_timed_out).is_none() {
+        if !has_timed_out {
             self.watch_timeout(id, now);
             return Outcome::default();
         }
-        match self.abort(id, fresh_producer_id, now) {
-            Some(next) => {
-                info!(transactional_id = %id, producer_id = next.producer_id, "transaction timed out and was aborted");
-                self.write(id, next, None)
-            }
-            None => {
-                self.queue_work(Work::FetchProducerId(id.clone()));
-                Outcome::default()
-            }
-        }
+
+        let Some(next) = self.fencing_abort(id, fresh_producer_id, now) else {
+            self.queue_work(Work::FetchProducerId(id.clone()));
+            return Outcome::default();
+        };
+
+        info!(
+            transactional_id = %id,
+            producer_id = next.producer_id,
+            "transaction timed out and was aborted"
+        );
+        self.write(id, next, None)
     }
 }
 
@@ -146,9 +166,11 @@ fn end_without_bump(entry: &Entry, request: &EndTransaction, now: Now) -> Result
     if entry.has_pending_transition() {
         return Err(ErrorCode::ConcurrentTransactions);
     }
+
     match (current.state, request.committed) {
         (State::Ongoing, committed) => Ok(End::To(current.prepared(committed, now.wall_ms), ENDED)),
-        (State::CompleteCommit, true) | (State::CompleteAbort, false) => Ok(End::Already(ENDED)),
+        // A retry of the request that ended the last transaction.
+        (State::CompleteCommit, true) | (State::CompleteAbort, false) => Ok(End::Unchanged(ENDED)),
         _ => Err(ErrorCode::InvalidTxnState),
     }
 }
@@ -158,36 +180,53 @@ fn end_without_bump(entry: &Entry, request: &EndTransaction, now: Now) -> Result
 /// because the producer does not know whether one was added.
 fn end_with_bump(entry: &Entry, request: &EndTransaction, now: Now) -> Result<End, ErrorCode> {
     let current = &entry.current;
+
     // Check for a pending transition first, because the producer's new id may be in a record that
     // is still being written.
     if entry.has_pending_transition() {
         return Err(ErrorCode::ConcurrentTransactions);
     }
+
     let is_retry = is_retry(current, request);
     if current.producer_id != request.producer_id && !is_retry {
         return Err(ErrorCode::InvalidProducerIdMapping);
     }
+
     let is_complete = matches!(current.state, State::CompleteCommit | State::CompleteAbort);
-    if current.producer_epoch != request.producer_epoch && !(is_complete && is_retry) {
+    let is_retry_of_completed = is_complete && is_retry;
+    if current.producer_epoch != request.producer_epoch && !is_retry_of_completed {
         return Err(ErrorCode::ProducerFenced);
     }
-    let is_repeated = match (current.state, request.committed) {
-        (State::Ongoing, _) => false,
-        (State::CompleteCommit, true) | (State::CompleteAbort, false) if is_retry => true,
-        (_, false) if !is_retry => false,
-        _ => return Err(ErrorCode::InvalidTxnState),
-    };
-    if is_repeated {
-        return Ok(End::Already(completed_response(current)));
+
+    match (current.state, request.committed) {
+        (State::Ongoing, _) => Ok(prepare_with_bump(current, request, now)),
+
+        // The response to the original request was lost.
+        (State::CompleteCommit, true) | (State::CompleteAbort, false) if is_retry => {
+            Ok(End::Unchanged(completed_response(current)))
+        }
+
+        // An abort of a transaction without partitions.
+        (_, false) if !is_retry => Ok(prepare_with_bump(current, request, now)),
+
+        _ => Err(ErrorCode::InvalidTxnState),
     }
+}
+
+/// Moves a transaction to its Prepare state with the next epoch.
+fn prepare_with_bump(current: &Transaction, request: &EndTransaction, now: Now) -> End {
     let Some(next_producer_id) = next_producer_id(current, request.fresh_producer_id) else {
-        return Ok(End::Already(Response::NeedsProducerId));
+        return End::Unchanged(Response::NeedsProducerId);
     };
+
     let version = request.client_version;
     let next =
         current.prepared_with_bump(request.committed, next_producer_id, version, now.wall_ms);
+
+    // The producer needs the id and epoch of its next transaction, which are those of the completed
+    // state.
     let response = completed_response(&next.completed(now.wall_ms));
-    Ok(End::To(next, response))
+    End::To(next, response)
 }
 
 /// Returns whether this is a retry of the request that ended the current transaction: its epoch is
@@ -196,7 +235,7 @@ fn is_retry(current: &Transaction, request: &EndTransaction) -> bool {
     let bumped = current.producer_id == request.producer_id
         && i32::from(current.producer_epoch) == i32::from(request.producer_epoch) + 1;
     let rotated = current.previous_producer_id == request.producer_id
-        && request.producer_epoch == i16::MAX - 1
+        && request.producer_epoch == CLIENT_EPOCH_MAX
         && current.producer_epoch == 0;
     bumped || rotated
 }

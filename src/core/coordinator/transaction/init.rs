@@ -7,20 +7,25 @@ use ottla_base::ErrorCode;
 
 use super::command::{InitProducerId, Response};
 use super::shard::{Entry, TransactionConfig, TransactionShard};
-use super::state::{NO_PRODUCER_EPOCH, State, Transaction, is_exhausted};
+use super::state::{NO_PRODUCER_EPOCH, NO_TIMEOUT_MS, State, Transaction, is_exhausted};
 use crate::machine::{Now, Outcome, Token};
 
 impl TransactionShard {
+    /// Handles InitProducerId for a transactional id.
     pub(super) fn init_producer_id(
         &mut self,
         request: &InitProducerId,
         token: Token,
         now: Now,
     ) -> Outcome<Self> {
+        let fail = |error| Outcome::respond(token, Response::Failed(error));
         let timeout_ms = match self.config.timeout_ms(request) {
             Ok(timeout_ms) => timeout_ms,
-            Err(error) => return Outcome::respond(token, Response::Failed(error)),
+            Err(error) => return fail(error),
         };
+
+        // A new transactional id gets an entry without an epoch. It is removed again if its first
+        // record cannot be written.
         let id = request.transactional_id.as_str();
         if !self.entries.contains_key(id) {
             let Some(producer_id) = request.fresh_producer_id else {
@@ -29,35 +34,47 @@ impl TransactionShard {
             let current = Transaction::new(producer_id, timeout_ms, now.wall_ms);
             self.entries.insert(Arc::from(id), Entry::new(current));
         }
+
         let Some(entry) = self.entries.get(id) else {
-            return Outcome::respond(token, Response::Failed(ErrorCode::UnknownServerError));
+            return fail(ErrorCode::UnknownServerError);
         };
         if entry.has_pending_transition() {
-            return Outcome::respond(token, Response::Failed(ErrorCode::ConcurrentTransactions));
+            return fail(ErrorCode::ConcurrentTransactions);
         }
-        if !is_known_to(&entry.current, request.expected) {
-            return Outcome::respond(token, Response::Failed(ErrorCode::ProducerFenced));
+        if !is_valid_producer_id(&entry.current, request.expected) {
+            return fail(ErrorCode::ProducerFenced);
         }
         if entry.current.state == State::Ongoing {
-            // Abort the open transaction first; the producer retries and then gets its epoch. The
-            // epoch of the abort is never returned to a producer.
-            let again = Response::Failed(ErrorCode::ConcurrentTransactions);
-            return match self.abort(id, request.fresh_producer_id, now) {
-                Some(next) => self.write(id, next, Some((token, again))),
-                None => Outcome::respond(token, Response::NeedsProducerId),
-            };
+            return self.abort_before_init(request, token, now);
         }
+
         match next_session(&entry.current, request, timeout_ms, now.wall_ms) {
             Ok(next) => {
-                let (producer_id, producer_epoch) = (next.producer_id, next.producer_epoch);
                 let response = Response::Initialized {
-                    producer_id,
-                    producer_epoch,
+                    producer_id: next.producer_id,
+                    producer_epoch: next.producer_epoch,
                 };
                 self.write(id, next, Some((token, response)))
             }
             Err(response) => Outcome::respond(token, response),
         }
+    }
+
+    /// Aborts the open transaction of the previous session. The producer retries and then gets its
+    /// epoch. The epoch of the abort is never returned to a producer.
+    fn abort_before_init(
+        &mut self,
+        request: &InitProducerId,
+        token: Token,
+        now: Now,
+    ) -> Outcome<Self> {
+        let id = request.transactional_id.as_str();
+        let Some(next) = self.fencing_abort(id, request.fresh_producer_id, now) else {
+            return Outcome::respond(token, Response::NeedsProducerId);
+        };
+
+        let retry = Response::Failed(ErrorCode::ConcurrentTransactions);
+        self.write(id, next, Some((token, retry)))
     }
 }
 
@@ -68,13 +85,15 @@ impl TransactionConfig {
         if request.transactional_id.is_empty() {
             return Err(ErrorCode::InvalidRequest);
         }
+
         if request.two_phase_commit {
             return if self.two_phase_commit {
-                Ok(i32::MAX)
+                Ok(NO_TIMEOUT_MS)
             } else {
                 Err(ErrorCode::TransactionalIdAuthorizationFailed)
             };
         }
+
         if (1..=self.max_timeout_ms).contains(&request.timeout_ms) {
             Ok(request.timeout_ms)
         } else {
@@ -86,15 +105,17 @@ impl TransactionConfig {
 /// Returns whether a producer may continue with the id that it sent, because no other producer has
 /// started since. The previous producer id is also valid if its epochs were exhausted: the response
 /// with the new id may have been lost.
-fn is_known_to(current: &Transaction, expected: Option<(i64, i16)>) -> bool {
+fn is_valid_producer_id(current: &Transaction, expected: Option<(i64, i16)>) -> bool {
     let Some((producer_id, epoch)) = expected else {
         return true;
     };
+
     current.producer_epoch == NO_PRODUCER_EPOCH
         || producer_id == current.producer_id
         || (producer_id == current.previous_producer_id && is_exhausted(epoch))
 }
 
+/// Returns the state for the producer's new session, or the response if no session can start.
 fn next_session(
     current: &Transaction,
     request: &InitProducerId,
@@ -104,19 +125,27 @@ fn next_session(
     let epoch = current.producer_epoch;
     let expected_epoch = request.expected.map(|(_, epoch)| epoch);
     let is_up_to_date = expected_epoch.is_none_or(|expected| expected == epoch);
+
+    // If the producer has sent an epoch, the current one is kept to recognize a retry (KIP-360).
+    let last_epoch = match expected_epoch {
+        Some(_) => epoch,
+        None => NO_PRODUCER_EPOCH,
+    };
+
     if current.is_epoch_exhausted() && is_up_to_date {
         let producer_id = request.fresh_producer_id.ok_or(Response::NeedsProducerId)?;
-        let last_epoch = expected_epoch.map_or(NO_PRODUCER_EPOCH, |_| epoch);
         return Ok(current.rotated(producer_id, last_epoch, timeout_ms, now_ms));
     }
     if is_up_to_date || epoch == NO_PRODUCER_EPOCH {
-        let last_epoch = expected_epoch.map_or(NO_PRODUCER_EPOCH, |_| epoch);
         return Ok(current.initialized(epoch + 1, last_epoch, timeout_ms, now_ms));
     }
-    if !current.is_epoch_exhausted() && expected_epoch == Some(current.last_producer_epoch) {
-        // The response to the previous request was lost and the producer retries, so send the same
-        // response again.
+
+    // If the response to the previous request was lost and the producer retries, send the same
+    // response again.
+    let is_retry = expected_epoch == Some(current.last_producer_epoch);
+    if is_retry && !current.is_epoch_exhausted() {
         return Ok(current.initialized(epoch, current.last_producer_epoch, timeout_ms, now_ms));
     }
+
     Err(Response::Failed(ErrorCode::ProducerFenced))
 }

@@ -16,7 +16,8 @@ use crate::machine::{Now, Outcome};
 enum MarkerResult {
     /// The partition has the marker or does not need it.
     Done,
-    Again,
+    /// The marker must be sent again.
+    Retry,
     /// A newer coordinator exists and completes the transaction.
     Superseded,
 }
@@ -28,18 +29,19 @@ impl TransactionShard {
     /// Continues a prepared transaction: sends markers to the remaining partitions, or writes the
     /// Complete state if there are none.
     pub(super) fn complete(&mut self, id: &Arc<str>, now: Now) -> Outcome<Self> {
-        let prepared = self
-            .entries
-            .get(id)
-            .filter(|entry| entry.current.state.is_prepared() && !entry.is_writing);
-        let Some(entry) = prepared else {
+        let Some(entry) = self.entries.get(id) else {
             return Outcome::default();
         };
+        if !entry.current.state.is_prepared() || entry.is_writing {
+            return Outcome::default();
+        }
+
         let current = &entry.current;
         if current.partitions.is_empty() {
             let next = current.completed(now.wall_ms);
             return self.write(id, next, None);
         }
+
         let markers = Markers {
             transactional_id: id.clone(),
             producer_id: current.producer_id,
@@ -73,40 +75,39 @@ impl TransactionShard {
         (may_be_outdated && commits_any_transaction).then_some(since_ms)
     }
 
+    /// Removes the partitions that have received their marker from the transaction. Completes it if
+    /// none are left, and otherwise schedules a retry.
     pub(super) fn markers_written(&mut self, written: &MarkersWritten, now: Now) -> Outcome<Self> {
         let id = &written.transactional_id;
         let Some(entry) = self.entries.get_mut(id) else {
             return Outcome::default();
         };
+
+        // Results that do not belong to the prepared transaction are outdated.
         let current = &mut entry.current;
-        let is_meant = current.state.is_prepared()
-            && (current.producer_id, current.producer_epoch)
-                == (written.producer_id, written.producer_epoch);
-        if !is_meant || entry.is_writing {
+        let is_same_transaction = current.state.is_prepared()
+            && current.producer_id == written.producer_id
+            && current.producer_epoch == written.producer_epoch;
+        if !is_same_transaction || entry.is_writing {
             return Outcome::default();
         }
-        let mut is_superseded = false;
-        let mut failed = written
-            .results
-            .iter()
-            .filter(|(_, _, error)| *error != ErrorCode::None);
-        // Log one line per transaction, regardless of the number of partitions, and about one per
-        // minute during retries.
-        if entry.retries.is_multiple_of(RETRIES_PER_LINE)
-            && let Some((topic, partition, error)) = failed.next()
-        {
-            let others = failed.count();
-            info!(transactional_id = %id, %topic, partition, error = error.name(), others, "transaction markers not written");
+
+        if entry.retries.is_multiple_of(RETRIES_PER_LINE) {
+            log_failures(written);
         }
+
+        let mut is_superseded = false;
         for (topic, partition, error) in &written.results {
             match marker_result(*error) {
                 MarkerResult::Done => {
-                    remove(Arc::make_mut(&mut current.partitions), topic, *partition)
+                    let remaining = Arc::make_mut(&mut current.partitions);
+                    remove_partition(remaining, topic, *partition);
                 }
-                MarkerResult::Again => {}
+                MarkerResult::Retry => {}
                 MarkerResult::Superseded => is_superseded = true,
             }
         }
+
         if is_superseded {
             warn!(transactional_id = %id, "a newer coordinator is completing the transaction");
             return Outcome::default();
@@ -114,28 +115,59 @@ impl TransactionShard {
         if current.partitions.is_empty() {
             return self.complete(id, now);
         }
-        debug!(transactional_id = %id, partitions = current.partitions.len(), "retrying transaction markers later");
+
+        debug!(
+            transactional_id = %id,
+            partitions = current.partitions.len(),
+            "retrying transaction markers later"
+        );
         self.retry_later(id.clone(), now);
         Outcome::default()
     }
 }
 
+/// Logs the markers that were not written, in one line regardless of the number of partitions.
+fn log_failures(written: &MarkersWritten) {
+    let mut failures = written
+        .results
+        .iter()
+        .filter(|(_, _, error)| *error != ErrorCode::None);
+    let Some((topic, partition, error)) = failures.next() else {
+        return;
+    };
+
+    let others = failures.count();
+    info!(
+        transactional_id = %written.transactional_id,
+        %topic,
+        partition,
+        error = error.name(),
+        others,
+        "transaction markers not written"
+    );
+}
+
 fn marker_result(error: ErrorCode) -> MarkerResult {
     match error {
-        ErrorCode::None
+        ErrorCode::None => MarkerResult::Done,
+
         // The partition does not support transactions, so it cannot contain data of this one.
-        | ErrorCode::UnsupportedForMessageFormat
-        | ErrorCode::UnsupportedVersion
+        ErrorCode::UnsupportedForMessageFormat | ErrorCode::UnsupportedVersion => {
+            MarkerResult::Done
+        }
+
         // The partition contains a newer producer epoch, which is only possible after the end of
         // this transaction. Kafka stops here, and the transactional id remains unusable until its
         // coordinator moves (KAFKA-19999).
-        | ErrorCode::InvalidProducerEpoch => MarkerResult::Done,
+        ErrorCode::InvalidProducerEpoch => MarkerResult::Done,
+
         ErrorCode::TransactionCoordinatorFenced => MarkerResult::Superseded,
-        _ => MarkerResult::Again,
+        _ => MarkerResult::Retry,
     }
 }
 
-fn remove(partitions: &mut Partitions, topic: &str, partition: i32) {
+/// Removes a partition, and its topic if that was the last partition.
+fn remove_partition(partitions: &mut Partitions, topic: &str, partition: i32) {
     if let Some(indexes) = partitions.get_mut(topic) {
         indexes.remove(&partition);
         if indexes.is_empty() {

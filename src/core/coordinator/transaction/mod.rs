@@ -8,7 +8,9 @@
 //!   requests.
 //!
 //! ```text
-//!  InitProducerId ─► Empty ─ partitions ─► Ongoing ─ EndTxn ─► Prepare* ─ markers ─► Complete* ─ partitions ─► Ongoing ...
+//!  InitProducerId ─► Empty ─ partitions ─► Ongoing ─ EndTxn ─► Prepare* ─ markers ─► Complete*
+//!                                             ▲                                          │
+//!                                             └─────────────── partitions ───────────────┘
 //! ```
 //!
 //! Each transition is a record, and there is no other persistent state: a new coordinator continues

@@ -20,32 +20,41 @@ impl TransactionShard {
         token: Token,
         now: Now,
     ) -> Outcome<Self> {
-        if let Err(error) = self.entry_of(&request) {
-            return Outcome::respond(token, Response::Failed(error));
-        }
-        let existing = self
-            .entries
-            .get_key_value(request.transactional_id.as_str());
-        let Some(id) = existing.map(|(id, _)| id.clone()) else {
-            return Outcome::default();
+        let entry = match self.entry_of(&request) {
+            Ok(entry) => entry,
+            Err(error) => return Outcome::respond(token, Response::Failed(error)),
         };
-        if let Some(entry) = self.entries.get_mut(&id)
-            && entry.has_pending_transition()
-        {
-            if entry.waiting.is_empty() {
-                let until_ms = now.uptime_ms + self.config.concurrent_transactions_wait_ms;
-                self.request_timeouts.schedule(id, until_ms, ());
-            }
-            entry.waiting.push_back((token, request));
+
+        if entry.has_pending_transition() {
+            self.wait_for_transition(request, token, now);
             return Outcome::default();
         }
+
         self.add_now(&request, token, now)
+    }
+
+    /// Queues a request until the pending transition has completed. All queued requests of a
+    /// transactional id share the time limit of the first one.
+    fn wait_for_transition(&mut self, request: AddPartitions, token: Token, now: Now) {
+        let Some(id) = self.shared_id(&request.transactional_id) else {
+            return;
+        };
+        let Some(entry) = self.entries.get_mut(&id) else {
+            return;
+        };
+
+        if entry.waiting.is_empty() {
+            let until_ms = now.uptime_ms + self.config.concurrent_transactions_wait_ms;
+            self.request_timeouts.schedule(id, until_ms, ());
+        }
+        entry.waiting.push_back((token, request));
     }
 
     /// Processes the requests that wait for a transactional id after its transition has completed,
     /// until one of them starts the next transition.
     pub(super) fn admit_waiting(&mut self, id: &Arc<str>, now: Now) -> Outcome<Self> {
         let mut responses = Vec::new();
+
         while let Some(entry) = self.entries.get_mut(id)
             && !entry.has_pending_transition()
             && let Some((token, request)) = entry.waiting.pop_front()
@@ -53,6 +62,7 @@ impl TransactionShard {
             if entry.waiting.is_empty() {
                 self.request_timeouts.cancel(id);
             }
+
             let mut outcome = self.add_now(&request, token, now);
             responses.append(&mut outcome.responses);
             if !outcome.records.is_empty() {
@@ -62,6 +72,7 @@ impl TransactionShard {
                 };
             }
         }
+
         Outcome {
             responses,
             ..Outcome::default()
@@ -70,21 +81,21 @@ impl TransactionShard {
 
     /// Rejects the requests that have waited too long for a transactional id. The clients retry.
     pub(super) fn reject_waiting(&mut self, id: &Arc<str>) -> Outcome<Self> {
-        let waiting = self
-            .entries
-            .get_mut(id)
-            .map(|entry| std::mem::take(&mut entry.waiting));
-        let again = Response::Failed(ErrorCode::ConcurrentTransactions);
-        let responses = waiting
+        let Some(entry) = self.entries.get_mut(id) else {
+            return Outcome::default();
+        };
+
+        let responses = std::mem::take(&mut entry.waiting)
             .into_iter()
-            .flatten()
-            .map(|(token, _)| (token, again.clone()));
+            .map(|(token, _)| (token, Response::Failed(ErrorCode::ConcurrentTransactions)))
+            .collect();
         Outcome {
-            responses: responses.collect(),
+            responses,
             ..Outcome::default()
         }
     }
 
+    /// Adds partitions to a transaction that has no pending transition.
     fn add_now(&mut self, request: &AddPartitions, token: Token, now: Now) -> Outcome<Self> {
         let entry = match self.entry_of(request) {
             Ok(entry) => entry,
@@ -93,18 +104,17 @@ impl TransactionShard {
         if let Err(error) = check_producer(entry, request) {
             return Outcome::respond(token, Response::Failed(error));
         }
-        if entry.current.state == State::Ongoing && entry.current.contains(&request.partitions) {
+
+        // A request that adds nothing new needs no record.
+        let current = &entry.current;
+        if current.state == State::Ongoing && current.contains(&request.partitions) {
             return Outcome::respond(token, Response::Done);
         }
+
         let next =
-            entry
-                .current
-                .with_partitions(&request.partitions, request.client_version, now.wall_ms);
-        self.write(
-            &request.transactional_id,
-            next,
-            Some((token, Response::Done)),
-        )
+            current.with_partitions(&request.partitions, request.client_version, now.wall_ms);
+        let response = Some((token, Response::Done));
+        self.write(&request.transactional_id, next, response)
     }
 
     /// Verifies partitions against the committed state. This does not wait for records that are
@@ -117,23 +127,24 @@ impl TransactionShard {
         if let Err(error) = check_producer(entry, request) {
             return Response::Failed(error);
         }
+
         if entry.current.state.is_prepared() {
             return Response::Failed(ErrorCode::ConcurrentTransactions);
         }
-        let partitions = request
-            .partitions
-            .iter()
-            .flat_map(|(topic, indexes)| indexes.iter().map(move |index| (topic, *index)));
-        let verified = partitions.map(|(topic, index)| {
-            let indexes = entry.current.partitions.get(topic);
-            let error = if indexes.is_some_and(|indexes| indexes.contains(&index)) {
-                ErrorCode::None
-            } else {
-                ErrorCode::TransactionAbortable
-            };
-            (topic.clone(), index, error)
-        });
-        Response::Verified(verified.collect())
+
+        let mut results = Vec::new();
+        for (topic, indexes) in &request.partitions {
+            let added = entry.current.partitions.get(topic);
+            for index in indexes {
+                let error = if added.is_some_and(|added| added.contains(index)) {
+                    ErrorCode::None
+                } else {
+                    ErrorCode::TransactionAbortable
+                };
+                results.push((topic.clone(), *index, error));
+            }
+        }
+        Response::Verified(results)
     }
 
     fn entry_of(&self, request: &AddPartitions) -> Result<&Entry, ErrorCode> {
@@ -146,6 +157,7 @@ impl TransactionShard {
     }
 }
 
+/// Checks that the request comes from the current producer of the transactional id.
 fn check_producer(entry: &Entry, request: &AddPartitions) -> Result<(), ErrorCode> {
     if entry.current.producer_id != request.producer_id {
         return Err(ErrorCode::InvalidProducerIdMapping);

@@ -1,4 +1,10 @@
 //! Transaction coordinator for one partition of `__transaction_state`.
+//!
+//! Each transactional id has at most one transition in flight. `write` starts it, and
+//! `write_completed` applies the next state when its record is committed.
+//!
+//! The state machine cannot send markers or allocate producer ids itself. It queues such [`Work`]
+//! for a worker in the runtime, which passes the results back as commands.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -15,6 +21,9 @@ use crate::timers::Timers;
 
 /// Delay before the first retry of a prepared transaction. It doubles with each further retry.
 const RETRY_BACKOFF_MIN_MS: i64 = 5;
+
+/// Maximum number of times that the delay doubles, which keeps the shift from overflowing.
+const RETRY_DOUBLINGS_MAX: u32 = 16;
 
 /// Transaction coordinator settings with Kafka's defaults.
 #[derive(Clone, Debug)]
@@ -63,8 +72,10 @@ pub struct Transition {
     pub(super) next: Transaction,
 }
 
+/// A transactional id: its committed state, and the progress of its next transition.
 #[derive(Debug)]
 pub(super) struct Entry {
+    /// The state in the last committed record.
     pub current: Transaction,
     /// The record of the next state is being written. No other transition can start until this
     /// completes.
@@ -95,6 +106,7 @@ impl Entry {
     }
 }
 
+/// The state machine of the transaction coordinator.
 #[derive(Debug)]
 pub struct TransactionShard {
     pub(super) config: Arc<TransactionConfig>,
@@ -106,20 +118,25 @@ pub struct TransactionShard {
     /// Other brokers have replicas of this partition, so one of them may already be the
     /// coordinator.
     pub(super) is_replicated: bool,
+
+    /// State by transactional id.
     pub(super) entries: HashMap<Arc<str>, Entry>,
+
     /// Timeouts of open transactions, in wall clock time as in the records.
     timeouts: Timers<Arc<str>, ()>,
     /// When to check for timeouts next, as uptime; `None` if there are no open transactions.
     next_abort_check_ms: Option<i64>,
     /// Timed-out transactions that the last check found.
     overdue: Vec<Arc<str>>,
+
     /// Retries of transactions that could not be completed, by uptime.
     retries: Timers<Arc<str>, ()>,
     /// Time limits of the requests that wait for a transactional id, by uptime.
     pub(super) request_timeouts: Timers<Arc<str>, ()>,
-    /// Work that has not been sent to the worker yet. `worker` is the worker's pending request for
-    /// work.
+
+    /// Work that has not been sent to the worker yet.
     work: Vec<Work>,
+    /// The worker's pending [`Command::NextWork`].
     worker: Option<Token>,
 }
 
@@ -149,6 +166,11 @@ impl TransactionShard {
         }
     }
 
+    /// Returns the key of an existing entry, whose allocation the timers and records share.
+    pub(super) fn shared_id(&self, id: &str) -> Option<Arc<str>> {
+        self.entries.get_key_value(id).map(|(id, _)| id.clone())
+    }
+
     /// Writes the next state of a transactional id. The response is sent after the commit.
     pub(super) fn write(
         &mut self,
@@ -156,9 +178,10 @@ impl TransactionShard {
         next: Transaction,
         response: Option<(Token, Response)>,
     ) -> Outcome<Self> {
-        let Some(id) = self.entries.get_key_value(id).map(|(id, _)| id.clone()) else {
+        let Some(id) = self.shared_id(id) else {
             return Outcome::default();
         };
+
         if let Some(entry) = self.entries.get_mut(&id) {
             debug_assert!(
                 !entry.is_writing,
@@ -177,14 +200,19 @@ impl TransactionShard {
             );
             entry.is_writing = true;
         }
+
+        // The timeout starts again when the write has completed, if the transaction is still open.
         self.timeouts.cancel(&id);
+
+        let record = self.record(id.clone(), next.clone());
+        let transition = Transition {
+            transactional_id: id,
+            next,
+        };
         Outcome {
-            records: vec![self.record(id.clone(), next.clone())],
+            records: vec![record],
             delayed_responses: response.into_iter().collect(),
-            then: AfterCommit::Resume(Transition {
-                transactional_id: id,
-                next,
-            }),
+            then: AfterCommit::Resume(transition),
             ..Outcome::default()
         }
     }
@@ -201,6 +229,8 @@ impl TransactionShard {
         }
     }
 
+    /// Returns the version in which values are written. The flexible version 1 requires
+    /// `transaction.version` 1 or later.
     pub(super) fn value_version(&self) -> i16 {
         self.version.clamp(0, 1)
     }
@@ -215,46 +245,60 @@ impl TransactionShard {
         let Some(entry) = self.entries.get_mut(&id) else {
             return;
         };
-        let backoff_ms = RETRY_BACKOFF_MIN_MS << entry.retries.min(16);
+
+        let exponential_ms = RETRY_BACKOFF_MIN_MS << entry.retries.min(RETRY_DOUBLINGS_MAX);
+        let backoff_ms = exponential_ms.min(self.config.retry_backoff_ms);
         entry.retries += 1;
-        let at_ms = now.uptime_ms + backoff_ms.min(self.config.retry_backoff_ms);
-        self.retries.schedule(id, at_ms, ());
+
+        self.retries.schedule(id, now.uptime_ms + backoff_ms, ());
     }
 
     /// Starts the timeout of an open transaction, unless a transition is in progress.
     pub(super) fn watch_timeout(&mut self, id: &Arc<str>, now: Now) {
-        let entry = self.entries.get(id).filter(|entry| !entry.is_writing);
-        match entry.and_then(|entry| entry.current.deadline_ms()) {
-            Some(deadline_ms) => {
-                self.timeouts.schedule(id.clone(), deadline_ms, ());
-                self.next_abort_check_ms
-                    .get_or_insert(now.uptime_ms + self.config.abort_interval_ms);
-            }
-            None => self.timeouts.cancel(id),
+        let deadline_ms = match self.entries.get(id) {
+            Some(entry) if !entry.is_writing => entry.current.deadline_ms(),
+            _ => None,
+        };
+        let Some(deadline_ms) = deadline_ms else {
+            self.timeouts.cancel(id);
+            return;
+        };
+
+        self.timeouts.schedule(id.clone(), deadline_ms, ());
+        if self.next_abort_check_ms.is_none() {
+            self.next_abort_check_ms = Some(now.uptime_ms + self.config.abort_interval_ms);
         }
     }
 
     /// Checks for timed-out transactions at the configured interval, and aborts one transaction per
     /// call. A failed abort is retried at the next check.
     fn expire_transaction(&mut self, now: Now) -> Option<Outcome<Self>> {
-        if self
-            .next_abort_check_ms
-            .is_some_and(|at_ms| at_ms <= now.uptime_ms)
+        if let Some(check_ms) = self.next_abort_check_ms
+            && check_ms <= now.uptime_ms
         {
-            while let Some((id, ())) = self.timeouts.pop_due(now.wall_ms - 1) {
-                self.overdue.push(id);
-            }
-            let is_watching =
-                !self.overdue.is_empty() || self.timeouts.next_deadline_ms().is_some();
-            self.next_abort_check_ms =
-                is_watching.then_some(now.uptime_ms + self.config.abort_interval_ms);
+            self.collect_overdue(now);
         }
+
         let id = self.overdue.pop()?;
         Some(self.abort_timed_out(&id, None, now))
     }
 
+    /// Moves the timed-out transactions to `overdue`, and schedules the next check if one is
+    /// needed.
+    fn collect_overdue(&mut self, now: Now) {
+        // A transaction only times out after its deadline, not at it.
+        while let Some((id, ())) = self.timeouts.pop_due(now.wall_ms - 1) {
+            self.overdue.push(id);
+        }
+
+        let has_open_transactions =
+            !self.overdue.is_empty() || self.timeouts.next_deadline_ms().is_some();
+        self.next_abort_check_ms =
+            has_open_transactions.then_some(now.uptime_ms + self.config.abort_interval_ms);
+    }
+
     /// Called when the record of the next state was written or the write failed.
-    fn written(
+    fn write_completed(
         &mut self,
         transition: Transition,
         appended: Result<(), ErrorCode>,
@@ -267,6 +311,7 @@ impl TransactionShard {
         let Some(entry) = self.entries.get_mut(&id) else {
             return Outcome::default();
         };
+
         entry.is_writing = false;
         if appended.is_ok() {
             entry.current = next;
@@ -279,6 +324,9 @@ impl TransactionShard {
             self.entries.remove(&id);
             return rejections;
         }
+
+        // The outcome of a prepared transaction is decided, so it must be completed even after a
+        // failed write.
         if entry.current.state.is_prepared() {
             return match appended {
                 Ok(()) => self.complete(&id, now),
@@ -288,6 +336,7 @@ impl TransactionShard {
                 }
             };
         }
+
         self.watch_timeout(&id, now);
         self.admit_waiting(&id, now)
     }
@@ -303,6 +352,23 @@ impl TransactionShard {
         outcome
     }
 
+    /// Continues the abort of a timed-out transaction that needed a new producer id. After an
+    /// error, the next check for timeouts tries again.
+    fn producer_id_fetched(
+        &mut self,
+        id: &Arc<str>,
+        fetched: Result<i64, ErrorCode>,
+        now: Now,
+    ) -> Outcome<Self> {
+        match fetched {
+            Ok(producer_id) => self.abort_timed_out(id, Some(producer_id), now),
+            Err(_) => {
+                self.watch_timeout(id, now);
+                Outcome::default()
+            }
+        }
+    }
+
     fn execute(&mut self, command: Command, token: Token, now: Now) -> Outcome<Self> {
         match command {
             Command::InitProducerId(request) => self.init_producer_id(&request, token, now),
@@ -311,13 +377,16 @@ impl TransactionShard {
                 Outcome::respond(token, self.verify_partitions(&request))
             }
             Command::EndTransaction(request) => self.end_transaction_of(&request, token, now),
+
             Command::Describe(id) => Outcome::respond(token, self.describe(id)),
             Command::List(filters) => Outcome::respond(token, self.list(&filters, now)),
+
             Command::ExpireIds => self.expire_ids(token, now),
             Command::SetVersion(version) => {
                 self.version = version;
                 Outcome::respond(token, Response::Done)
             }
+
             Command::NextWork => {
                 self.worker = Some(token);
                 Outcome::default()
@@ -328,13 +397,7 @@ impl TransactionShard {
                 outcome
             }
             Command::ProducerIdFetched(id, fetched) => {
-                let mut outcome = match fetched {
-                    Ok(producer_id) => self.abort_timed_out(&id, Some(producer_id), now),
-                    Err(_) => {
-                        self.watch_timeout(&id, now);
-                        Outcome::default()
-                    }
-                };
+                let mut outcome = self.producer_id_fetched(&id, fetched, now);
                 outcome.responses.push((token, Response::Done));
                 outcome
             }
@@ -357,6 +420,7 @@ impl Machine for TransactionShard {
             }
             other => other,
         })?;
+
         Ok(StateRecord {
             transactional_id: record.key.transactional_id.into(),
             transaction: record.value.map(Transaction::try_from).transpose()?,
@@ -400,23 +464,24 @@ impl Machine for TransactionShard {
     }
 
     fn next_deadline_ms(&self) -> Option<i64> {
-        self.retries
-            .next_deadline_ms()
-            .into_iter()
-            .chain(self.request_timeouts.next_deadline_ms())
-            .chain(self.next_abort_check_ms)
-            .min()
+        let deadlines = [
+            self.retries.next_deadline_ms(),
+            self.request_timeouts.next_deadline_ms(),
+            self.next_abort_check_ms,
+        ];
+        deadlines.into_iter().flatten().min()
     }
 
     fn expire(&mut self, now: Now) -> Option<Outcome<Self>> {
         let outcome = if let Some((id, ())) = self.retries.pop_due(now.uptime_ms) {
-            Some(self.complete(&id, now))
+            self.complete(&id, now)
         } else if let Some((id, ())) = self.request_timeouts.pop_due(now.uptime_ms) {
-            Some(self.reject_waiting(&id))
+            self.reject_waiting(&id)
         } else {
-            self.expire_transaction(now)
+            self.expire_transaction(now)?
         };
-        outcome.map(|outcome| self.deliver_work(outcome))
+
+        Some(self.deliver_work(outcome))
     }
 
     fn replay(&mut self, _offset: i64, _producer_id: i64, record: StateRecord, _now: Now) {
@@ -448,19 +513,20 @@ impl Machine for TransactionShard {
         appended: Result<i64, ErrorCode>,
         now: Now,
     ) -> Outcome<Self> {
-        let outcome = self.written(transition, appended.map(|_| ()), now);
+        let outcome = self.write_completed(transition, appended.map(|_| ()), now);
         self.deliver_work(outcome)
     }
 
     /// Continues prepared transactions, and restarts the timeouts of open ones.
     fn loaded(&mut self, now: Now) -> Outcome<Self> {
-        let states = self
+        let mut states: Vec<(Arc<str>, State)> = self
             .entries
             .iter()
-            .map(|(id, entry)| (id.clone(), entry.current.state));
-        let mut ids: Vec<(Arc<str>, State)> = states.collect();
-        ids.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
-        for (id, state) in ids {
+            .map(|(id, entry)| (id.clone(), entry.current.state))
+            .collect();
+        states.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
+
+        for (id, state) in states {
             if state.is_prepared() {
                 // Each transaction needs its own record, and the write may fail. Prepared
                 // transactions are therefore scheduled as retries.
@@ -469,20 +535,20 @@ impl Machine for TransactionShard {
                 self.watch_timeout(&id, now);
             }
         }
+
         Outcome::default()
     }
 
     fn unloaded(&mut self) -> Vec<(Token, Response)> {
-        let failed = Response::Failed(ErrorCode::NotCoordinator);
-        let waiting = self
-            .entries
-            .values_mut()
-            .flat_map(|entry| entry.waiting.drain(..));
-        let waiting = waiting.map(|(token, _)| token);
-        let tokens: Vec<Token> = waiting.chain(self.worker.take()).collect();
+        let mut tokens = Vec::new();
+        for entry in self.entries.values_mut() {
+            tokens.extend(entry.waiting.drain(..).map(|(token, _)| token));
+        }
+        tokens.extend(self.worker.take());
+
         tokens
             .into_iter()
-            .map(|token| (token, failed.clone()))
+            .map(|token| (token, Response::Failed(ErrorCode::NotCoordinator)))
             .collect()
     }
 }

@@ -1,4 +1,7 @@
 //! Transaction states, and the state of one transactional id as stored in its record.
+//!
+//! Each transition returns a new [`Transaction`]. The shard writes it as a record, and replaces the
+//! current state when that record is committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,8 +13,14 @@ use crate::records::transaction::{TransactionPartitions, TransactionValue};
 pub const NO_PRODUCER_ID: i64 = -1;
 pub const NO_PRODUCER_EPOCH: i16 = -1;
 
+/// Timeout of a two-phase commit transaction, which the coordinator never aborts.
+pub(super) const NO_TIMEOUT_MS: i32 = i32::MAX;
+
+/// Start time before the first transaction of a producer session.
+const NO_START_MS: i64 = -1;
+
 /// Highest epoch for clients. The coordinator needs one more to fence the producer.
-const CLIENT_EPOCH_MAX: i16 = i16::MAX - 1;
+pub(super) const CLIENT_EPOCH_MAX: i16 = i16::MAX - 1;
 
 /// Since this `transaction.version`, the producer epoch is incremented at the end of each
 /// transaction (KIP-890).
@@ -19,7 +28,7 @@ pub const EPOCH_BUMP_VERSION: i16 = 2;
 
 /// States that are valid filters of ListTransactions but never match, because Kafka only uses them
 /// temporarily.
-pub(super) const PASSING_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
+pub(super) const TRANSIENT_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 /// Partitions of a transaction, by topic.
 pub type Partitions = BTreeMap<Arc<str>, BTreeSet<i32>>;
@@ -37,9 +46,12 @@ pub struct Transaction {
     pub producer_epoch: i16,
     /// Epoch before the last increment that the producer requested; not persisted.
     pub last_producer_epoch: i16,
+
     pub timeout_ms: i32,
     pub state: State,
+    /// In a Prepare state, only the partitions that have not received their marker yet.
     pub partitions: Arc<Partitions>,
+    /// Wall clock time at which the last transaction started.
     pub start_ms: i64,
     pub last_update_ms: i64,
     /// The `transaction.version` of the client that runs the transaction.
@@ -58,7 +70,7 @@ impl Transaction {
             timeout_ms,
             state: State::Empty,
             partitions: Arc::default(),
-            start_ms: -1,
+            start_ms: NO_START_MS,
             last_update_ms: now_ms,
             client_version: 0,
         }
@@ -77,7 +89,7 @@ impl Transaction {
 
     /// Returns the time at which the transaction times out.
     pub fn deadline_ms(&self) -> Option<i64> {
-        let is_limited = self.state == State::Ongoing && self.timeout_ms != i32::MAX;
+        let is_limited = self.state == State::Ongoing && self.timeout_ms != NO_TIMEOUT_MS;
         is_limited.then(|| self.start_ms.saturating_add(self.timeout_ms.into()))
     }
 
@@ -88,7 +100,7 @@ impl Transaction {
             last_producer_epoch: last_epoch,
             timeout_ms,
             partitions: Arc::default(),
-            start_ms: -1,
+            start_ms: NO_START_MS,
             last_update_ms: now_ms,
             ..self.next(State::Empty)
         }
@@ -103,21 +115,21 @@ impl Transaction {
         }
     }
 
+    /// Returns the state with the added partitions. This starts a transaction if none is ongoing.
     pub fn with_partitions(&self, added: &Partitions, client_version: i16, now_ms: i64) -> Self {
         let mut partitions = self.partitions.clone();
         let all = Arc::make_mut(&mut partitions);
         for (topic, indexes) in added {
             all.entry(topic.clone()).or_default().extend(indexes);
         }
+
         // No marker would ever remove a topic without partitions, so the transaction could not
         // complete.
         all.retain(|_, indexes| !indexes.is_empty());
+
         Self {
             partitions,
-            start_ms: match self.state {
-                State::Ongoing => self.start_ms,
-                _ => now_ms,
-            },
+            start_ms: self.ongoing_start_ms().unwrap_or(now_ms),
             last_update_ms: now_ms,
             client_version,
             ..self.next(State::Ongoing)
@@ -148,10 +160,7 @@ impl Transaction {
             producer_epoch: self.producer_epoch.saturating_add(1),
             last_producer_epoch: self.producer_epoch,
             next_producer_id,
-            start_ms: match self.state {
-                State::Ongoing => self.start_ms,
-                _ => now_ms,
-            },
+            start_ms: self.ongoing_start_ms().unwrap_or(now_ms),
             last_update_ms: now_ms,
             client_version: version,
             ..self.next(State::prepared(committed))
@@ -160,17 +169,20 @@ impl Transaction {
 
     /// Returns the completed state, after all partitions have received the marker.
     pub fn completed(&self, now_ms: i64) -> Self {
-        let takes_over =
+        // The markers needed the old producer id, so the next one only takes effect now.
+        let rotates_producer_id =
             self.client_version >= EPOCH_BUMP_VERSION && self.next_producer_id != NO_PRODUCER_ID;
-        let (producer_id, producer_epoch) = if takes_over {
+        let (producer_id, producer_epoch) = if rotates_producer_id {
             (self.next_producer_id, 0)
         } else {
             (self.producer_id, self.producer_epoch)
         };
+
         let state = match self.state {
             State::PrepareCommit => State::CompleteCommit,
             _ => State::CompleteAbort,
         };
+
         Self {
             producer_id,
             producer_epoch,
@@ -181,12 +193,14 @@ impl Transaction {
         }
     }
 
+    /// Returns whether all the given partitions are part of the transaction.
     pub fn contains(&self, partitions: &Partitions) -> bool {
-        partitions.iter().all(|(topic, indexes)| {
-            self.partitions
-                .get(topic)
-                .map_or(indexes.is_empty(), |known| indexes.is_subset(known))
-        })
+        partitions
+            .iter()
+            .all(|(topic, indexes)| match self.partitions.get(topic) {
+                Some(added) => indexes.is_subset(added),
+                None => indexes.is_empty(),
+            })
     }
 
     /// Returns whether the transition to `next` is valid. A transaction completes only after all
@@ -200,6 +214,12 @@ impl Transaction {
         }
     }
 
+    /// Returns the start time if a transaction is ongoing.
+    fn ongoing_start_ms(&self) -> Option<i64> {
+        (self.state == State::Ongoing).then_some(self.start_ms)
+    }
+
+    /// Returns a copy in the given state, as the basis of a transition.
     fn next(&self, state: State) -> Self {
         Self {
             previous_producer_id: self.producer_id,
@@ -220,6 +240,7 @@ impl TryFrom<TransactionValue> for Transaction {
     fn try_from(value: TransactionValue) -> Result<Self, RecordError> {
         let status = value.transaction_status;
         let state = State::from_number(status).ok_or(RecordError::UnknownStatus(status))?;
+
         let mut partitions = Partitions::new();
         for topic in value.transaction_partitions.into_iter().flatten() {
             partitions
@@ -228,6 +249,7 @@ impl TryFrom<TransactionValue> for Transaction {
                 .extend(topic.partition_ids);
         }
         partitions.retain(|_, indexes| !indexes.is_empty());
+
         Ok(Self {
             producer_id: value.producer_id,
             previous_producer_id: value.previous_producer_id,
@@ -250,6 +272,12 @@ impl From<&Transaction> for TransactionValue {
             topic: topic.to_string(),
             partition_ids: indexes.iter().copied().collect(),
         };
+
+        let transaction_partitions = match transaction.state {
+            State::Empty => None,
+            _ => Some(transaction.partitions.iter().map(topic).collect()),
+        };
+
         Self {
             producer_id: transaction.producer_id,
             previous_producer_id: transaction.previous_producer_id,
@@ -258,8 +286,7 @@ impl From<&Transaction> for TransactionValue {
             next_producer_epoch: NO_PRODUCER_EPOCH,
             transaction_timeout_ms: transaction.timeout_ms,
             transaction_status: transaction.state as i8,
-            transaction_partitions: (transaction.state != State::Empty)
-                .then(|| transaction.partitions.iter().map(topic).collect()),
+            transaction_partitions,
             transaction_last_update_timestamp_ms: transaction.last_update_ms,
             transaction_start_timestamp_ms: transaction.start_ms,
             client_transaction_version: transaction.client_version,
