@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use ottla_base::Uuid;
 
-use crate::image::{ConfigResource, Topic};
+use crate::image::{ConfigResource, Image, Topic};
 
 /// The difference between two images.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -21,6 +21,8 @@ pub struct Delta {
     pub configs: BTreeSet<ConfigResource>,
     /// Brokers that were registered, changed or unregistered.
     pub brokers: BTreeSet<i32>,
+
+    // For the other parts of the image, a delta records only whether anything has changed.
     pub features: bool,
     pub acls: bool,
     pub scram: bool,
@@ -28,9 +30,11 @@ pub struct Delta {
     pub delegation_tokens: bool,
 }
 
+/// The changes of one topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicDelta {
     pub created: bool,
+    /// Indexes of the new and changed partitions.
     pub partitions: BTreeSet<i32>,
 }
 
@@ -40,26 +44,20 @@ impl Delta {
     }
 
     /// Returns the delta from the empty image to this one, for the first publication after a start.
-    pub fn from_empty(image: &crate::Image) -> Self {
+    pub fn from_empty(image: &Image) -> Self {
         let topics = image.topics.iter().map(|topic| {
-            let partitions = topic.partitions.keys().copied().collect();
-            let created = true;
-            (
-                topic.id,
-                TopicDelta {
-                    created,
-                    partitions,
-                },
-            )
+            let created = TopicDelta {
+                created: true,
+                partitions: topic.partitions.keys().copied().collect(),
+            };
+            (topic.id, created)
         });
+        let configs = image.configs.iter().map(|(resource, _)| resource.clone());
+
         Self {
             topics: topics.collect(),
             deleted_topics: BTreeMap::new(),
-            configs: image
-                .configs
-                .iter()
-                .map(|(resource, _)| resource.clone())
-                .collect(),
+            configs: configs.collect(),
             brokers: image.brokers.keys().copied().collect(),
             features: true,
             acls: true,
@@ -71,16 +69,19 @@ impl Delta {
 
     /// Returns the delta between two images if the records between them are unknown because the new
     /// image was loaded from a snapshot.
-    pub fn between(before: &crate::Image, after: &crate::Image) -> Self {
+    pub fn between(before: &Image, after: &Image) -> Self {
         let mut delta = Self::from_empty(after);
-        let gone = before.topics.iter();
-        let gone = gone.filter(|topic| after.topics.by_id(topic.id).is_none());
-        delta.deleted_topics = gone.map(|topic| (topic.id, Arc::clone(topic))).collect();
-        let configs = before.configs.iter();
-        delta
-            .configs
-            .extend(configs.map(|(resource, _)| resource.clone()));
+
+        // Entries that only the old image has were deleted, which is a change too.
+        for topic in before.topics.iter() {
+            if after.topics.by_id(topic.id).is_none() {
+                delta.deleted_topics.insert(topic.id, Arc::clone(topic));
+            }
+        }
+        let old_configs = before.configs.iter().map(|(resource, _)| resource.clone());
+        delta.configs.extend(old_configs);
         delta.brokers.extend(before.brokers.keys());
+
         delta
     }
 
@@ -89,15 +90,15 @@ impl Delta {
     }
 
     pub(crate) fn partition_changed(&mut self, id: Uuid, partition: i32) {
-        self.topics
-            .entry(id)
-            .or_default()
-            .partitions
-            .insert(partition);
+        let topic = self.topics.entry(id).or_default();
+        topic.partitions.insert(partition);
     }
 
+    /// Records a deletion. A topic that is created and deleted within one delta does not appear in
+    /// it.
     pub(crate) fn topic_deleted(&mut self, topic: Arc<Topic>) {
-        let is_created_in_delta = self.topics.remove(&topic.id).is_some_and(|t| t.created);
+        let earlier_changes = self.topics.remove(&topic.id);
+        let is_created_in_delta = earlier_changes.is_some_and(|changes| changes.created);
         if !is_created_in_delta {
             self.deleted_topics.insert(topic.id, topic);
         }
@@ -107,7 +108,6 @@ impl Delta {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Image;
     use crate::records::{ConfigRecord, Record, RegisterBrokerRecord, TopicRecord};
 
     fn image(records: Vec<Record>) -> Image {
@@ -120,7 +120,8 @@ mod tests {
     }
 
     fn topic(id: u128, name: &str) -> Record {
-        let (topic_id, name) = (Uuid::from_u128(id), name.to_owned());
+        let topic_id = Uuid::from_u128(id);
+        let name = name.to_owned();
         TopicRecord { name, topic_id }.into()
     }
 
@@ -143,7 +144,9 @@ mod tests {
             config.into(),
         ]);
         let after = image(vec![topic(2, "kept"), topic(3, "old")]);
+
         let delta = Delta::between(&before, &after);
+
         assert_eq!(
             delta.deleted_topics.keys().collect::<Vec<_>>(),
             [&Uuid::from_u128(1)]

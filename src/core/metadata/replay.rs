@@ -13,9 +13,17 @@ use crate::records::Record;
 #[derive(Clone, Debug)]
 pub struct Replay {
     image: Image,
+    /// Changes of `image` that the caller has not taken yet.
     delta: Delta,
-    open: Option<Box<(Image, Delta)>>,
+    transaction: Option<Box<OpenTransaction>>,
     changes_end: LogPosition,
+}
+
+/// The image and the delta that take effect if the transaction is committed.
+#[derive(Clone, Debug, Default)]
+struct OpenTransaction {
+    image: Image,
+    delta: Delta,
 }
 
 impl Replay {
@@ -24,7 +32,7 @@ impl Replay {
             changes_end: end_of(&image),
             image,
             delta: Delta::default(),
-            open: None,
+            transaction: None,
         }
     }
 
@@ -51,23 +59,34 @@ impl Replay {
 
     /// Returns whether a transaction is open. Snapshots must not end inside one.
     pub fn in_transaction(&self) -> bool {
-        self.open.is_some()
+        self.transaction.is_some()
     }
 
+    /// Applies the record at `offset`, which was written in the leader epoch `epoch`.
     pub fn apply(&mut self, record: &Record, offset: i64, epoch: i32) -> Result<(), ImageError> {
-        match (record, self.open.as_mut()) {
+        match (record, self.transaction.as_deref_mut()) {
             (Record::BeginTransaction(_), None) => {
-                self.open = Some(Box::new((self.image.clone(), self.delta.clone())));
+                let transaction = OpenTransaction {
+                    image: self.image.clone(),
+                    delta: self.delta.clone(),
+                };
+                self.transaction = Some(Box::new(transaction));
             }
-            (Record::EndTransaction(_), Some(open)) => {
-                (self.image, self.delta) = std::mem::take(open.as_mut());
-                self.open = None;
+            (Record::EndTransaction(_), Some(transaction)) => {
+                let committed = std::mem::take(transaction);
+                self.image = committed.image;
+                self.delta = committed.delta;
+                self.transaction = None;
             }
-            (Record::AbortTransaction(_), Some(_)) => self.open = None,
-            (_, Some(open)) => open.0.apply(record, offset, &mut open.1)?,
+            (Record::AbortTransaction(_), Some(_)) => self.transaction = None,
+
+            // The image rejects a transaction marker that is out of place.
+            (_, Some(OpenTransaction { image, delta })) => image.apply(record, offset, delta)?,
             (_, None) => self.image.apply(record, offset, &mut self.delta)?,
         }
-        (self.image.offset, self.image.epoch) = (offset, epoch);
+
+        self.image.offset = offset;
+        self.image.epoch = epoch;
         if !matches!(record, Record::NoOp(_)) {
             self.changes_end = end_of(&self.image);
         }
@@ -76,7 +95,8 @@ impl Replay {
 
     /// Skips a control record, which does not change the image.
     pub fn advance(&mut self, offset: i64, epoch: i32) {
-        (self.image.offset, self.image.epoch) = (offset, epoch);
+        self.image.offset = offset;
+        self.image.epoch = epoch;
         self.changes_end = end_of(&self.image);
     }
 }

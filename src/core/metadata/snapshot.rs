@@ -15,74 +15,81 @@ impl Image {
             .chain(self.migration_record())
             .chain(self.node_records())
             .chain(self.topic_records())
-            .chain(self.setting_records())
+            .chain(self.config_records())
+            .chain(self.quota_records())
+            .chain(self.producer_ids_record())
             .chain(self.security_records())
     }
 
     /// `metadata.version` comes first, because it determines how the following records are read.
     fn feature_records(&self) -> impl Iterator<Item = Record> {
-        let (version, others): (Vec<_>, Vec<_>) = self
+        let (metadata_version, others): (Vec<_>, Vec<_>) = self
             .features
             .iter()
             .partition(|(name, _)| *name == METADATA_VERSION);
-        version
-            .into_iter()
-            .chain(others)
-            .map(|(name, feature_level)| {
-                let name = name.to_owned();
-                FeatureLevelRecord {
-                    name,
-                    feature_level,
-                }
-                .into()
+
+        let features = metadata_version.into_iter().chain(others);
+        features.map(|(name, feature_level)| {
+            Record::from(FeatureLevelRecord {
+                name: name.to_owned(),
+                feature_level,
             })
+        })
     }
 
+    /// Only Apache Kafka 3 can migrate from ZooKeeper, so later metadata versions omit the state.
     fn migration_record(&self) -> Option<Record> {
         let zk_migration_state = self.zk_migration_state;
-        (zk_migration_state != 0 && self.features.metadata_version().is_of_release_3())
-            .then(|| ZkMigrationStateRecord { zk_migration_state }.into())
+        if zk_migration_state == 0 || !self.features.metadata_version().is_of_release_3() {
+            return None;
+        }
+        Some(ZkMigrationStateRecord { zk_migration_state }.into())
     }
 
     fn node_records(&self) -> impl Iterator<Item = Record> {
         let version = self.features.metadata_version();
+
         let brokers = self
             .brokers
             .values()
-            .map(move |b| b.to_record(version).into());
+            .map(move |broker| broker.to_record(version).into());
         let controllers = self
             .controllers
             .values()
-            .filter(move |_| version.has_controller_registration());
-        brokers.chain(controllers.map(|c| c.to_record().into()))
+            .filter(move |_| version.has_controller_registration())
+            .map(|controller| controller.to_record().into());
+
+        brokers.chain(controllers)
     }
 
+    /// Returns the record of each topic, followed by those of its partitions.
     fn topic_records(&self) -> impl Iterator<Item = Record> {
         let version = self.features.metadata_version();
+
         self.topics.iter().flat_map(move |topic| {
-            let name = topic.name.to_string();
-            let head = Record::from(TopicRecord {
-                name,
+            let topic_record = Record::from(TopicRecord {
+                name: topic.name.to_string(),
                 topic_id: topic.id,
             });
-            let partitions = topic.partitions.iter().map(move |(index, partition)| {
+            let partition_records = topic.partitions.iter().map(move |(index, partition)| {
                 partition.to_record(topic.id, *index, version).into()
             });
-            std::iter::once(head).chain(partitions)
+            std::iter::once(topic_record).chain(partition_records)
         })
     }
 
-    fn setting_records(&self) -> impl Iterator<Item = Record> {
-        let removed = self
-            .configs
-            .removed()
-            .filter(|_| self.features.metadata_version().is_of_release_3());
+    fn config_records(&self) -> impl Iterator<Item = Record> {
+        // The configs that release 4.0 has removed are kept while a return to release 3 is
+        // possible.
+        let is_of_release_3 = self.features.metadata_version().is_of_release_3();
+        let removed = self.configs.removed().filter(move |_| is_of_release_3);
         let resources = self
             .configs
             .iter()
             .chain(removed)
             .chain(self.configs.of_vendors());
-        let configs = resources.flat_map(|(resource, values)| {
+
+        resources.flat_map(|(resource, values)| {
             values.iter().map(|(name, value)| {
                 Record::from(ConfigRecord {
                     resource_type: resource.kind.code(),
@@ -91,26 +98,32 @@ impl Image {
                     value: Some(value.clone()),
                 })
             })
-        });
-        let quotas = self.client_quotas.iter().flat_map(|(entity, quotas)| {
+        })
+    }
+
+    fn quota_records(&self) -> impl Iterator<Item = Record> {
+        self.client_quotas.iter().flat_map(|(entity, quotas)| {
             quotas
                 .iter()
                 .map(|(key, value)| Record::from(entity.to_record(key, Some(*value))))
-        });
-        let producer_ids = self.next_producer_id.map(|next_producer_id| {
-            Record::from(ProducerIdsRecord {
-                broker_id: -1,
-                broker_epoch: -1,
-                next_producer_id,
-            })
-        });
-        configs.chain(quotas).chain(producer_ids)
+        })
+    }
+
+    /// The image does not know which broker got the last block, so the record names none.
+    fn producer_ids_record(&self) -> Option<Record> {
+        let record = ProducerIdsRecord {
+            broker_id: -1,
+            broker_epoch: -1,
+            next_producer_id: self.next_producer_id?,
+        };
+        Some(record.into())
     }
 
     /// Omits data that the metadata version does not support, because older nodes could not read
     /// the snapshot.
     fn security_records(&self) -> impl Iterator<Item = Record> {
         let version = self.features.metadata_version();
+
         let acls = self.acls.iter().map(|(id, acl)| acl.to_record(*id).into());
         let scram = self.scram.iter().map(|(mechanism, user, credential)| {
             Record::from(UserScramCredentialRecord {
@@ -126,6 +139,7 @@ impl Image {
             .delegation_tokens
             .values()
             .map(|token| Record::from(token.as_ref().clone()));
+
         acls.chain(scram.filter(move |_| version.has_scram()))
             .chain(tokens.filter(move |_| version.has_delegation_tokens()))
     }
@@ -286,6 +300,7 @@ mod tests {
                 value: Some("1".into()),
             })
         };
+
         for (feature_level, is_release_3) in [(21, true), (22, false)] {
             let records = [
                 FeatureLevelRecord {
@@ -301,17 +316,16 @@ mod tests {
                 config(0, "consumer.session.timeout.ms"),
             ];
             let image = replayed(&records);
+
             assert_eq!(
                 Vec::from_iter(image.records()),
                 records[..if is_release_3 { 3 } else { 1 }]
             );
             assert_eq!(image.check_for_controller().is_err(), is_release_3);
-            assert_eq!(
-                image
-                    .features
-                    .has_configs_of(crate::image::ConfigKind::Group),
-                !is_release_3
-            );
+            let has_group_configs = image
+                .features
+                .has_configs_of(crate::image::ConfigKind::Group);
+            assert_eq!(has_group_configs, !is_release_3);
         }
     }
 
@@ -320,6 +334,7 @@ mod tests {
         let image = sample();
         let records: Vec<Record> = image.records().collect();
         assert!(matches!(&records[0], Record::FeatureLevel(f) if f.name == "metadata.version"));
+
         let mut again = replayed(&records);
         again.offset = image.offset;
         assert_eq!(again, image);
@@ -329,14 +344,10 @@ mod tests {
     fn a_new_leader_starts_an_epoch_and_every_change_increases_the_partition_epoch() {
         let image = sample();
         let partition = image.partition("orders", 0).unwrap();
-        assert_eq!(
-            (
-                partition.leader,
-                partition.leader_epoch,
-                partition.partition_epoch
-            ),
-            (-1, 1, 1)
-        );
+
+        assert_eq!(partition.leader, -1);
+        assert_eq!(partition.leader_epoch, 1);
+        assert_eq!(partition.partition_epoch, 1);
         assert_eq!(partition.elr, vec![1]);
     }
 
@@ -347,7 +358,9 @@ mod tests {
         let removed = RemoveTopicRecord {
             topic_id: Uuid::from_u128(77),
         };
+
         replay.apply(&removed.into(), 100, 1).unwrap();
+
         assert!(before.topics.by_name("orders").is_some());
         assert!(replay.image().topics.by_name("orders").is_none());
         assert_eq!(
@@ -355,12 +368,8 @@ mod tests {
             1,
             "a topic takes its configs with it"
         );
-        assert!(
-            replay
-                .take_delta()
-                .deleted_topics
-                .contains_key(&Uuid::from_u128(77))
-        );
+        let deleted = replay.take_delta().deleted_topics;
+        assert!(deleted.contains_key(&Uuid::from_u128(77)));
     }
 
     #[test]
@@ -378,16 +387,19 @@ mod tests {
             offset += 1;
             replay.apply(&record, offset, 1)
         };
+
         apply(&mut replay, BeginTransactionRecord::default().into()).unwrap();
         apply(&mut replay, topic("a", 1)).unwrap();
         assert!(replay.in_transaction() && replay.image().topics.is_empty());
         apply(&mut replay, AbortTransactionRecord::default().into()).unwrap();
         assert!(replay.image().topics.is_empty() && replay.take_delta().is_empty());
+
         apply(&mut replay, BeginTransactionRecord::default().into()).unwrap();
         apply(&mut replay, topic("a", 1)).unwrap();
         apply(&mut replay, EndTransactionRecord {}.into()).unwrap();
         assert!(replay.image().topics.by_name("a").is_some());
         assert_eq!(replay.image().offset, 6);
+
         assert!(apply(&mut replay, EndTransactionRecord {}.into()).is_err());
     }
 }

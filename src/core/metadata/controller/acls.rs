@@ -26,6 +26,7 @@ const COMPARISONS_MAX: usize = 20_000_000;
 const CLUSTER_TYPE: i8 = 4;
 const CLUSTER_NAME: &str = "kafka-cluster";
 
+// Kafka's codes that an ACL can have. The lower ones are UNKNOWN, and those that only filters use.
 const RESOURCE_TYPES: RangeInclusive<i8> = 2..=7;
 const PATTERN_TYPES: RangeInclusive<i8> = 3..=4;
 const OPERATIONS: RangeInclusive<i8> = 2..=15;
@@ -42,28 +43,32 @@ impl Controller {
         acls: &[Acl],
     ) -> Outcome<Vec<Result<(), Problem>>> {
         let version = image.features.metadata_version();
-        let validate = |acl: &Acl| check(acl).and_then(|()| check_host(&acl.host, version));
-        let response: Vec<Result<(), Problem>> = acls.iter().map(validate).collect();
-        let valid = acls
+        let response: Vec<_> = acls.iter().map(|acl| check_acl(acl, version)).collect();
+
+        let mut missing: HashSet<&Acl> = acls
             .iter()
             .zip(&response)
-            .filter(|(_, checked)| checked.is_ok());
-        let mut missing: HashSet<&Acl> = valid.map(|(acl, _)| acl).collect();
-        for acl in image.acls.values() {
-            missing.remove(&**acl);
+            .filter(|(_, result)| result.is_ok())
+            .map(|(acl, _)| acl)
+            .collect();
+        for existing in image.acls.values() {
+            missing.remove(existing.as_ref());
         }
         if missing.len() > RECORDS_MAX {
             let message = format!("One request can make at most {RECORDS_MAX} ACLs.");
             let refused = Err(Problem::new(ErrorCode::PolicyViolation, message));
             return Outcome::nothing(vec![refused; acls.len()]);
         }
+
         // Keep the request order, so that the same request always produces the same records.
-        let new = acls.iter().filter(|acl| missing.remove(acl));
-        let records = new.map(|acl| acl.to_record(self.random.uuid()).into());
-        Outcome {
-            records: records.collect(),
-            response,
+        let mut records = Vec::new();
+        for acl in acls {
+            if missing.remove(acl) {
+                let id = self.random.uuid();
+                records.push(acl.to_record(id).into());
+            }
         }
+        Outcome { records, response }
     }
 
     /// Deletes the ACLs that match any of the filters. The response lists the matches of each
@@ -83,11 +88,13 @@ fn delete_matching(
     acls: &Acls,
     filters: &[AclFilter],
 ) -> Result<Outcome<Vec<FilterResult>>, String> {
-    let mut response = Vec::from_iter(
-        filters
-            .iter()
-            .map(|filter| check_filter(filter).map(|()| Vec::new())),
-    );
+    let mut response: Vec<FilterResult> = filters
+        .iter()
+        .map(|filter| check_filter(filter).map(|()| Vec::new()))
+        .collect();
+
+    // Index the valid filters, each with the list of its matches in the response. `None` in a key
+    // stands for any name or principal.
     let mut by_name_and_principal: HashMap<_, Vec<_>> = HashMap::new();
     for (filter, result) in filters.iter().zip(&mut response) {
         if let Ok(deleted) = result {
@@ -98,29 +105,34 @@ fn delete_matching(
                 .push((filter, deleted));
         }
     }
-    let (mut records, mut comparisons, mut matches) = (Vec::new(), 0, 0);
+
+    let mut records = Vec::new();
+    let mut comparisons = 0;
+    let mut matches = 0;
     for (&id, acl) in acls {
-        let (name, principal) = (Some(&*acl.resource_name), Some(&*acl.principal));
-        let earlier_matches = matches;
-        for key in [
+        let name = Some(acl.resource_name.as_str());
+        let principal = Some(acl.principal.as_str());
+        let keys = [
             (name, principal),
             (name, None),
             (None, principal),
             (None, None),
-        ] {
+        ];
+
+        let earlier_matches = matches;
+        for key in keys {
             for (filter, deleted) in by_name_and_principal.get_mut(&key).into_iter().flatten() {
                 comparisons += 1;
                 if filter.matches(acl) {
                     deleted.push(Arc::clone(acl));
-                    matches += 1
-                        + (acl.resource_name.len() + acl.principal.len() + acl.host.len())
-                            / MATCH_BYTES;
+                    matches += match_weight(acl);
                 }
             }
         }
         if matches > earlier_matches {
             records.push(Record::from(RemoveAccessControlEntryRecord { id }));
         }
+
         if comparisons > COMPARISONS_MAX {
             return Err(format!(
                 "{} filters are too many for {} ACLs.",
@@ -139,15 +151,23 @@ fn delete_matching(
             ));
         }
     }
+
     Ok(Outcome { records, response })
 }
 
-fn check(acl: &Acl) -> Result<(), Problem> {
+/// Returns how much one match of this ACL counts towards [`MATCHES_MAX`].
+fn match_weight(acl: &Acl) -> usize {
+    let text_bytes = acl.resource_name.len() + acl.principal.len() + acl.host.len();
+    1 + text_bytes / MATCH_BYTES
+}
+
+fn check_acl(acl: &Acl, version: MetadataVersion) -> Result<(), Problem> {
     if acl.resource_type == CLUSTER_TYPE && acl.resource_name != CLUSTER_NAME {
         return Err(invalid(format!(
             "The only valid name for the CLUSTER resource is {CLUSTER_NAME}"
         )));
     }
+
     for (what, code, codes) in [
         ("resource type", acl.resource_type, RESOURCE_TYPES),
         ("pattern type", acl.pattern_type, PATTERN_TYPES),
@@ -158,6 +178,7 @@ fn check(acl: &Acl) -> Result<(), Problem> {
             return Err(invalid(format!("Invalid {what} {code} for an ACL.")));
         }
     }
+
     if acl.resource_name.is_empty() {
         return Err(invalid("Invalid empty resource name".to_owned()));
     }
@@ -167,7 +188,7 @@ fn check(acl: &Acl) -> Result<(), Problem> {
             "Invalid principal {principal}: expected type:name, as in User:admin."
         )));
     }
-    Ok(())
+    check_host(&acl.host, version)
 }
 
 /// A host with a slash is an address range (KIP-1276). Any other text is accepted, even if it is
@@ -179,6 +200,7 @@ fn check_host(host: &str, version: MetadataVersion) -> Result<(), Problem> {
     if !host.contains('/') {
         return Ok(());
     }
+
     if !version.has_acl_address_ranges() {
         let message = "CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher.";
         return Err(Problem::new(ErrorCode::UnsupportedVersion, message));
@@ -192,6 +214,7 @@ fn check_host(host: &str, version: MetadataVersion) -> Result<(), Problem> {
 fn check_filter(filter: &AclFilter) -> Result<(), Problem> {
     // The codes of each kind start with ANY; pattern types also have MATCH.
     let is_known = |code: i8, codes: RangeInclusive<i8>| (1..=*codes.end()).contains(&code);
+
     if !is_known(filter.resource_type, RESOURCE_TYPES)
         || !is_known(filter.pattern_type, PATTERN_TYPES)
     {
@@ -199,6 +222,7 @@ fn check_filter(filter: &AclFilter) -> Result<(), Problem> {
             "Unknown resource type or pattern type in the filter.".to_owned(),
         ));
     }
+
     if !is_known(filter.operation, OPERATIONS)
         || !is_known(filter.permission_type, PERMISSION_TYPES)
     {
@@ -254,6 +278,7 @@ mod tests {
             acl("", 3),
             acl("u", 3),
         ];
+
         let created = harness.controller.create_acls(&harness.image(), &requested);
         assert_eq!(created.records.len(), 3);
         let codes = created
@@ -263,6 +288,7 @@ mod tests {
         let refused = Some(ErrorCode::InvalidRequest);
         assert!(codes.eq([None, None, None, refused, None]));
         harness.done(created);
+
         let again = harness.controller.create_acls(&harness.image(), &requested);
         assert_eq!((again.records.len(), again.response.len()), (0, 5));
 
@@ -291,6 +317,7 @@ mod tests {
             .collect();
         let created = harness.controller.create_acls(&harness.image(), &requested);
         harness.done(created);
+
         let image = harness.image();
         let delete = |filters: Vec<AclFilter>| {
             let deleted = harness.controller.delete_acls(&image, &filters);
@@ -301,6 +328,7 @@ mod tests {
             let codes: BTreeSet<_> = refused.map(|problem| problem.code.name()).collect();
             (deleted.records.len(), codes.into_iter().collect::<Vec<_>>())
         };
+
         let named = (0..20_000).map(|number| filter(Some(&format!("t{number}")), 1));
         assert_eq!(delete(named.collect()), (5000, vec![]));
         let of_principal = AclFilter {
@@ -308,6 +336,7 @@ mod tests {
             ..filter(None, 1)
         };
         assert_eq!(delete(vec![of_principal; 20_000]), (0, vec![]));
+
         let refused = vec!["POLICY_VIOLATION"];
         assert_eq!(
             delete(vec![filter(None, 9); 4001]),
@@ -350,7 +379,7 @@ mod tests {
                 ..acl("t", 3)
             },
         ] {
-            let problem = check(&broken).expect_err("a refusal");
+            let problem = check_acl(&broken, MetadataVersion::LATEST).expect_err("a refusal");
             assert_eq!(problem.code, ErrorCode::InvalidRequest, "{broken:?}");
         }
     }
@@ -366,16 +395,16 @@ mod tests {
             let outcome = TestController::started()
                 .controller
                 .create_acls(&image, &acls);
-            let results = outcome.response.into_iter();
-            let codes: Vec<_> = results
+            let codes: Vec<_> = outcome
+                .response
+                .into_iter()
                 .map(|result| result.err().map(|problem| problem.code))
                 .collect();
             (outcome.records.len(), codes)
         };
-        let (invalid, too_new) = (
-            Some(ErrorCode::InvalidRequest),
-            Some(ErrorCode::UnsupportedVersion),
-        );
+
+        let invalid = Some(ErrorCode::InvalidRequest);
+        let too_new = Some(ErrorCode::UnsupportedVersion);
         assert_eq!(create(31), (1, vec![None, too_new, too_new, invalid]));
         assert_eq!(create(32), (2, vec![None, None, invalid, invalid]));
     }

@@ -31,6 +31,8 @@ pub struct AlterPartition {
 pub type AlterPartitionResult = Result<Partition, ErrorCode>;
 
 impl Controller {
+    /// Applies the ISR changes of a leader. Each partition succeeds or fails independently, but a
+    /// stale broker epoch fails the whole request.
     pub fn alter_partition(
         &self,
         image: &Image,
@@ -39,15 +41,14 @@ impl Controller {
         changes: &[AlterPartition],
     ) -> Result<Outcome<Vec<AlterPartitionResult>>, Problem> {
         check_epoch(image, broker_id, broker_epoch)?;
-        let (mut draft, rules) = (Draft::new(image), self.rules(image));
+
+        let rules = self.rules(image);
+        let mut draft = Draft::new(image);
         let response = changes
             .iter()
             .map(|change| self.alter_one(&mut draft, &rules, broker_id, change))
             .collect();
-        Ok(Outcome {
-            records: draft.records,
-            response,
-        })
+        Ok(draft.into_outcome(response))
     }
 
     fn alter_one(
@@ -66,24 +67,31 @@ impl Controller {
             .partitions
             .get(&request.partition_id)
             .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+
         check_epochs(partition, broker_id, request)?;
         check_isr(image, partition, request)?;
+
         // Do not add a suspected broker to the ISR. The leader may have received its last fetch
         // just before it exited.
-        let mut members = request.isr.iter().map(|member| member.broker_id);
-        if members.any(|id| self.is_suspected(id) && !partition.isr.contains(&id)) {
+        let is_new_and_suspected = |member: &IsrMember| {
+            self.is_suspected(member.broker_id) && !partition.isr.contains(&member.broker_id)
+        };
+        if request.isr.iter().any(is_new_and_suspected) {
             return Err(ErrorCode::IneligibleReplica);
         }
-        let rules = rules.of(image, topic);
+
+        let rules = rules.for_topic(image, topic);
         let mut change = rules.change(image, topic, request.partition_id, partition);
         change.isr = request.isr.iter().map(|member| member.broker_id).collect();
         change.leader_recovery = request.leader_recovery;
         let Some(record) = change.build() else {
             return Ok(partition.as_ref().clone());
         };
+
         let mut after = partition.as_ref().clone();
         after.change(&record);
         draft.push(record).map_err(|problem| problem.code)?;
+
         // The change may complete a reassignment that moves the leadership to another broker. The
         // record is still written, but the old leader gets an error.
         if after.leader != broker_id {
@@ -93,32 +101,32 @@ impl Controller {
     }
 }
 
-/// A higher epoch than this controller's means that another controller has become active.
+/// Checks that the request comes from the current leader and is based on the current state.
 fn check_epochs(
     partition: &Partition,
     broker_id: i32,
     request: &AlterPartition,
 ) -> Result<(), ErrorCode> {
+    // A higher epoch than this controller's means that another controller has become active.
     let is_ahead = request.leader_epoch > partition.leader_epoch
         || request.partition_epoch > partition.partition_epoch;
-    let checks = [
-        (is_ahead, ErrorCode::NotController),
-        (
-            request.leader_epoch < partition.leader_epoch,
-            ErrorCode::FencedLeaderEpoch,
-        ),
-        (broker_id != partition.leader, ErrorCode::InvalidRequest),
-        (
-            request.partition_epoch < partition.partition_epoch,
-            ErrorCode::InvalidUpdateVersion,
-        ),
-    ];
-    match checks.into_iter().find(|(is_wrong, _)| *is_wrong) {
-        Some((_, code)) => Err(code),
-        None => Ok(()),
+    if is_ahead {
+        return Err(ErrorCode::NotController);
     }
+
+    if request.leader_epoch < partition.leader_epoch {
+        return Err(ErrorCode::FencedLeaderEpoch);
+    }
+    if broker_id != partition.leader {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    if request.partition_epoch < partition.partition_epoch {
+        return Err(ErrorCode::InvalidUpdateVersion);
+    }
+    Ok(())
 }
 
+/// Checks the proposed ISR and leader recovery state.
 fn check_isr(
     image: &Image,
     partition: &Partition,
@@ -126,17 +134,23 @@ fn check_isr(
 ) -> Result<(), ErrorCode> {
     let mut ids: Vec<i32> = request.isr.iter().map(|member| member.broker_id).collect();
     ids.sort_unstable();
-    let has_twice = ids.windows(2).any(|pair| pair.first() == pair.last());
+    let has_duplicate = ids.windows(2).any(|pair| pair.first() == pair.last());
     let has_non_replica = ids.iter().any(|id| !partition.replicas.contains(id));
-    if has_twice || has_non_replica || !ids.contains(&partition.leader) {
+    if has_duplicate || has_non_replica || !ids.contains(&partition.leader) {
         return Err(ErrorCode::InvalidRequest);
     }
+
+    // A recovering leader is the only member of the ISR, and only an unclean election starts a
+    // recovery (KIP-704).
     if request.leader_recovery == RECOVERING && ids.len() > 1 {
         return Err(ErrorCode::InvalidRequest);
     }
     if request.leader_recovery == RECOVERING && partition.leader_recovery != RECOVERING {
         return Err(ErrorCode::InvalidRequest);
     }
+
+    // With another broker epoch, the replica has restarted since its fetch, and may have lost
+    // records (KIP-903).
     let is_eligible = |member: &IsrMember| {
         image
             .active_broker(member.broker_id)

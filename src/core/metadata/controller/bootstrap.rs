@@ -20,16 +20,14 @@ impl Controller {
             let records = self.min_isr_for_elr(&draft.image);
             draft.extend(records)?;
         }
+
         let mut records = draft.records;
         if draft.image.features.metadata_version().has_transactions() {
             let name = Some("Bootstrap records".to_owned());
             records.insert(0, Record::from(BeginTransactionRecord { name }));
             records.push(EndTransactionRecord {}.into());
         }
-        Ok(Outcome {
-            records,
-            response: (),
-        })
+        Ok(Outcome::new(records, ()))
     }
 
     /// Registers this controller, unless the log already contains the same registration.
@@ -38,18 +36,11 @@ impl Controller {
         image: &Image,
         registration: RegisterControllerRecord,
     ) -> Outcome<()> {
-        if image.has_registration(&registration)
-            || !image
-                .features
-                .metadata_version()
-                .has_controller_registration()
-        {
+        let version = image.features.metadata_version();
+        if !version.has_controller_registration() || image.has_registration(&registration) {
             return Outcome::nothing(());
         }
-        Outcome {
-            records: vec![registration.into()],
-            response: (),
-        }
+        Outcome::new(vec![registration.into()], ())
     }
 
     /// Removes the registration of another controller (KIP-1312). The voter set is not affected,
@@ -63,11 +54,8 @@ impl Controller {
             let message = "Controller cannot unregister itself while it is active.";
             return Err(Problem::new(ErrorCode::InvalidRequest, message));
         }
-        if !image
-            .features
-            .metadata_version()
-            .has_controller_unregistration()
-        {
+        let version = image.features.metadata_version();
+        if !version.has_controller_unregistration() {
             let message = "Unregistering a controller requires metadata.version 4.4-IV2.";
             return Err(Problem::new(ErrorCode::UnsupportedVersion, message));
         }
@@ -75,10 +63,9 @@ impl Controller {
             let message = format!("Controller ID {controller_id} is not currently registered.");
             return Err(Problem::new(ErrorCode::ControllerIdNotRegistered, message));
         }
-        Ok(Outcome {
-            records: vec![UnregisterControllerRecord { controller_id }.into()],
-            response: (),
-        })
+
+        let record = UnregisterControllerRecord { controller_id };
+        Ok(Outcome::new(vec![record.into()], ()))
     }
 }
 
@@ -105,8 +92,10 @@ mod tests {
                 ..Default::default()
             })
         };
+
         harness.write(vec![registration(8), registration(9)]);
         assert_eq!(unregister(&harness, 9), Err(ErrorCode::InvalidRequest));
+
         harness.write(unregister(&harness, 8).unwrap());
         assert_eq!(
             Vec::from_iter(harness.image().controllers.keys().copied()),
@@ -116,6 +105,7 @@ mod tests {
             unregister(&harness, 8),
             Err(ErrorCode::ControllerIdNotRegistered)
         );
+
         let older = FeatureLevelRecord {
             name: "metadata.version".into(),
             feature_level: 32,

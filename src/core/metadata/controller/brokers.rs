@@ -1,11 +1,16 @@
 //! Broker lifecycle: heartbeats, fencing, controlled shutdown, and their effects on partitions.
+//!
+//! A broker registers as fenced, and is unfenced when a heartbeat shows that it has caught up with
+//! the metadata log. It is fenced again when its session expires or it shuts down. A broker that
+//! leads partitions first goes through a controlled shutdown, in which other brokers take them
+//! over.
 
 use std::sync::Arc;
 
 use ottla_base::{ErrorCode, Uuid};
 use ottla_config::{Settings as _, keys};
 
-use super::{Controller, Draft, Outcome, Problem, ReplicaReport};
+use super::{Controller, Draft, Outcome, PartitionChange, Problem, ReplicaReport};
 use crate::image::{Broker, Image, Partition, Topic};
 use crate::records::{BrokerRegistrationChangeRecord, Record};
 
@@ -48,6 +53,7 @@ impl Session {
         }
     }
 
+    /// Returns whether the session has not expired.
     pub(super) fn is_valid(&self, now_ms: i64, timeout_ms: i64) -> bool {
         now_ms - self.last_contact_ms < timeout_ms
     }
@@ -68,6 +74,7 @@ pub struct Heartbeat {
     pub report: Option<ReplicaReport>,
 }
 
+/// A BrokerHeartbeat response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HeartbeatResponse {
     pub is_caught_up: bool,
@@ -75,11 +82,14 @@ pub struct HeartbeatResponse {
     pub should_shut_down: bool,
 }
 
+/// State of a broker in the heartbeat protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
     Fenced,
     Unfenced,
+    /// The broker keeps running until the other brokers have taken over its partitions.
     ControlledShutdown,
+    /// The broker may stop. The metadata log records it as fenced.
     ShutdownNow,
 }
 
@@ -89,17 +99,16 @@ pub(super) fn check_epoch(
     broker_id: i32,
     broker_epoch: i64,
 ) -> Result<&Broker, Problem> {
-    let refuse = |message: String| Problem::new(ErrorCode::StaleBrokerEpoch, message);
-    let broker = image.brokers.get(&broker_id).ok_or_else(|| {
-        refuse(format!(
-            "No broker registration found for broker id {broker_id}"
-        ))
-    })?;
+    let Some(broker) = image.brokers.get(&broker_id) else {
+        let message = format!("No broker registration found for broker id {broker_id}");
+        return Err(Problem::new(ErrorCode::StaleBrokerEpoch, message));
+    };
     if broker.epoch != broker_epoch {
-        return Err(refuse(format!(
+        let message = format!(
             "Expected broker epoch {}, but got broker epoch {broker_epoch}",
             broker.epoch
-        )));
+        );
+        return Err(Problem::new(ErrorCode::StaleBrokerEpoch, message));
     }
     Ok(broker)
 }
@@ -113,35 +122,45 @@ impl Controller {
         now_ms: i64,
     ) -> Result<Outcome<HeartbeatResponse>, Problem> {
         let broker = check_epoch(image, request.broker_id, request.broker_epoch)?;
-        let before = state_of(broker);
+        let current = state_of(broker);
+
         let session = self
             .sessions
             .entry(broker.id)
             .or_insert_with(|| Session::new(SessionEvent::Heartbeat, now_ms));
-        if before == State::ControlledShutdown {
+        if current == State::ControlledShutdown {
             // The records that elect other leaders for the partitions of this broker are not after
             // this offset.
             session.shutdown_offset.get_or_insert(image.offset);
         }
         let elapsed_ms = now_ms - session.last_contact_ms;
         let was_suspected = std::mem::take(&mut session.is_suspected);
+
         // A broker that stops or starts sends no report, but its replica limit still applies.
         let keeps_report =
             request.report.is_none() && (request.want_shut_down || request.want_fence);
-        let may_end_waits =
-            !keeps_report && self.record_report(image, broker, request.report.as_ref(), elapsed_ms);
-        let next = self.next_state(image, broker, before, request);
+        let may_end_waits = if keeps_report {
+            false
+        } else {
+            self.record_report(image, broker, request.report.as_ref(), elapsed_ms)
+        };
+
+        let next = self.next_state(image, broker, current, request);
         let mut draft = Draft::new(image);
-        if next != before {
-            self.enter(&mut draft, broker, next)?;
+        if next != current {
+            self.change_state(&mut draft, broker, next)?;
         }
         self.apply_directories(&mut draft, request)?;
+
+        // Elections and reassignments may have waited for this broker's report, or for a sign that
+        // it is running.
         if may_end_waits && next == State::Unfenced {
             draft.extend(self.delayed_changes(&draft.image))?;
         }
         if was_suspected && next == State::Unfenced {
-            draft.extend(self.partitions_without_leader(&draft.image))?;
+            draft.extend(self.elect_missing_leaders(&draft.image))?;
         }
+
         if next == State::ShutdownNow {
             // End the session now, so that the restarted broker can register without waiting for
             // the session timeout.
@@ -151,15 +170,12 @@ impl Controller {
             session.last_event = SessionEvent::Heartbeat;
             session.metadata_offset = request.current_metadata_offset;
         }
-        let response = HeartbeatResponse {
-            is_caught_up: request.current_metadata_offset >= broker.epoch,
+
+        Ok(draft.into_outcome(HeartbeatResponse {
+            is_caught_up: is_caught_up(broker, request),
             is_fenced: matches!(next, State::Fenced | State::ShutdownNow),
             should_shut_down: next == State::ShutdownNow,
-        };
-        Ok(Outcome {
-            records: draft.records,
-            response,
-        })
+        }))
     }
 
     /// Fences one broker whose session has expired. Call it again until the response is `None`.
@@ -172,17 +188,24 @@ impl Controller {
         image: &Image,
         now_ms: i64,
     ) -> Result<Outcome<Option<i32>>, Problem> {
-        let spared = self.local_broker().filter(|_| image.brokers.len() == 1);
+        let is_only_and_local = |id| image.brokers.len() == 1 && self.local_broker() == Some(id);
         let stale = image.brokers.values().find(|broker| {
-            let session = self.sessions.get(&broker.id);
-            !broker.fenced
-                && Some(broker.id) != spared
-                && session.is_none_or(|s| !s.is_valid(now_ms, self.fencing_timeout_ms(s)))
+            !broker.fenced && !is_only_and_local(broker.id) && self.has_expired(broker.id, now_ms)
         });
         let Some(broker) = stale else {
             return Ok(Outcome::nothing(None));
         };
-        Ok(self.fence(image, broker)?.map(|()| Some(broker.id)))
+
+        let fenced = self.fence(image, broker)?;
+        Ok(Outcome::new(fenced.records, Some(broker.id)))
+    }
+
+    /// Returns whether the broker has no session, or one that is too old for it to stay unfenced.
+    fn has_expired(&self, broker_id: i32, now_ms: i64) -> bool {
+        match self.sessions.get(&broker_id) {
+            Some(session) => !session.is_valid(now_ms, self.fencing_timeout_ms(session)),
+            None => true,
+        }
     }
 
     /// Returns the time without a heartbeat after which the broker is fenced. It can be longer
@@ -193,21 +216,17 @@ impl Controller {
         if session.last_event != SessionEvent::Election {
             return timeout_ms;
         }
-        timeout_ms.max(
-            i64::from(self.config.get(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS))
-                + CONTROLLER_DISCOVERY_MS,
-        )
+
+        let request_timeout_ms = self.config.get(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS);
+        timeout_ms.max(i64::from(request_timeout_ms) + CONTROLLER_DISCOVERY_MS)
     }
 
     /// Fences a broker and ends its session, even if partitions go offline as a result.
     pub fn fence(&mut self, image: &Image, broker: &Broker) -> Result<Outcome<()>, Problem> {
         let mut draft = Draft::new(image);
-        self.enter(&mut draft, broker, State::Fenced)?;
+        self.change_state(&mut draft, broker, State::Fenced)?;
         self.sessions.remove(&broker.id);
-        Ok(Outcome {
-            records: draft.records,
-            response: (),
-        })
+        Ok(draft.into_outcome(()))
     }
 
     /// Adjusts the sessions after the clock was set forward or back by this amount, so that their
@@ -218,105 +237,88 @@ impl Controller {
         }
     }
 
+    /// Returns the state to which a heartbeat moves the broker.
     fn next_state(
         &self,
         image: &Image,
         broker: &Broker,
-        before: State,
+        current: State,
         request: &Heartbeat,
     ) -> State {
-        match before {
-            State::Fenced | State::ShutdownNow => match request {
-                Heartbeat {
-                    want_shut_down: true,
-                    ..
-                } => State::ShutdownNow,
-                Heartbeat {
-                    want_fence: true, ..
-                } => State::Fenced,
-                _ if request.current_metadata_offset >= broker.epoch => State::Unfenced,
-                _ => State::Fenced,
-            },
-            State::Unfenced => match request {
-                Heartbeat {
-                    want_fence: true,
-                    want_shut_down: true,
-                    ..
-                } => State::ShutdownNow,
-                Heartbeat {
-                    want_fence: true, ..
-                } => State::Fenced,
-                Heartbeat {
-                    want_shut_down: true,
-                    ..
-                } if leads_anything(image, broker.id) => State::ControlledShutdown,
-                Heartbeat {
-                    want_shut_down: true,
-                    ..
-                } => State::ShutdownNow,
-                _ => State::Unfenced,
-            },
-            // The search for its partitions comes last, because the broker repeats its heartbeat at
-            // short intervals.
-            State::ControlledShutdown
-                if self.others_applied_shutdown(image, broker.id)
-                    && !leads_anything(image, broker.id) =>
-            {
-                State::ShutdownNow
+        match current {
+            State::Fenced | State::ShutdownNow => {
+                if request.want_shut_down {
+                    State::ShutdownNow
+                } else if !request.want_fence && is_caught_up(broker, request) {
+                    State::Unfenced
+                } else {
+                    State::Fenced
+                }
             }
-            State::ControlledShutdown => State::ControlledShutdown,
+
+            State::Unfenced if request.want_shut_down => {
+                if !request.want_fence && leads_anything(image, broker.id) {
+                    State::ControlledShutdown
+                } else {
+                    State::ShutdownNow
+                }
+            }
+            State::Unfenced if request.want_fence => State::Fenced,
+            State::Unfenced => State::Unfenced,
+
+            State::ControlledShutdown => {
+                // The search for its partitions comes last, because the broker repeats its
+                // heartbeat at short intervals.
+                let is_complete = self.others_applied_shutdown(image, broker.id)
+                    && !leads_anything(image, broker.id);
+                if is_complete {
+                    State::ShutdownNow
+                } else {
+                    State::ControlledShutdown
+                }
+            }
         }
     }
 
     /// A broker may stop only after all other active brokers have applied the new leaders of its
     /// partitions.
     fn others_applied_shutdown(&self, image: &Image, broker_id: i32) -> bool {
-        let offset_of = |id: i32| {
-            self.sessions
-                .get(&id)
-                .map(|session| session.metadata_offset)
-        };
-        let own = self.sessions.get(&broker_id);
-        let Some(shutdown_offset) = own.and_then(|session| session.shutdown_offset) else {
+        let session = self.sessions.get(&broker_id);
+        let Some(shutdown_offset) = session.and_then(|session| session.shutdown_offset) else {
             return false;
         };
+
         image
             .brokers
             .values()
-            .filter(|broker| broker.is_active() && broker.id != broker_id)
-            .filter_map(|broker| offset_of(broker.id))
-            .all(|offset| offset >= shutdown_offset)
+            .filter(|other| other.is_active() && other.id != broker_id)
+            .filter_map(|other| self.sessions.get(&other.id))
+            .all(|session| session.metadata_offset >= shutdown_offset)
     }
 
     /// Adds the records for a state change of a broker and of its partitions.
-    pub(super) fn enter(
+    pub(super) fn change_state(
         &self,
         draft: &mut Draft,
         broker: &Broker,
         state: State,
     ) -> Result<(), Problem> {
-        let mut change = BrokerRegistrationChangeRecord {
-            broker_id: broker.id,
-            broker_epoch: broker.epoch,
-            ..BrokerRegistrationChangeRecord::default()
-        };
+        let mut change = empty_change(broker);
         match state {
             State::Unfenced => {
-                change.fenced = -1;
+                // The broker can be elected only in an image in which it is unfenced.
+                change.fenced = BrokerRegistrationChangeRecord::UNFENCE;
                 draft.push(change)?;
-                let records = self.partitions_without_leader(&draft.image);
-                draft.extend(records)
+                draft.extend(self.elect_missing_leaders(&draft.image))
             }
             State::ControlledShutdown => {
-                change.in_controlled_shutdown = 1;
+                change.in_controlled_shutdown = BrokerRegistrationChangeRecord::BEGIN_SHUTDOWN;
                 draft.push(change)?;
-                let records = self.partitions_without(&draft.image, broker.id);
-                draft.extend(records)
+                draft.extend(self.leave_isrs(&draft.image, broker.id))
             }
             State::Fenced | State::ShutdownNow => {
-                let records = self.partitions_without(&draft.image, broker.id);
-                draft.extend(records)?;
-                change.fenced = 1;
+                draft.extend(self.leave_isrs(&draft.image, broker.id))?;
+                change.fenced = BrokerRegistrationChangeRecord::FENCE;
                 draft.push(change)
             }
         }
@@ -329,135 +331,129 @@ impl Controller {
         let Some(broker) = draft.image.brokers.get(&request.broker_id).cloned() else {
             return Ok(());
         };
-        let mut change = BrokerRegistrationChangeRecord {
-            broker_id: broker.id,
-            broker_epoch: broker.epoch,
-            ..BrokerRegistrationChangeRecord::default()
-        };
+
         let is_offline = |id: &Uuid| request.offline_log_dirs.contains(id);
         if version.has_directories() && broker.directories.iter().any(is_offline) {
-            change.log_dirs = broker
-                .directories
-                .iter()
-                .copied()
-                .filter(|id| !is_offline(id))
-                .collect();
-            draft.push(change.clone())?;
-            let records = self.partitions_in_directories(&draft.image, broker.id, is_offline);
-            draft.extend(records)?;
-            change.log_dirs = Vec::new();
+            let online = broker.directories.iter().filter(|id| !is_offline(id));
+            draft.push(BrokerRegistrationChangeRecord {
+                log_dirs: online.copied().collect(),
+                ..empty_change(&broker)
+            })?;
+            draft.extend(self.leave_isrs_in_directories(&draft.image, broker.id, is_offline))?;
         }
-        let mut cordoned = request.cordoned_log_dirs.clone();
-        cordoned.iter_mut().for_each(|dirs| dirs.sort());
+
         if version.has_cordoned_dirs()
-            && cordoned.is_some()
-            && cordoned != broker.cordoned_directories
+            && let Some(mut cordoned) = request.cordoned_log_dirs.clone()
         {
-            change.cordoned_log_dirs = cordoned;
-            draft.push(change)?;
+            // The list in the image is sorted too.
+            cordoned.sort();
+            if broker.cordoned_directories.as_ref() != Some(&cordoned) {
+                draft.push(BrokerRegistrationChangeRecord {
+                    cordoned_log_dirs: Some(cordoned),
+                    ..empty_change(&broker)
+                })?;
+            }
         }
         Ok(())
     }
 
     /// Elects leaders for partitions without one, where that is possible now.
-    pub(super) fn partitions_without_leader(&self, image: &Image) -> Vec<Record> {
+    pub(super) fn elect_missing_leaders(&self, image: &Image) -> Vec<Record> {
         self.pending_changes(image, |partition| !partition.has_leader())
     }
 
     /// Removes the broker from all ISRs and elects other leaders.
-    pub(super) fn partitions_without(&self, image: &Image, broker_id: i32) -> Vec<Record> {
-        let concerns = |partition: &Partition| partition.isr.contains(&broker_id);
-        self.changes_on(image, broker_id, concerns, |change| {
-            change.leaving = Some(broker_id);
-            change.isr.retain(|id| *id != broker_id);
+    pub(super) fn leave_isrs(&self, image: &Image, broker_id: i32) -> Vec<Record> {
+        let is_selected = |partition: &Partition| partition.isr.contains(&broker_id);
+        self.changes_on_broker(image, broker_id, is_selected, |change| {
+            change.remove_from_isr(broker_id)
         })
     }
 
-    /// Like [`Self::partitions_without`], and also removes the broker from all ELRs, because it may
-    /// have lost data.
-    pub(super) fn partitions_after_unclean_shutdown(
-        &self,
-        image: &Image,
-        broker_id: i32,
-    ) -> Vec<Record> {
-        let concerns = |partition: &Partition| {
+    /// Like [`Self::leave_isrs`], and also removes the broker from all ELRs, because it may have
+    /// lost data.
+    pub(super) fn leave_isrs_and_elrs(&self, image: &Image, broker_id: i32) -> Vec<Record> {
+        let is_selected = |partition: &Partition| {
             partition.isr.contains(&broker_id) || partition.elr.contains(&broker_id)
         };
-        self.changes_on(image, broker_id, concerns, |change| {
-            change.leaving = Some(broker_id);
+        self.changes_on_broker(image, broker_id, is_selected, |change| {
+            change.remove_from_isr(broker_id);
             change.unclean_shutdown = Some(broker_id);
-            change.isr.retain(|id| *id != broker_id);
         })
     }
 
     /// Removes the broker from the ISRs of its replicas in these log directories.
-    pub(super) fn partitions_in_directories(
+    pub(super) fn leave_isrs_in_directories(
         &self,
         image: &Image,
         broker_id: i32,
         is_affected: impl Fn(&Uuid) -> bool,
     ) -> Vec<Record> {
-        let concerns = |partition: &Partition| {
+        let is_selected = |partition: &Partition| {
             let directory = partition.directory_of(broker_id);
             partition.isr.contains(&broker_id) && directory.is_some_and(|id| is_affected(&id))
         };
-        self.changes_on(image, broker_id, concerns, |change| {
-            change.leaving = Some(broker_id);
-            change.isr.retain(|id| *id != broker_id);
+        self.changes_on_broker(image, broker_id, is_selected, |change| {
+            change.remove_from_isr(broker_id)
         })
     }
 
-    /// Returns the records that apply `change` to those partitions of a broker that `concerns`
-    /// selects.
-    pub(super) fn changes_on(
+    /// Returns the records that apply `edit` to the selected partitions of a broker.
+    pub(super) fn changes_on_broker(
         &self,
         image: &Image,
         broker_id: i32,
-        concerns: impl Fn(&Partition) -> bool,
-        change: impl Fn(&mut super::PartitionChange<'_>),
+        is_selected: impl Fn(&Partition) -> bool,
+        edit: impl Fn(&mut PartitionChange<'_>),
     ) -> Vec<Record> {
         let topics = image
             .topics
             .iter()
             .map(|topic| (topic, topic.partitions_on(broker_id)));
-        self.changes_in(image, topics, concerns, change)
+        self.build_changes(image, topics, is_selected, edit)
     }
 
-    /// Returns the elections and completed reassignments that are possible now. `concerns` selects
-    /// among the partitions that are offline or being reassigned.
+    /// Returns the elections and completed reassignments that are possible now. `is_selected`
+    /// chooses among the partitions of the topics that are partly offline or being reassigned.
     pub(super) fn pending_changes(
         &self,
         image: &Image,
-        concerns: impl Fn(&Partition) -> bool,
+        is_selected: impl Fn(&Partition) -> bool,
     ) -> Vec<Record> {
-        let topics = image.topics.offline_or_reassigning();
-        self.changes_in(
-            image,
-            topics.map(|topic| (topic, topic.partitions.iter())),
-            concerns,
-            |_| {},
-        )
+        let topics = image
+            .topics
+            .offline_or_reassigning()
+            .map(|topic| (topic, topic.partitions.iter()));
+
+        // Building a change runs the election and completes the reassignment, so no edit is needed.
+        self.build_changes(image, topics, is_selected, |_| {})
     }
 
-    fn changes_in<'a, Partitions: Iterator<Item = (&'a i32, &'a Arc<Partition>)>>(
+    /// Returns the records that apply `edit` to the selected partitions of `topics`.
+    fn build_changes<'a, Partitions: Iterator<Item = (&'a i32, &'a Arc<Partition>)>>(
         &self,
         image: &Image,
         topics: impl Iterator<Item = (&'a Arc<Topic>, Partitions)>,
-        concerns: impl Fn(&Partition) -> bool,
-        change: impl Fn(&mut super::PartitionChange<'_>),
+        is_selected: impl Fn(&Partition) -> bool,
+        edit: impl Fn(&mut PartitionChange<'_>),
     ) -> Vec<Record> {
         let rules = self.rules(image);
         let mut records = Vec::new();
+
         for (topic, partitions) in topics {
-            let mut concerned = partitions.filter(|(_, p)| concerns(p)).peekable();
-            if concerned.peek().is_none() {
+            // Look up the configs of a topic only if it has a selected partition.
+            let mut selected = partitions
+                .filter(|(_, partition)| is_selected(partition))
+                .peekable();
+            if selected.peek().is_none() {
                 continue;
             }
-            let rules = rules.of(image, topic);
-            for (partition_id, partition) in concerned {
-                let mut builder = rules.change(image, topic, *partition_id, partition);
-                change(&mut builder);
-                records.extend(builder.build().map(Record::from));
+
+            let rules = rules.for_topic(image, topic);
+            for (partition_id, partition) in selected {
+                let mut change = rules.change(image, topic, *partition_id, partition);
+                edit(&mut change);
+                records.extend(change.build().map(Record::from));
             }
         }
         records
@@ -465,14 +461,18 @@ impl Controller {
 }
 
 fn state_of(broker: &Broker) -> State {
-    match broker {
-        Broker { fenced: true, .. } => State::Fenced,
-        Broker {
-            in_controlled_shutdown: true,
-            ..
-        } => State::ControlledShutdown,
-        _ => State::Unfenced,
+    if broker.fenced {
+        State::Fenced
+    } else if broker.in_controlled_shutdown {
+        State::ControlledShutdown
+    } else {
+        State::Unfenced
     }
+}
+
+/// Returns whether the broker has applied its own registration, whose offset is its broker epoch.
+fn is_caught_up(broker: &Broker, request: &Heartbeat) -> bool {
+    request.current_metadata_offset >= broker.epoch
 }
 
 fn leads_anything(image: &Image, broker_id: i32) -> bool {
@@ -480,6 +480,15 @@ fn leads_anything(image: &Image, broker_id: i32) -> bool {
         .topics
         .partitions_on(broker_id)
         .any(|partition| partition.leader == broker_id)
+}
+
+/// Returns a change record for the broker in which no field is set yet.
+fn empty_change(broker: &Broker) -> BrokerRegistrationChangeRecord {
+    BrokerRegistrationChangeRecord {
+        broker_id: broker.id,
+        broker_epoch: broker.epoch,
+        ..BrokerRegistrationChangeRecord::default()
+    }
 }
 
 #[cfg(test)]
@@ -509,12 +518,14 @@ mod tests {
         let image = cluster(&[(2, false), (3, false)]);
         let mut controller = Controller::new(config(1_000), 1);
         controller.activate(&image, 0);
+
         let heartbeat = Heartbeat {
             broker_id: 3,
             broker_epoch: image.brokers[&3].epoch,
             ..Heartbeat::default()
         };
         controller.heartbeat(&image, &heartbeat, 2_500).unwrap();
+
         for (now_ms, fenced) in [(3_499, None), (3_500, Some(3)), (4_000, Some(2))] {
             assert_eq!(
                 controller.fence_stale(&image, now_ms).unwrap().response,
@@ -539,6 +550,7 @@ mod tests {
                     .expect("an outcome")
                     .response
             };
+
             assert_eq!(fence(8_999), None);
             assert_eq!(fence(9_000), fenced);
         }

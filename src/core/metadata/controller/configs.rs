@@ -1,4 +1,7 @@
 //! Changes dynamic configs, by key or as a whole.
+//!
+//! Both requests are converted to a list of [`Update`]s for each resource, which are then
+//! authorized, validated and turned into records in the same way.
 
 use std::collections::BTreeMap;
 
@@ -6,9 +9,10 @@ use ottla_base::{ErrorCode, quote, topic_name};
 use ottla_config::alter::{
     Change, Op, apply, validate_client_metrics, validate_group, validate_topic,
 };
-use ottla_config::{BrokerConfig, ConfigError, EffectiveConfig, balancer};
+use ottla_config::balancer::{self, Directive};
+use ottla_config::{BrokerConfig, ConfigError, EffectiveConfig};
 
-use super::{Controller, Outcome, Problem, Voters, limited, pairs};
+use super::{Controller, Outcome, Problem, Voters, config_pairs, limit_records};
 use crate::image::{ConfigKind, ConfigResource, Image};
 use crate::records::{ClearElrRecord, ConfigRecord, Record};
 
@@ -16,6 +20,9 @@ pub(super) const MIN_ISR: &str = "min.insync.replicas";
 const BROKER_NAME_BYTES_MAX: usize = 32;
 
 pub type AlterConfigsResult = Vec<(ConfigResource, Result<(), Problem>)>;
+
+/// A key and its new value. `None` deletes the key.
+type Update = (String, Option<String>);
 
 /// Circumstances of a request that changes configs.
 #[derive(Clone, Debug, Default)]
@@ -38,16 +45,13 @@ impl Controller {
     ) -> Outcome<AlterConfigsResult> {
         self.alter(image, resources, options, |resource, changes| {
             let current = image.configs.get(resource);
-            let mut after = Vec::with_capacity(changes.len());
+            let mut updates = Vec::with_capacity(changes.len());
             for change in changes {
-                let value = apply(
-                    resource.kind.scope(),
-                    current.get(&change.key).map(String::as_str),
-                    change,
-                )?;
-                after.push((change.key.clone(), value));
+                let old_value = current.get(&change.key).map(String::as_str);
+                let new_value = apply(resource.kind.scope(), old_value, change)?;
+                updates.push((change.key.clone(), new_value));
             }
-            Ok(after)
+            Ok(updates)
         })
     }
 
@@ -64,48 +68,58 @@ impl Controller {
         self.alter(image, resources, options, |resource, values| {
             let is_replaced =
                 |key: &String| resource.kind != ConfigKind::Broker || !balancer::is_key(key);
-            let mut after = Vec::new();
+
+            let mut updates = Vec::new();
             for (key, value) in values.iter().filter(|(key, _)| is_replaced(key)) {
                 let change = Change {
                     key: key.clone(),
                     op: Op::Set,
                     value: Some(value.clone()),
                 };
-                after.push((key.clone(), apply(resource.kind.scope(), None, &change)?));
+                let new_value = apply(resource.kind.scope(), None, &change)?;
+                updates.push((key.clone(), new_value));
             }
-            let unnamed = image
-                .configs
-                .get(resource)
-                .keys()
-                .filter(|key| is_replaced(key) && !values.contains_key(*key));
-            after.extend(unnamed.map(|key| (key.clone(), None)));
-            Ok(after)
+
+            for key in image.configs.get(resource).keys() {
+                if is_replaced(key) && !values.contains_key(key) {
+                    updates.push((key.clone(), None));
+                }
+            }
+            Ok(updates)
         })
     }
 
+    /// Handles either request. `to_updates` converts the part of the request for one resource.
     fn alter<C>(
         &mut self,
         image: &Image,
         resources: &[(ConfigResource, C)],
         options: &AlterOptions,
-        after: impl Fn(&ConfigResource, &C) -> Result<Vec<(String, Option<String>)>, ConfigError>,
+        to_updates: impl Fn(&ConfigResource, &C) -> Result<Vec<Update>, ConfigError>,
     ) -> Outcome<AlterConfigsResult> {
         let defaults = self.effective(image);
         let mut records = Vec::new();
+        let mut alter_resource = |resource: &ConfigResource, requested: &C| {
+            let updates = to_updates(resource, requested)?;
+            let updates = authorize_balancer_keys(image, resource, updates, options)?;
+            let mut new_records = validated_records(image, &defaults, resource, updates)?;
+            self.check_maintenance(image, &new_records, options)?;
+            records.append(&mut new_records);
+            Ok(())
+        };
+
         let mut response = Vec::with_capacity(resources.len());
-        for (resource, change) in resources {
-            let result = after(resource, change)
-                .map_err(Problem::from)
-                .and_then(|after| authorized(image, resource, after, options))
-                .and_then(|after| alter_resource(image, &defaults, resource, after))
-                .and_then(|made| self.check_maintenance(image, &made, options).map(|()| made));
-            let result = result.map(|mut made| records.append(&mut made));
+        for (resource, requested) in resources {
+            let result = alter_resource(resource, requested);
             response.push((resource.clone(), result));
         }
-        let mut outcome = limited(Outcome { records, response });
+
+        let mut outcome = limit_records(Outcome { records, response });
         if options.validate_only {
             outcome.records.clear();
         }
+
+        // Some configs also change partitions. Those records do not count towards the limit.
         self.keep_eligible_leaders(image, &mut outcome.records);
         self.begin_maintenance(image, &mut outcome.records);
         outcome
@@ -114,69 +128,67 @@ impl Controller {
 
 /// Rejects changes of the balancer's keys if the client lacks the permission. Drops those that
 /// change nothing, because Apache Kafka's brokers log their whole configuration for each record.
-fn authorized(
+fn authorize_balancer_keys(
     image: &Image,
     resource: &ConfigResource,
-    mut changes: Vec<(String, Option<String>)>,
+    mut updates: Vec<Update>,
     options: &AlterOptions,
-) -> Result<Vec<(String, Option<String>)>, Problem> {
+) -> Result<Vec<Update>, Problem> {
     if resource.kind != ConfigKind::Broker {
-        return Ok(changes);
+        return Ok(updates);
     }
-    changes.retain(|(key, value)| {
+
+    updates.retain(|(key, value)| {
         !balancer::is_key(key) || image.configs.value(resource, key) != value.as_deref()
     });
-    if !options.may_change_balancer && changes.iter().any(|(key, _)| balancer::is_key(key)) {
+    if !options.may_change_balancer && updates.iter().any(|(key, _)| balancer::is_key(key)) {
         let code = ErrorCode::ClusterAuthorizationFailed;
         return Err(Problem::new(code, code.message()));
     }
-    Ok(changes)
+    Ok(updates)
 }
 
-fn alter_resource(
+/// Validates the updates of one resource and returns their records.
+///
+/// Kafka validates the resource name first, then the values, and checks last whether the resource
+/// exists.
+fn validated_records(
     image: &Image,
     defaults: &EffectiveConfig,
     resource: &ConfigResource,
-    changes: Vec<(String, Option<String>)>,
+    updates: Vec<Update>,
 ) -> Result<Vec<Record>, Problem> {
-    refuse_name(resource)?;
-    refuse_unsupported_cordon(image, resource, &changes)?;
-    if !image.features.has_configs_of(resource.kind)
-        && changes.iter().any(|(_, value)| value.is_some())
-    {
-        let version = image.features.metadata_version();
-        return Err(Problem::new(
-            ErrorCode::UnsupportedVersion,
-            format!(
-                "Configs of this resource type require a later metadata.version than {version}."
-            ),
-        ));
-    }
-    let before: BTreeMap<&str, &str> = pairs(image, resource).collect();
-    let mut own = before.clone();
-    for (key, value) in &changes {
+    check_name(resource)?;
+    check_metadata_version(image, resource, &updates)?;
+
+    let before: BTreeMap<&str, &str> = config_pairs(image, resource).collect();
+    let mut after = before.clone();
+    for (key, value) in &updates {
         match value {
-            Some(value) => own.insert(key, value),
-            None => own.remove(key.as_str()),
+            Some(value) => after.insert(key, value),
+            None => after.remove(key.as_str()),
         };
     }
-    validate(defaults, resource, &own, &before)?;
-    super::remote_log_metadata::check_configs(resource, &before, &own)?;
-    refuse_unknown(image, defaults.node(), resource)?;
-    let elr = image.features.is_elr_enabled();
-    let touches_min_isr = changes.iter().any(|(key, _)| key == MIN_ISR);
-    if elr && touches_min_isr {
-        refuse_min_isr(resource, &own)?;
+
+    check_values(defaults, resource, &after, &before)?;
+    super::remote_log_metadata::check_configs(resource, &before, &after)?;
+    check_exists(image, defaults.node(), resource)?;
+    let is_elr_enabled = image.features.is_elr_enabled();
+    let touches_min_isr = updates.iter().any(|(key, _)| key == MIN_ISR);
+    if is_elr_enabled && touches_min_isr {
+        check_min_isr(resource, &after)?;
     }
+
     let mut records = Vec::new();
-    for (key, value) in changes {
+    for (key, value) in updates {
         // An unchanged value of a broker is written again: this makes the node reload the files
         // that the value refers to.
-        let is_same = before.get(key.as_str()).copied() == value.as_deref();
-        if is_same && resource.kind != ConfigKind::Broker {
+        let is_unchanged = before.get(key.as_str()).copied() == value.as_deref();
+        if is_unchanged && resource.kind != ConfigKind::Broker {
             continue;
         }
-        if elr && key == MIN_ISR {
+
+        if is_elr_enabled && key == MIN_ISR {
             records.push(clear_elr(resource));
         }
         records.push(config_record(resource, key, value));
@@ -184,34 +196,45 @@ fn alter_resource(
     Ok(records)
 }
 
-fn refuse_unsupported_cordon(
+/// Rejects the updates that the metadata version of the cluster does not support.
+fn check_metadata_version(
     image: &Image,
     resource: &ConfigResource,
-    changes: &[(String, Option<String>)],
+    updates: &[Update],
 ) -> Result<(), Problem> {
     const KEY: &str = "cordoned.log.dirs";
+    let version = image.features.metadata_version();
+
     let is_cordon =
-        resource.kind == ConfigKind::Broker && changes.iter().any(|(key, _)| key == KEY);
-    if is_cordon && !image.features.metadata_version().has_cordoned_dirs() {
+        resource.kind == ConfigKind::Broker && updates.iter().any(|(key, _)| key == KEY);
+    if is_cordon && !version.has_cordoned_dirs() {
         let message = format!(
             "The {KEY} configuration value cannot be set because it requires metadata.version >= \
              4.3-IV0"
         );
         return Err(Problem::new(ErrorCode::InvalidConfig, message));
     }
+
+    let sets_value = updates.iter().any(|(_, value)| value.is_some());
+    if sets_value && !image.features.has_configs_of(resource.kind) {
+        let message = format!(
+            "Configs of this resource type require a later metadata.version than {version}."
+        );
+        return Err(Problem::new(ErrorCode::UnsupportedVersion, message));
+    }
     Ok(())
 }
 
-fn validate(
+fn check_values(
     defaults: &EffectiveConfig,
     resource: &ConfigResource,
-    own: &BTreeMap<&str, &str>,
+    after: &BTreeMap<&str, &str>,
     before: &BTreeMap<&str, &str>,
 ) -> Result<(), Problem> {
     match resource.kind {
-        ConfigKind::Topic => validate_topic(own, before, defaults)?,
-        ConfigKind::Group => validate_group(own, defaults)?,
-        ConfigKind::ClientMetrics => validate_client_metrics(&resource.name, own)?,
+        ConfigKind::Topic => validate_topic(after, before, defaults)?,
+        ConfigKind::Group => validate_group(after, defaults)?,
+        ConfigKind::ClientMetrics => validate_client_metrics(&resource.name, after)?,
         // Only the broker itself can validate its configs. It ignores invalid values that were sent
         // to the controller directly.
         ConfigKind::Broker => {}
@@ -225,27 +248,23 @@ impl From<ConfigError> for Problem {
     }
 }
 
-/// Kafka validates the resource name first, then the values, and checks last whether the resource
-/// exists.
-fn refuse_name(resource: &ConfigResource) -> Result<(), Problem> {
-    let problem = match resource.kind {
-        ConfigKind::Topic if resource.name.is_empty() => {
-            "Default topic resources are not allowed.".to_owned()
-        }
-        ConfigKind::Group if resource.name.is_empty() => {
-            "Default group resources are not allowed.".to_owned()
-        }
-        ConfigKind::Topic => match topic_name::problem(&resource.name) {
-            Some(problem) => return Err(Problem::new(ErrorCode::InvalidTopicException, problem)),
-            None => return Ok(()),
+fn check_name(resource: &ConfigResource) -> Result<(), Problem> {
+    let name = &resource.name;
+    let invalid = |message: &str| Err(Problem::new(ErrorCode::InvalidRequest, message));
+
+    match resource.kind {
+        ConfigKind::Topic if name.is_empty() => invalid("Default topic resources are not allowed."),
+        ConfigKind::Group if name.is_empty() => invalid("Default group resources are not allowed."),
+        ConfigKind::Topic => match topic_name::problem(name) {
+            Some(problem) => Err(Problem::new(ErrorCode::InvalidTopicException, problem)),
+            None => Ok(()),
         },
         // An id may have leading zeros, and the record of each key repeats them.
-        ConfigKind::Broker if resource.name.len() > BROKER_NAME_BYTES_MAX => {
-            format!("Invalid broker name '{}'", quote::name(&resource.name))
+        ConfigKind::Broker if name.len() > BROKER_NAME_BYTES_MAX => {
+            invalid(&format!("Invalid broker name '{}'", quote::name(name)))
         }
-        _ => return Ok(()),
-    };
-    Err(Problem::new(ErrorCode::InvalidRequest, problem))
+        _ => Ok(()),
+    }
 }
 
 /// Returns whether a broker or a controller has this id. A voter may not be registered yet.
@@ -256,7 +275,8 @@ pub(super) fn is_node(image: &Image, config: &BrokerConfig, id: i32) -> bool {
         || config.voters.iter().any(|voter| voter.id == id)
 }
 
-fn refuse_unknown(
+/// Rejects the configs of a topic or a node that the cluster does not have.
+fn check_exists(
     image: &Image,
     config: &BrokerConfig,
     resource: &ConfigResource,
@@ -284,17 +304,19 @@ fn refuse_unknown(
 
 /// With ELR, all controllers must use the same `min.insync.replicas`. It can therefore be set only
 /// for the cluster or for a topic, and the cluster's value cannot be removed.
-fn refuse_min_isr(resource: &ConfigResource, own: &BTreeMap<&str, &str>) -> Result<(), Problem> {
+fn check_min_isr(resource: &ConfigResource, after: &BTreeMap<&str, &str>) -> Result<(), Problem> {
     let refuse = |message: &str| Err(Problem::new(ErrorCode::InvalidConfig, message));
-    match (resource.kind, resource.name.is_empty()) {
-        (ConfigKind::Broker, false) => {
-            refuse("Broker-level min.insync.replicas cannot be altered while ELR is enabled.")
-        }
-        (ConfigKind::Broker, true) if !own.contains_key(MIN_ISR) => {
-            refuse("Cluster-level min.insync.replicas cannot be removed while ELR is enabled.")
-        }
-        _ => Ok(()),
+    if resource.kind != ConfigKind::Broker {
+        return Ok(());
     }
+
+    if !resource.name.is_empty() {
+        return refuse("Broker-level min.insync.replicas cannot be altered while ELR is enabled.");
+    }
+    if !after.contains_key(MIN_ISR) {
+        return refuse("Cluster-level min.insync.replicas cannot be removed while ELR is enabled.");
+    }
+    Ok(())
 }
 
 /// A new `min.insync.replicas` invalidates the ELRs. The cluster's value affects all topics.
@@ -306,6 +328,7 @@ fn clear_elr(resource: &ConfigResource) -> Record {
     ClearElrRecord { topic_name }.into()
 }
 
+/// Returns the record that sets a config, or deletes it if `value` is `None`.
 pub(super) fn config_record(
     resource: &ConfigResource,
     name: String,
@@ -318,6 +341,15 @@ pub(super) fn config_record(
         value,
     };
     record.into()
+}
+
+/// Returns the record that sets a directive of the balancer, or deletes it if `value` is `None`.
+pub(super) fn directive_record(directive: &Directive, value: Option<String>) -> Record {
+    config_record(
+        &ConfigResource::cluster_default(),
+        directive.to_string(),
+        value,
+    )
 }
 
 #[cfg(test)]
@@ -349,6 +381,7 @@ mod tests {
             &AlterOptions::default(),
         );
         let (_, result) = harness.done(outcome).pop().unwrap();
+
         let image = harness.image();
         let shown = match &result {
             Ok(()) => image.configs.value(&resource, key).unwrap_or("-"),
@@ -361,11 +394,10 @@ mod tests {
     fn removed_keys_in_the_log_are_dropped_except_for_brokers() {
         let mut harness = TestController::started();
         harness.create(topic("t", 1)).unwrap();
-        let (t, all) = (
-            ConfigResource::topic("t"),
-            ConfigResource::cluster_default(),
-        );
+        let t = ConfigResource::topic("t");
+        let all = ConfigResource::cluster_default();
         let group = ConfigResource::new(ConfigKind::Group, "g");
+
         let old = "message.format.version";
         let records = [&t, &group, &all]
             .map(|resource| config_record(resource, old.into(), Some("1.0".into())));
@@ -376,6 +408,7 @@ mod tests {
         let image = harness.image();
         let values = [&t, &group, &all].map(|resource| image.configs.value(resource, old));
         assert_eq!(values, [None, None, Some("1.0")]);
+
         check(
             &mut harness,
             t.clone(),
@@ -396,10 +429,12 @@ mod tests {
         let h = &mut harness;
         let t = || ConfigResource::topic("t");
         let all = ConfigResource::cluster_default;
+
         check(h, t(), "retention.ms", Set, Some("7"), "7");
         check(h, t(), "retention.ms", Append, Some("7"), "INVALID_CONFIG");
         check(h, t(), "retention.ms", Set, Some("soon"), "INVALID_CONFIG");
         check(h, t(), "retention.ms", Delete, None, "-");
+
         check(
             h,
             t(),
@@ -416,6 +451,7 @@ mod tests {
             Some("delete"),
             "compact",
         );
+
         check(h, t(), "nonsense", Set, Some("7"), "INVALID_CONFIG");
         check(
             h,
@@ -441,6 +477,7 @@ mod tests {
             Some("2"),
             "BROKER_ID_NOT_REGISTERED",
         );
+
         // With ELR, `min.insync.replicas` of the cluster is always in the log, and brokers cannot
         // override it.
         check(h, all(), "min.insync.replicas", Set, Some("2"), "2");
@@ -483,10 +520,11 @@ mod tests {
             let refused = outcome
                 .response
                 .iter()
-                .filter_map(|(_, result)| result.as_ref().err());
-            let refused = refused.filter(|problem| problem.code == ErrorCode::PolicyViolation);
+                .filter_map(|(_, result)| result.as_ref().err())
+                .filter(|problem| problem.code == ErrorCode::PolicyViolation);
             (outcome.records.len(), refused.count())
         };
+
         assert_eq!(alter(10_000), (10_000, 0));
         assert_eq!(alter(10_001), (0, 10_001));
     }
@@ -496,6 +534,7 @@ mod tests {
         let mut harness = TestController::started();
         harness.create(topic("t", 1)).unwrap();
         let t = ConfigResource::topic("t");
+
         for (key, value) in [("retention.ms", "7"), ("segment.ms", "9")] {
             let replacement = BTreeMap::from([(key.to_owned(), value.to_owned())]);
             let image = harness.image();
@@ -505,9 +544,10 @@ mod tests {
                 &AlterOptions::default(),
             );
             harness.done(outcome).pop().unwrap().1.unwrap();
+
             let image = harness.image();
-            let own: Vec<_> = pairs(&image, &t).collect();
-            assert_eq!(own, vec![(key, value)]);
+            let stored: Vec<_> = config_pairs(&image, &t).collect();
+            assert_eq!(stored, vec![(key, value)]);
         }
     }
 }

@@ -8,7 +8,7 @@ use ottla_base::{ErrorCode, Uuid};
 use ottla_config::balancer::Directive;
 use ottla_config::{Settings as _, keys};
 
-use super::configs::config_record;
+use super::configs::directive_record;
 use super::{Controller, Problem, RegisterBroker};
 use crate::image::{Broker, ConfigResource, Image};
 use crate::records::Record;
@@ -29,29 +29,33 @@ impl Controller {
         if !image.configs.has_directive(&Directive::Drain(id)) {
             return Ok(Vec::new());
         }
+
         let timeout_ms = self.config.get(keys::BROKER_SESSION_TIMEOUT_MS).into();
         let session = self.sessions.get(&id);
-        if session.is_some_and(|session| session.is_valid(now_ms, timeout_ms)) {
+        let is_running = session.is_some_and(|session| session.is_valid(now_ms, timeout_ms));
+        if is_running {
             let message = format!(
                 "Broker {id} is being decommissioned, and is still running. Stop it first."
             );
             return Err(Problem::new(ErrorCode::PolicyViolation, message));
         }
+
+        // Store the ids of the log directories, by which the broker is recognized if it returns.
+        // Registrations have none before `metadata.version` 3.7-IV2.
         let mut records = Vec::new();
-        // Registrations have no log directories before `metadata.version` 3.7-IV2.
         if !broker.directories.is_empty() {
-            let ids: Vec<String> = broker
+            let directory_ids: Vec<String> = broker
                 .directories
                 .iter()
                 .copied()
                 .map(uuid_to_string)
                 .collect();
-            records.push(directive_record(
-                &Directive::Decommissioned(id),
-                Some(ids.join(",")),
-            ));
+            let value = Some(directory_ids.join(","));
+            records.push(directive_record(&Directive::Decommissioned(id), value));
         }
-        // Otherwise the balancer still has to replace its replicas.
+
+        // The drain continues while the broker has replicas, which the balancer still has to
+        // replace.
         if image.topics.replica_count(id) == 0 {
             records.push(directive_record(&Directive::Drain(id), None));
         }
@@ -62,26 +66,24 @@ impl Controller {
 /// Returns the records that accompany a registration: they resume the decommission of a returning
 /// broker, or free its id for a new one.
 pub(super) fn resume_decommission(image: &Image, request: &RegisterBroker) -> Vec<Record> {
-    let (id, defaults) = (request.broker_id, ConfigResource::cluster_default());
+    let id = request.broker_id;
+    let defaults = ConfigResource::cluster_default();
     let directive = Directive::Decommissioned(id);
-    let Some(listed) = image.configs.value(&defaults, &directive.to_string()) else {
+    let Some(old_directories) = image.configs.value(&defaults, &directive.to_string()) else {
         return Vec::new();
     };
+
+    let is_old = |directory: &Uuid| {
+        old_directories
+            .split(',')
+            .any(|old| old == uuid_to_string(*directory))
+    };
+    let has_returned = !image.brokers.contains_key(&id) && request.log_dirs.iter().any(is_old);
+
     let mut records = vec![directive_record(&directive, None)];
-    let is_listed = |dir: &Uuid| listed.split(',').any(|one| one == uuid_to_string(*dir));
-    if !image.brokers.contains_key(&id) && request.log_dirs.iter().any(is_listed) {
-        records.push(directive_record(
-            &Directive::Drain(id),
-            Some(Directive::VALUE.to_owned()),
-        ));
+    if has_returned {
+        let value = Some(Directive::VALUE.to_owned());
+        records.push(directive_record(&Directive::Drain(id), value));
     }
     records
-}
-
-fn directive_record(directive: &Directive, value: Option<String>) -> Record {
-    config_record(
-        &ConfigResource::cluster_default(),
-        directive.to_string(),
-        value,
-    )
 }

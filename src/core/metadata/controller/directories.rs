@@ -23,51 +23,60 @@ impl Controller {
             return Err(Problem::new(ErrorCode::UnsupportedVersion, message));
         }
         super::brokers::check_epoch(image, broker_id, broker_epoch)?;
+
         let rules = self.rules(image);
         let mut records = Vec::new();
-        let response = replicas.iter().map(|(id, directory)| {
-            match assigned(image, &rules, broker_id, id, *directory) {
+        let mut response = Vec::with_capacity(replicas.len());
+        for (id, directory) in replicas {
+            match assign_replica(image, &rules, broker_id, id, *directory) {
                 Ok(record) => {
                     records.extend(record);
-                    ErrorCode::None
+                    response.push(ErrorCode::None);
                 }
-                Err(error) => error,
+                Err(error) => response.push(error),
             }
-        });
-        let response = response.collect();
+        }
         Ok(Outcome { records, response })
     }
 }
 
-fn assigned(
+/// Returns the record that assigns one replica to a log directory, or `None` if nothing changes.
+fn assign_replica(
     image: &Image,
     rules: &Rules,
     broker_id: i32,
     id: &TopicIdPartition,
     directory: Uuid,
 ) -> Result<Option<Record>, ErrorCode> {
-    let topic = image.topics.by_id(id.topic_id);
-    let topic = topic.ok_or(ErrorCode::UnknownTopicId)?;
-    let partition = topic.partitions.get(&id.partition);
-    let partition = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let topic = image
+        .topics
+        .by_id(id.topic_id)
+        .ok_or(ErrorCode::UnknownTopicId)?;
+    let partition = topic
+        .partitions
+        .get(&id.partition)
+        .ok_or(ErrorCode::UnknownTopicOrPartition)?;
     if !partition.replicas.contains(&broker_id) {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
+
     if directory == DIRECTORY_LOST && partition.isr == [broker_id] {
         // The broker is the last in-sync replica, but does not know it yet. Keep it, because an
         // empty ISR could cause an unclean election (decision 19).
         return Ok(None);
     }
-    let rules = rules.of(image, topic);
+
+    let rules = rules.for_topic(image, topic);
     let mut change = rules.change(image, topic, id.partition, partition);
     change.set_directory(broker_id, directory);
+
     let broker = image.brokers.get(&broker_id);
     if broker.is_some_and(|broker| !broker.has_online_directory(directory)) {
         // The log directory failed before the broker could report that it contains the replica, so
         // remove the replica from the ISR now.
-        change.leaving = Some(broker_id);
-        change.isr.retain(|id| *id != broker_id);
+        change.remove_from_isr(broker_id);
     }
+
     Ok(change.build().map(Record::from))
 }
 
@@ -82,17 +91,14 @@ mod tests {
         let mut harness = TestController::started();
         harness.create(topic("t", 1)).unwrap();
         let image = harness.image();
-        let (epoch, topic_id) = (
-            image.brokers[&1].epoch,
-            image.topics.by_name("t").unwrap().id,
-        );
-        let assignments = [(
-            TopicIdPartition {
-                topic_id,
-                partition: 0,
-            },
-            DIRECTORY_LOST,
-        )];
+        let epoch = image.brokers[&1].epoch;
+        let topic_id = image.topics.by_name("t").unwrap().id;
+        let replica = TopicIdPartition {
+            topic_id,
+            partition: 0,
+        };
+        let assignments = [(replica, DIRECTORY_LOST)];
+
         let outcome = harness
             .controller
             .assign_replicas_to_dirs(&image, 1, epoch, &assignments);
@@ -104,22 +110,22 @@ mod tests {
         let mut harness = TestController::started();
         harness.create(topic("t", 1)).unwrap();
         let image = harness.image();
-        let (epoch, topic_id) = (
-            image.brokers[&1].epoch,
-            image.topics.by_name("t").unwrap().id,
-        );
+        let epoch = image.brokers[&1].epoch;
+        let topic_id = image.topics.by_name("t").unwrap().id;
         let replica = TopicIdPartition {
             topic_id,
             partition: 0,
         };
+
         // The log directory failed before the broker could report that it contains the replica.
         let assignments = [(replica, Uuid::from_u128(5001))];
         let outcome = harness
             .controller
             .assign_replicas_to_dirs(&image, 1, epoch, &assignments);
         harness.done(outcome.unwrap());
-        let p = harness.image().partition("t", 0).unwrap().clone();
-        assert_eq!((p.leader, &p.isr), (-1, &vec![]));
+
+        let partition = harness.image().partition("t", 0).unwrap().clone();
+        assert_eq!((partition.leader, &partition.isr), (-1, &vec![]));
     }
 
     /// The log directory fails between the upgrade to a `metadata.version` with log directories and
@@ -138,6 +144,7 @@ mod tests {
             ..RegisterBrokerRecord::default()
         };
         harness.write(vec![registration_without_dirs.into()]);
+
         let replica = TopicIdPartition {
             topic_id: image.topics.by_name("t").unwrap().id,
             partition: 0,
@@ -150,8 +157,9 @@ mod tests {
                 .assign_replicas_to_dirs(&image, 1, own.epoch, &assignments);
         harness.done(outcome.unwrap());
         assert_eq!(harness.image().partition("t", 0).unwrap().leader, 1);
+
         harness.register(own.incarnation_id, -1).unwrap();
-        let p = harness.image().partition("t", 0).unwrap().clone();
-        assert_eq!((p.leader, &p.isr), (-1, &vec![]));
+        let partition = harness.image().partition("t", 0).unwrap().clone();
+        assert_eq!((partition.leader, &partition.isr), (-1, &vec![]));
     }
 }

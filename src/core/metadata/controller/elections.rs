@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use ottla_base::{ErrorCode, TopicPartition, quote};
 
-use super::{Controller, Election, Outcome, Problem, Rules, TopicRules, limited};
+use super::{Controller, Election, Outcome, Problem, Rules, TopicRules, limit_records};
 use crate::image::{Image, Partition, Topic};
 use crate::records::Record;
 
 /// Maximum number of leaders moved per run of the leader balancer.
 const BALANCED_PER_PASS_MAX: usize = 1000;
 
+/// Election type of an ElectLeaders request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ElectionKind {
     Preferred,
@@ -31,6 +32,7 @@ impl Controller {
         let rules = self.rules(image);
         let mut records = Vec::new();
         let mut response = Vec::new();
+
         match partitions {
             Some(partitions) => {
                 for partition in partitions {
@@ -41,50 +43,50 @@ impl Controller {
             None => {
                 for partition in all_partitions(image) {
                     let result = elect(image, &rules, kind, &partition, &mut records);
-                    if !matches!(&result, Err(problem) if problem.code == ErrorCode::ElectionNotNeeded)
-                    {
+                    let error = result.as_ref().err().map(|problem| problem.code);
+                    if error != Some(ErrorCode::ElectionNotNeeded) {
                         response.push((partition, result));
                     }
                 }
             }
         }
-        limited(Outcome { records, response })
+
+        limit_records(Outcome { records, response })
     }
 
     /// Elects the preferred replicas that can lead, except on brokers whose leaders return
     /// gradually after maintenance. The response is true if more partitions may remain. The next
     /// call then continues with them.
     pub fn balance_leaders(&mut self, image: &Image) -> Outcome<bool> {
-        let first = self.next_balanced_topic.take().unwrap_or_default();
-        let outcome = self.sweep(
-            image,
-            image.topics.from(&first),
-            Election::Preferred,
-            |_| true,
-            |partition| {
-                let preferred = partition.preferred_leader();
-                partition.leader != preferred && !self.displaced.contains_key(&preferred)
-            },
-        );
+        let first_topic = self.next_balanced_topic.take().unwrap_or_default();
+        let topics = image.topics.from(&first_topic);
+        let is_imbalanced = |partition: &Partition| {
+            let preferred = partition.preferred_leader();
+            partition.leader != preferred && !self.displaced.contains_key(&preferred)
+        };
+
+        let outcome =
+            self.run_elections(image, topics, Election::Preferred, |_| true, is_imbalanced);
         self.next_balanced_topic.clone_from(&outcome.response);
         outcome.map(|unfinished| unfinished.is_some())
     }
 
-    /// Runs unclean elections for partitions without a leader whose topic allows them.
+    /// Runs unclean elections for partitions without a leader whose topic allows them. The response
+    /// is true if more partitions may remain.
     pub fn elect_unclean_where_allowed(&self, image: &Image) -> Outcome<bool> {
-        self.sweep(
+        let outcome = self.run_elections(
             image,
             image.topics.offline_or_reassigning(),
             Election::Unclean,
             |rules| rules.allows_unclean_election,
             |partition| !partition.has_leader(),
-        )
-        .map(|unfinished| unfinished.is_some())
+        );
+        outcome.map(|unfinished| unfinished.is_some())
     }
 
     /// Runs a limited number of elections. The response is the topic in which the limit was
     /// reached.
-    fn sweep<'a>(
+    fn run_elections<'a>(
         &self,
         image: &Image,
         topics: impl Iterator<Item = &'a Arc<Topic>>,
@@ -93,36 +95,39 @@ impl Controller {
         is_candidate: impl Fn(&Partition) -> bool,
     ) -> Outcome<Option<Arc<str>>> {
         let rules = self.rules(image);
-        let mut records: Vec<Record> = Vec::new();
+        let mut records = Vec::new();
+
         for topic in topics {
+            // Look up the configs of a topic only if it has a partition that needs an election.
             let mut candidates = topic
                 .partitions
                 .iter()
-                .filter(|(_, p)| is_candidate(p))
+                .filter(|(_, partition)| is_candidate(partition))
                 .peekable();
-            let rules = match candidates.peek() {
-                Some(_) => rules.of(image, topic),
-                None => continue,
-            };
-            for (index, partition) in candidates.take_while(|_| is_allowed(&rules)) {
+            if candidates.peek().is_none() {
+                continue;
+            }
+            let rules = rules.for_topic(image, topic);
+            if !is_allowed(&rules) {
+                continue;
+            }
+
+            for (index, partition) in candidates {
                 let mut change = rules.change(image, topic, *index, partition);
                 change.election = election;
                 records.extend(change.build().map(Record::from));
+
                 if records.len() >= BALANCED_PER_PASS_MAX {
-                    return Outcome {
-                        records,
-                        response: Some(topic.name.clone()),
-                    };
+                    return Outcome::new(records, Some(topic.name.clone()));
                 }
             }
         }
-        Outcome {
-            records,
-            response: None,
-        }
+
+        Outcome::new(records, None)
     }
 }
 
+/// Runs a requested election for one partition, and adds its record to `records`.
 fn elect(
     image: &Image,
     rules: &Rules,
@@ -130,44 +135,51 @@ fn elect(
     id: &TopicPartition,
     records: &mut Vec<Record>,
 ) -> Result<(), Problem> {
-    let unknown = |what: String| Problem::new(ErrorCode::UnknownTopicOrPartition, what);
-    let topic = image
-        .topics
-        .by_name(&id.topic)
-        .ok_or_else(|| unknown(format!("No such topic as {}", quote::name(&id.topic))))?;
-    let partition = topic
-        .partitions
-        .get(&id.partition)
-        .ok_or_else(|| unknown(format!("No such partition as {id}")))?;
-    let (is_needed, election, unavailable) = match kind {
-        ElectionKind::Preferred => (
-            partition.leader != partition.preferred_leader(),
-            Election::Preferred,
-            ErrorCode::PreferredLeaderNotAvailable,
-        ),
-        ElectionKind::Unclean => (
-            !partition.has_leader(),
-            Election::Unclean,
-            ErrorCode::EligibleLeadersNotAvailable,
-        ),
+    let Some(topic) = image.topics.by_name(&id.topic) else {
+        let message = format!("No such topic as {}", quote::name(&id.topic));
+        return Err(Problem::new(ErrorCode::UnknownTopicOrPartition, message));
+    };
+    let Some(partition) = topic.partitions.get(&id.partition) else {
+        let message = format!("No such partition as {id}");
+        return Err(Problem::new(ErrorCode::UnknownTopicOrPartition, message));
+    };
+
+    let is_needed = match kind {
+        ElectionKind::Preferred => partition.leader != partition.preferred_leader(),
+        ElectionKind::Unclean => !partition.has_leader(),
     };
     if !is_needed {
         let message = "Leader election not needed for topic partition.";
         return Err(Problem::new(ErrorCode::ElectionNotNeeded, message));
     }
-    let rules = rules.of(image, topic);
+
+    let rules = rules.for_topic(image, topic);
     let mut change = rules.change(image, topic, id.partition, partition);
-    change.election = election;
-    let record = change.build().filter(|record| record.leader >= 0);
-    let record = record.ok_or_else(|| Problem::new(unavailable, unavailable_message(kind)))?;
-    records.push(record.into());
-    Ok(())
+    change.election = match kind {
+        ElectionKind::Preferred => Election::Preferred,
+        ElectionKind::Unclean => Election::Unclean,
+    };
+
+    // A negative leader means that the record keeps the leader or elects none.
+    match change.build() {
+        Some(record) if record.leader >= 0 => {
+            records.push(record.into());
+            Ok(())
+        }
+        _ => Err(leader_not_available(kind)),
+    }
 }
 
-fn unavailable_message(kind: ElectionKind) -> &'static str {
+fn leader_not_available(kind: ElectionKind) -> Problem {
     match kind {
-        ElectionKind::Preferred => "The preferred leader was not available.",
-        ElectionKind::Unclean => "Eligible topic partition leaders are not available.",
+        ElectionKind::Preferred => Problem::new(
+            ErrorCode::PreferredLeaderNotAvailable,
+            "The preferred leader was not available.",
+        ),
+        ElectionKind::Unclean => Problem::new(
+            ErrorCode::EligibleLeadersNotAvailable,
+            "Eligible topic partition leaders are not available.",
+        ),
     }
 }
 

@@ -5,26 +5,29 @@
 //! brokers return. Such a partition commits nothing, so its ELR is still valid.
 
 use super::{Controller, Draft};
-use crate::image::Image;
+use crate::image::{Image, Partition};
 use crate::records::{PartitionChangeRecord, Record};
 
 impl Controller {
     /// Adds the records that restore the ELR and the last known leader of each offline partition
     /// after a ClearElrRecord in `records`.
     pub(super) fn keep_eligible_leaders(&self, before: &Image, records: &mut Vec<Record>) {
-        if !records
+        let clears_elrs = records
             .iter()
-            .any(|record| matches!(record, Record::ClearElr(_)))
-        {
+            .any(|record| matches!(record, Record::ClearElr(_)));
+        if !clears_elrs {
             return;
         }
+
         let mut draft = Draft::new(before);
         if draft.extend(records.clone()).is_err() {
             return;
         }
-        let (after, rules) = (&draft.image, self.rules(&draft.image));
+        let after = &draft.image;
+        let rules = self.rules(after);
+
         for topic in before.topics.offline_or_reassigning() {
-            let min_isr = rules.of(after, topic).min_isr;
+            let min_isr = rules.for_topic(after, topic).min_isr;
             for (index, partition) in &topic.partitions {
                 let is_cleared = after.partition(&topic.name, *index).is_some_and(|cleared| {
                     cleared.elr != partition.elr
@@ -33,17 +36,11 @@ impl Controller {
                 if partition.has_leader() || !is_cleared {
                     continue;
                 }
-                let mut elr = partition.elr.clone();
-                if min_isr <= 1 {
-                    // The next leader commits alone, and an election, also by Apache Kafka, leaves
-                    // the other members in the ELR.
-                    elr.sort_by_key(|id| !partition.last_known_elr.contains(id));
-                    elr.truncate(1);
-                }
+
                 let record = PartitionChangeRecord {
                     topic_id: topic.id,
                     partition_id: *index,
-                    eligible_leader_replicas: Some(elr),
+                    eligible_leader_replicas: Some(restored_elr(partition, min_isr)),
                     last_known_elr: Some(partition.last_known_elr.clone()),
                     ..PartitionChangeRecord::default()
                 };
@@ -51,6 +48,20 @@ impl Controller {
             }
         }
     }
+}
+
+/// Returns the ELR of an offline partition under the new `min_isr`.
+///
+/// With a minimum of 1, the next leader commits records alone, but its election leaves the other
+/// members in the ELR, also in Apache Kafka. Only one member is therefore restored, preferably the
+/// last known leader.
+fn restored_elr(partition: &Partition, min_isr: usize) -> Vec<i32> {
+    let mut elr = partition.elr.clone();
+    if min_isr <= 1 {
+        elr.sort_by_key(|id| !partition.last_known_elr.contains(id));
+        elr.truncate(1);
+    }
+    elr
 }
 
 #[cfg(test)]
@@ -69,7 +80,8 @@ mod tests {
     /// change.
     fn change_min_isr(resource: ConfigResource, min_isr: &str) -> Vec<(Vec<i32>, Vec<i32>)> {
         let mut draft = Draft::new(&elr_cluster(&[(1, true), (2, true), (3, false)]));
-        let (name, topic_id) = ("t".to_owned(), Uuid::from_u128(1000));
+        let name = "t".to_owned();
+        let topic_id = Uuid::from_u128(1000);
         draft.push(TopicRecord { name, topic_id }).unwrap();
         for (partition_id, leader, isr, last_leader) in
             [(0, -1, vec![], vec![2]), (1, 3, vec![3], vec![])]
@@ -86,18 +98,21 @@ mod tests {
             };
             draft.push(partition).unwrap();
         }
+
         let change = Change {
             key: MIN_ISR.into(),
             op: Op::Set,
             value: Some(min_isr.into()),
         };
-        let (changes, options) = ([(resource, vec![change])], AlterOptions::default());
+        let changes = [(resource, vec![change])];
+        let options = AlterOptions::default();
         let outcome = Controller::new(config(), 1).incremental_alter_configs(
             &draft.image,
             &changes,
             &options,
         );
         draft.extend(outcome.records).unwrap();
+
         let partitions = draft.image.topics.by_name("t").unwrap().partitions.values();
         partitions
             .map(|partition| (partition.elr.clone(), partition.last_known_elr.clone()))

@@ -11,6 +11,7 @@ use crate::features::{self, ELR_VERSION, KRAFT_VERSION, METADATA_VERSION, Metada
 use crate::image::{ConfigKind, ConfigResource, Image};
 use crate::records::{ClearElrRecord, FeatureLevelRecord, Record};
 
+/// Direction in which an update may change the level of a feature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpgradeType {
     Upgrade,
@@ -19,6 +20,7 @@ pub enum UpgradeType {
     UnsafeDowngrade,
 }
 
+/// One feature of an UpdateFeatures request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FeatureUpdate {
     pub name: String,
@@ -35,11 +37,14 @@ impl Controller {
         updates: &[FeatureUpdate],
         validate_only: bool,
     ) -> Result<Outcome<Option<i16>>, Problem> {
-        let (mut records, mut kraft_version) = (Vec::new(), None);
+        let mut records = Vec::new();
+        let mut kraft_version = None;
         for update in updates {
-            check(image, self.config.node_id, update).map_err(failed_for_all)?;
+            check_nodes(image, self.config.node_id, update).map_err(failed_for_all)?;
+            check_transition(image, update).map_err(failed_for_all)?;
             self.check_voters(image, update).map_err(failed_for_all)?;
             check_elr(image, updates, update).map_err(failed_for_all)?;
+
             if update.level == image.features.level(&update.name) {
                 continue;
             }
@@ -47,6 +52,7 @@ impl Controller {
                 kraft_version = Some(update.level);
                 continue;
             }
+
             records.push(Record::from(FeatureLevelRecord {
                 name: update.name.clone(),
                 feature_level: update.level,
@@ -56,13 +62,11 @@ impl Controller {
                 records.extend(clear_outdated_elrs(image));
             }
         }
+
         if validate_only {
             records.clear();
         }
-        Ok(Outcome {
-            records,
-            response: kraft_version,
-        })
+        Ok(Outcome::new(records, kraft_version))
     }
 
     /// Returns the records that give all nodes the same `min.insync.replicas`: the value of the
@@ -70,6 +74,7 @@ impl Controller {
     /// lower value than the controller would commit records that the eligible replicas do not have.
     pub(super) fn min_isr_for_elr(&self, image: &Image) -> Vec<Record> {
         let cluster = ConfigResource::cluster_default();
+
         let brokers = image.configs.iter().filter(|(resource, configs)| {
             resource.kind == ConfigKind::Broker
                 && **resource != cluster
@@ -78,6 +83,7 @@ impl Controller {
         let mut records: Vec<Record> = brokers
             .map(|(broker, _)| config_record(broker, MIN_ISR.into(), None))
             .collect();
+
         if image.configs.value(&cluster, MIN_ISR).is_none() {
             let value = self.config.get(keys::MIN_INSYNC_REPLICAS).to_string();
             records.push(config_record(&cluster, MIN_ISR.into(), Some(value)));
@@ -88,22 +94,20 @@ impl Controller {
     /// Checks that the features of all static voters are known. A voter that has never registered
     /// may run an older release.
     fn check_voters(&self, image: &Image, update: &FeatureUpdate) -> Result<(), Problem> {
-        if !image.voters.is_empty()
-            || !image
-                .features
-                .metadata_version()
-                .has_controller_registration()
-        {
+        let has_static_voters = image.voters.is_empty();
+        let version = image.features.metadata_version();
+        if !has_static_voters || !version.has_controller_registration() {
             return Ok(());
         }
-        let mut ids = self.config.voters.iter().map(|voter| voter.id);
-        match ids.find(|id| *id != self.config.node_id && !image.controllers.contains_key(id)) {
-            None => Ok(()),
-            Some(id) => Err(invalid_update(
-                update,
-                &format!("controller {id} has not registered, and may not support this feature"),
-            )),
+
+        for id in self.config.voters.iter().map(|voter| voter.id) {
+            if id != self.config.node_id && !image.controllers.contains_key(&id) {
+                let why =
+                    format!("controller {id} has not registered, and may not support this feature");
+                return Err(invalid_update(update, &why));
+            }
         }
+        Ok(())
     }
 }
 
@@ -116,13 +120,15 @@ fn clear_outdated_elrs(image: &Image) -> impl Iterator<Item = Record> {
         partitions().all(|partition| !partition.isr.is_empty())
             && partitions().any(|partition| !partition.elr.is_empty())
     });
+
     outdated.map(|topic| {
         let topic_name = topic.name.to_string();
         ClearElrRecord { topic_name }.into()
     })
 }
 
-fn invalid_update(FeatureUpdate { name, level, .. }: &FeatureUpdate, why: &str) -> Problem {
+fn invalid_update(update: &FeatureUpdate, why: &str) -> Problem {
+    let FeatureUpdate { name, level, .. } = update;
     let message = format!("Invalid update version {level} for feature {name}. {why}");
     Problem::new(ErrorCode::InvalidUpdateVersion, message)
 }
@@ -133,50 +139,66 @@ pub fn failed_for_all(problem: Problem) -> Problem {
     Problem::new(problem.code, format!("{why} {}", problem.message))
 }
 
-fn check(image: &Image, controller_id: i32, update: &FeatureUpdate) -> Result<(), Problem> {
-    let FeatureUpdate { name, level, .. } = update;
-    let refuse = |why: String| Err(invalid_update(update, &why));
-    let range = features::find(name).map_or(0..=0, |feature| feature.min..=feature.max);
-    if *level < 0 {
-        return refuse("A feature version cannot be less than 0.".into());
+/// Checks that this controller and all registered nodes support the requested level.
+fn check_nodes(image: &Image, controller_id: i32, update: &FeatureUpdate) -> Result<(), Problem> {
+    if update.level < 0 {
+        return Err(invalid_update(
+            update,
+            "A feature version cannot be less than 0.",
+        ));
     }
-    if let Some(why) = not_supported(&format!("Local controller {controller_id}"), &range, *level) {
-        return refuse(why);
-    }
+
+    let name = &update.name;
+    let local_range = features::find(name).map_or(0..=0, |feature| feature.min..=feature.max);
+    check_range(
+        &format!("Local controller {controller_id}"),
+        &local_range,
+        update,
+    )?;
+
     for broker in image.brokers.values() {
-        let range = broker.feature_range(name);
-        if let Some(why) = not_supported(&format!("Broker {}", broker.id), &range, *level) {
-            return refuse(why);
+        let node_name = format!("Broker {}", broker.id);
+        check_range(&node_name, &broker.feature_range(name), update)?;
+    }
+
+    for controller in image.controllers.values() {
+        if controller.id != controller_id {
+            let node_name = format!("Controller {}", controller.id);
+            check_range(&node_name, &controller.feature_range(name), update)?;
         }
     }
-    let others = image.controllers.values();
-    for controller in others.filter(|controller| controller.id != controller_id) {
-        let (node_name, range) = (
-            format!("Controller {}", controller.id),
-            controller.feature_range(name),
-        );
-        if let Some(why) = not_supported(&node_name, &range, *level) {
-            return refuse(why);
-        }
-    }
-    let now = image.features.level(name);
-    match update.upgrade_type {
-        UpgradeType::Upgrade if *level < now => refuse(
+    Ok(())
+}
+
+/// Checks that the feature can go from its current level to the requested one.
+fn check_transition(image: &Image, update: &FeatureUpdate) -> Result<(), Problem> {
+    let FeatureUpdate { name, level, .. } = update;
+    let current = image.features.level(name);
+    let refuse = |why: &str| Err(invalid_update(update, why));
+
+    let is_upgrade = update.upgrade_type == UpgradeType::Upgrade;
+    if is_upgrade && *level < current {
+        return refuse(
             "Can't downgrade the version of this feature without setting the upgrade type to \
-             either safe or unsafe downgrade."
-                .into(),
-        ),
-        UpgradeType::SafeDowngrade | UpgradeType::UnsafeDowngrade if *level > now => {
-            refuse("Can't downgrade to a newer version.".into())
-        }
-        _ if name == METADATA_VERSION => check_metadata_version(image, update),
-        _ if name == KRAFT_VERSION && *level < now => {
-            refuse("Can't downgrade the version of this feature.".into())
-        }
-        // Level 0 is within the range of features that no node supports.
-        _ if features::find(name).is_none() => refuse(format!("Feature {name} not found.")),
-        _ => Ok(()),
+             either safe or unsafe downgrade.",
+        );
     }
+    if !is_upgrade && *level > current {
+        return refuse("Can't downgrade to a newer version.");
+    }
+
+    if name == METADATA_VERSION {
+        return check_metadata_version(image, update);
+    }
+    if name == KRAFT_VERSION && *level < current {
+        return refuse("Can't downgrade the version of this feature.");
+    }
+
+    // An unknown feature passes the checks of the nodes at level 0.
+    if features::find(name).is_none() {
+        return refuse(&format!("Feature {name} not found."));
+    }
+    Ok(())
 }
 
 /// Checks that `metadata.version` supports ELR: older versions have no record fields for eligible
@@ -186,13 +208,16 @@ fn check_elr(
     updates: &[FeatureUpdate],
     update: &FeatureUpdate,
 ) -> Result<(), Problem> {
-    let requested = updates.iter().find(|other| other.name == METADATA_VERSION);
-    let version = requested.map_or(image.features.metadata_version(), |requested| {
-        MetadataVersion(requested.level)
-    });
-    if update.name != ELR_VERSION || update.level == 0 || version.has_elr() {
+    // The same request may also change `metadata.version`.
+    let version = match updates.iter().find(|other| other.name == METADATA_VERSION) {
+        Some(requested) => MetadataVersion(requested.level),
+        None => image.features.metadata_version(),
+    };
+    let enables_elr = update.name == ELR_VERSION && update.level != 0;
+    if !enables_elr || version.has_elr() {
         return Ok(());
     }
+
     let message = format!(
         "{ELR_VERSION} could not be set to {} because it depends on {METADATA_VERSION} level {}",
         update.level,
@@ -201,24 +226,31 @@ fn check_elr(
     Err(Problem::new(ErrorCode::InvalidUpdateVersion, message))
 }
 
-fn not_supported(node_name: &str, range: &RangeInclusive<i16>, level: i16) -> Option<String> {
-    if range.contains(&level) {
-        return None;
-    }
-    Some(match range.end() {
-        0 => format!("{node_name} does not support this feature."),
-        max => format!("{node_name} only supports versions {}-{max}", range.start()),
-    })
-}
-
-fn check_metadata_version(image: &Image, update: &FeatureUpdate) -> Result<(), Problem> {
-    let (now, to) = (
-        image.features.metadata_version(),
-        MetadataVersion(update.level),
-    );
-    if to >= now || !now.downgrade_loses_metadata(to) {
+/// Checks that the requested level is in the range that a node supports.
+fn check_range(
+    node_name: &str,
+    range: &RangeInclusive<i16>,
+    update: &FeatureUpdate,
+) -> Result<(), Problem> {
+    if range.contains(&update.level) {
         return Ok(());
     }
+
+    let why = match range.end() {
+        0 => format!("{node_name} does not support this feature."),
+        max => format!("{node_name} only supports versions {}-{max}", range.start()),
+    };
+    Err(invalid_update(update, &why))
+}
+
+/// Rejects a downgrade of `metadata.version` that would lose metadata.
+fn check_metadata_version(image: &Image, update: &FeatureUpdate) -> Result<(), Problem> {
+    let current = image.features.metadata_version();
+    let target = MetadataVersion(update.level);
+    if target >= current || !current.downgrade_loses_metadata(target) {
+        return Ok(());
+    }
+
     let why = match update.upgrade_type {
         UpgradeType::UnsafeDowngrade => {
             "Unsafe metadata downgrade is not supported in this version."
@@ -230,7 +262,7 @@ fn check_metadata_version(image: &Image, update: &FeatureUpdate) -> Result<(), P
     };
     let message = format!(
         "Unsupported metadata.version downgrade from {} to {}. {why}",
-        now.0, to.0
+        current.0, target.0
     );
     Err(Problem::new(ErrorCode::InvalidUpdateVersion, message))
 }
@@ -254,6 +286,7 @@ mod tests {
             let outcome = controller.update_features(&image, updates, false);
             outcome.map(|_| ()).map_err(|problem| problem.code)
         };
+
         let elr = update(ELR_VERSION, 1);
         assert_eq!(
             ask(std::slice::from_ref(&elr)),
@@ -268,6 +301,7 @@ mod tests {
         let image = image_of(&[], &[(METADATA_VERSION, 23)]);
         let mut draft = crate::controller::Draft::new(&image);
         draft.push(of_broker(Some("1".into()))).unwrap();
+
         let update = FeatureUpdate {
             name: ELR_VERSION.into(),
             level: 1,
@@ -282,7 +316,8 @@ mod tests {
         let image = image_of(&[], &[(METADATA_VERSION, 23)]);
         let mut draft = crate::controller::Draft::new(&image);
         for (id, name, last_isr) in [(7, "online", vec![1]), (8, "offline", vec![])] {
-            let (name, topic_id) = (name.to_owned(), ottla_base::Uuid::from_u128(id));
+            let name = name.to_owned();
+            let topic_id = ottla_base::Uuid::from_u128(id);
             draft.push(TopicRecord { name, topic_id }).unwrap();
             for (partition_id, isr) in [(0, vec![1]), (1, last_isr)] {
                 let partition = PartitionRecord {
@@ -296,6 +331,7 @@ mod tests {
                 draft.push(partition).unwrap();
             }
         }
+
         let update = FeatureUpdate {
             name: ELR_VERSION.into(),
             level: 1,
@@ -305,6 +341,7 @@ mod tests {
         for record in outcome.unwrap().records {
             draft.push(record).unwrap();
         }
+
         let elr_of = |topic| draft.image.partition(topic, 1).unwrap().elr.clone();
         assert_eq!((elr_of("online"), elr_of("offline")), (vec![], vec![2]));
     }
@@ -318,6 +355,7 @@ mod tests {
         };
         let outcome =
             Controller::new(config(), 1).update_features(&image_of(&[], &[]), &[update], false);
+
         let problem = outcome.map(|_| ()).expect_err("refused");
         assert!(
             problem.message.ends_with("Feature nonsense not found."),

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_base::{ErrorCode, TopicIdPartition};
 use ottla_config::balancer::{Directive, Maintenance};
 
-use super::configs::{AlterOptions, config_record, is_node};
-use super::{Controller, Draft, Election, Outcome, PartitionState, Problem, StopCheck};
+use super::configs::{AlterOptions, directive_record, is_node};
+use super::{Controller, Draft, Election, Outcome, PartitionState, Problem, Rules, StopCheck};
 use crate::image::{ConfigKind, ConfigResource, Image, Partition};
 use crate::records::Record;
 
@@ -34,13 +34,14 @@ pub(super) fn nodes(image: &Image) -> impl Iterator<Item = i32> {
 
 /// Returns each node with its value, which is `None` if it is invalid.
 fn directives(image: &Image) -> impl Iterator<Item = (i32, Option<Maintenance>)> {
-    let configs = image
+    image
         .configs
-        .with_prefix(&ConfigResource::cluster_default(), DIRECTIVE_PREFIX);
-    configs.filter_map(|(name, value)| directive(name, value))
+        .with_prefix(&ConfigResource::cluster_default(), DIRECTIVE_PREFIX)
+        .filter_map(|(name, value)| parse_directive(name, value))
 }
 
-fn directive(name: &str, value: &str) -> Option<(i32, Option<Maintenance>)> {
+/// Returns `None` if the config is not a maintenance directive.
+fn parse_directive(name: &str, value: &str) -> Option<(i32, Option<Maintenance>)> {
     match Directive::parse(name)? {
         Directive::Maintenance(id) => Some((id, Maintenance::parse(value))),
         _ => None,
@@ -48,17 +49,42 @@ fn directive(name: &str, value: &str) -> Option<(i32, Option<Maintenance>)> {
 }
 
 /// Returns the directives that these records set.
-fn written(records: &[Record]) -> Vec<(i32, Option<Maintenance>)> {
-    let directives = records.iter().filter_map(|record| match record {
-        Record::Config(config)
-            if config.resource_type == ConfigKind::Broker.code()
-                && config.resource_name.is_empty() =>
-        {
-            directive(&config.name, config.value.as_deref()?)
+fn directives_set_by(records: &[Record]) -> Vec<(i32, Option<Maintenance>)> {
+    let mut directives = Vec::new();
+    for record in records {
+        let Record::Config(config) = record else {
+            continue;
+        };
+
+        let is_cluster_default =
+            config.resource_type == ConfigKind::Broker.code() && config.resource_name.is_empty();
+        if is_cluster_default && let Some(value) = &config.value {
+            directives.extend(parse_directive(&config.name, value));
         }
-        _ => None,
-    });
-    directives.collect()
+    }
+    directives
+}
+
+/// Returns all partitions in the form that [`StopCheck`] needs.
+fn partition_states<'a>(
+    image: &'a Image,
+    rules: &'a Rules,
+) -> impl Iterator<Item = PartitionState<'a>> {
+    image.topics.iter().flat_map(move |topic| {
+        let min_isr = rules.for_topic(image, topic).min_isr;
+        topic
+            .partitions
+            .iter()
+            .map(move |(index, partition)| PartitionState {
+                topic: &topic.name,
+                index: *index,
+                replicas: &partition.replicas,
+                adding: &partition.adding,
+                isr: &partition.isr,
+                elr: &partition.elr,
+                min_isr,
+            })
+    })
 }
 
 impl Controller {
@@ -70,38 +96,34 @@ impl Controller {
         records: &[Record],
         options: &AlterOptions,
     ) -> Result<(), Problem> {
+        // Partitions may become unavailable only if every directive of the request allows it.
         let mut check = StopCheck {
             allows_unavailable: true,
             ..StopCheck::default()
         };
-        for (id, value) in written(records) {
-            if !is_node(image, &self.config, id) {
-                let message = format!("The cluster has no node {id}.");
-                return Err(Problem::new(ErrorCode::BrokerIdNotRegistered, message));
-            }
-            let value = value
-                .filter(|value| value.expiry_ms > options.now_ms)
-                .ok_or_else(|| {
-                    let message = format!(
-                        "The maintenance of node {id} must end after the controller's time, {}.",
-                        options.now_ms
-                    );
-                    Problem::new(ErrorCode::InvalidConfig, message)
-                })?;
+        for (id, value) in directives_set_by(records) {
+            let maintenance = self.check_directive(image, id, value, options.now_ms)?;
             check.stopping.push(id);
-            check.allows_unavailable &= value.allows_unavailable;
+            check.allows_unavailable &= maintenance.allows_unavailable;
         }
         if check.stopping.is_empty() {
             return Ok(());
         }
+
+        // The records may also end the maintenance of other nodes or change `min.insync.replicas`,
+        // so check the image that results from them.
         let mut draft = Draft::new(image);
         draft.extend(records.to_vec())?;
-        let (image, rules) = (&draft.image, self.rules(&draft.image));
+        let image = &draft.image;
+        let rules = self.rules(image);
         check.in_maintenance = nodes(image).collect();
-        let brokers = image.brokers.keys().copied();
-        check.fenced = brokers
+        check.fenced = image
+            .brokers
+            .keys()
+            .copied()
             .filter(|id| image.active_broker(*id).is_none())
             .collect();
+
         let states = self.replica_states();
         let impairment = |partition: &PartitionState<'_>, broker_id| {
             let topic = image.topics.by_name(partition.topic)?;
@@ -112,35 +134,48 @@ impl Controller {
             let directory = topic.partitions.get(&id.partition)?.directory_of(broker_id);
             states.impairment(image, broker_id, Some((id, directory)))
         };
-        let partitions = image.topics.iter().flat_map(|topic| {
-            let min_isr = rules.of(image, topic).min_isr;
-            topic
-                .partitions
-                .iter()
-                .map(move |(index, partition)| PartitionState {
-                    topic: &topic.name,
-                    index: *index,
-                    replicas: &partition.replicas,
-                    adding: &partition.adding,
-                    isr: &partition.isr,
-                    elr: &partition.elr,
-                    min_isr,
-                })
-        });
-        let checked = check.run(partitions, &impairment, &options.voters);
-        checked.map_err(|obstacle| Problem::new(ErrorCode::PolicyViolation, obstacle.reason))
+
+        let partitions = partition_states(image, &rules);
+        check
+            .run(partitions, &impairment, &options.voters)
+            .map_err(|obstacle| Problem::new(ErrorCode::PolicyViolation, obstacle.reason))
+    }
+
+    /// Checks that a directive names a node of the cluster and ends in the future.
+    fn check_directive(
+        &self,
+        image: &Image,
+        id: i32,
+        value: Option<Maintenance>,
+        now_ms: i64,
+    ) -> Result<Maintenance, Problem> {
+        if !is_node(image, &self.config, id) {
+            let message = format!("The cluster has no node {id}.");
+            return Err(Problem::new(ErrorCode::BrokerIdNotRegistered, message));
+        }
+
+        match value {
+            Some(maintenance) if maintenance.expiry_ms > now_ms => Ok(maintenance),
+            _ => {
+                let message = format!(
+                    "The maintenance of node {id} must end after the controller's time, {now_ms}."
+                );
+                Err(Problem::new(ErrorCode::InvalidConfig, message))
+            }
+        }
     }
 
     /// If the records set maintenance directives, adds the records that move the leaders off these
     /// nodes.
     pub(super) fn begin_maintenance(&mut self, image: &Image, records: &mut Vec<Record>) {
-        let begun = written(records);
+        let begun = directives_set_by(records);
         if begun.is_empty() {
             return;
         }
         self.displaced.extend(begun.iter().map(|(id, _)| (*id, 0)));
-        let mut draft = Draft::new(image);
+
         // The caller rejects records that contradict the image.
+        let mut draft = Draft::new(image);
         if draft.extend(records.clone()).is_ok() {
             records.extend(self.move_leaders_away(&draft.image));
         }
@@ -150,87 +185,92 @@ impl Controller {
     /// maintenance, completes the reassignments that have waited for it, and returns some leaders.
     /// Call it once per second. The response lists the nodes whose directive has expired.
     pub fn run_maintenance(&mut self, image: &Image, now_ms: i64) -> Outcome<Vec<i32>> {
-        let has_expired =
-            |value: &Option<Maintenance>| value.is_none_or(|value| value.expiry_ms <= now_ms);
-        let expired = directives(image).filter(|(_, value)| has_expired(value));
-        let expired: Vec<i32> = expired.map(|(id, _)| id).collect();
-        let delete = |id: &i32| {
-            config_record(
-                &ConfigResource::cluster_default(),
-                Directive::Maintenance(*id).to_string(),
-                None,
-            )
-        };
-        let mut records: Vec<Record> = expired.iter().map(delete).collect();
+        // A directive with an invalid value expires at once.
+        let expired: Vec<i32> = directives(image)
+            .filter(|(_, value)| value.is_none_or(|value| value.expiry_ms <= now_ms))
+            .map(|(id, _)| id)
+            .collect();
+        let mut records: Vec<Record> = expired
+            .iter()
+            .map(|id| directive_record(&Directive::Maintenance(*id), None))
+            .collect();
+
         // All records of a pass are built from the same image, so a partition must not get two of
-        // them.
+        // them. The pass therefore ends with the first step that has records.
         if records.is_empty() {
             records = self.move_leaders_away(image);
         }
-        if records.is_empty()
-            && self
-                .displaced
-                .keys()
-                .any(|id| !is_in_maintenance(image, *id))
-        {
+        if records.is_empty() && self.nodes_after_maintenance(image).next().is_some() {
             records = self.delayed_changes(image);
         }
         if records.is_empty() {
             records = self.return_leaders(image);
         }
-        Outcome {
-            records,
-            response: expired,
-        }
+
+        Outcome::new(records, expired)
+    }
+
+    /// Returns the nodes whose maintenance has ended, but whose leaders have not returned yet.
+    fn nodes_after_maintenance(&self, image: &Image) -> impl Iterator<Item = i32> {
+        self.displaced
+            .keys()
+            .copied()
+            .filter(|id| !is_in_maintenance(image, *id))
     }
 
     /// Elects another in-sync replica wherever the leader is in maintenance. The ISR stays the
     /// same.
     fn move_leaders_away(&self, image: &Image) -> Vec<Record> {
-        let moves = nodes(image).flat_map(|id| {
+        let mut records = Vec::new();
+        for id in nodes(image) {
             let is_led = |partition: &Partition| partition.leader == id;
-            self.changes_on(image, id, is_led, |change| change.replace_leader())
-        });
-        moves.collect()
+            let moves = self.changes_on_broker(image, id, is_led, |change| change.replace_leader());
+            records.extend(moves);
+        }
+        records
     }
 
     /// Returns the next elections of preferred leaders on brokers whose maintenance has ended.
     fn return_leaders(&mut self, image: &Image) -> Vec<Record> {
-        let mut counts: BTreeMap<i32, usize> = self
-            .recovered_brokers(image)
-            .into_iter()
-            .map(|id| (id, 0))
-            .collect();
-        let mut records = Vec::new();
-        if counts.is_empty() {
-            return records;
+        let recovered = self.recovered_brokers(image);
+        if recovered.is_empty() {
+            return Vec::new();
         }
+
         let rules = self.rules(image);
+        let mut returned_counts: BTreeMap<i32, usize> =
+            recovered.into_iter().map(|id| (id, 0)).collect();
+        let mut records = Vec::new();
         for topic in image.topics.iter() {
             for (index, partition) in &topic.partitions {
-                let id = partition.preferred_leader();
-                let is_away = partition.leader != id && partition.isr.contains(&id);
-                let Some(count) = counts
-                    .get_mut(&id)
-                    .filter(|count| is_away && **count < RETURNED_PER_PASS_MAX)
-                else {
+                let preferred = partition.preferred_leader();
+                let Some(returned) = returned_counts.get_mut(&preferred) else {
                     continue;
                 };
-                let mut change = rules
-                    .of(image, topic)
-                    .change(image, topic, *index, partition);
+                let can_return =
+                    partition.leader != preferred && partition.isr.contains(&preferred);
+                if !can_return || *returned >= RETURNED_PER_PASS_MAX {
+                    continue;
+                }
+
+                let rules = rules.for_topic(image, topic);
+                let mut change = rules.change(image, topic, *index, partition);
                 change.election = Election::Preferred;
-                if let Some(record) = change.build().filter(|record| record.leader == id) {
+                if let Some(record) = change.build()
+                    && record.leader == preferred
+                {
                     records.push(record.into());
-                    *count += 1;
+                    *returned += 1;
                 }
             }
         }
-        self.displaced.retain(|id, _| {
-            counts
-                .get(id)
-                .is_none_or(|count| *count == RETURNED_PER_PASS_MAX)
-        });
+
+        // A broker below the limit has no more leaders that can return.
+        for (id, returned) in returned_counts {
+            if returned < RETURNED_PER_PASS_MAX {
+                self.displaced.remove(&id);
+            }
+        }
         records
     }
 
@@ -238,31 +278,29 @@ impl Controller {
     /// Counts a waiting pass for those that are still catching up.
     fn recovered_brokers(&mut self, image: &Image) -> BTreeSet<i32> {
         let is_running = |id: &i32| image.active_broker(*id).is_some() && !self.is_suspected(*id);
-        let ended = self
-            .displaced
-            .keys()
-            .copied()
-            .filter(|id| !is_in_maintenance(image, *id));
-        let mut recovered: BTreeSet<i32> = ended.filter(is_running).collect();
-        let partitions = image
+        let mut recovered: BTreeSet<i32> = self
+            .nodes_after_maintenance(image)
+            .filter(is_running)
+            .collect();
+
+        let online_partitions = image
             .topics
             .iter()
-            .flat_map(|topic| topic.partitions.values());
-        for partition in partitions.filter(|partition| partition.has_leader()) {
+            .flat_map(|topic| topic.partitions.values())
+            .filter(|partition| partition.has_leader());
+        for partition in online_partitions {
             if recovered.is_empty() {
                 break;
             }
-            let is_behind =
-                |id: &&i32| !partition.isr.contains(id) && !partition.adding.contains(id);
-            for id in partition
-                .replicas
-                .iter()
-                .filter(is_behind)
-                .filter(|id| recovered.remove(id))
-            {
-                *self.displaced.entry(*id).or_default() += 1;
+            for id in &partition.replicas {
+                let is_behind = !partition.isr.contains(id) && !partition.adding.contains(id);
+                if is_behind && recovered.remove(id) {
+                    *self.displaced.entry(*id).or_default() += 1;
+                }
             }
         }
+
+        // Stop waiting for nodes that are not registered brokers, or that do not catch up.
         self.displaced
             .retain(|id, passes| image.brokers.contains_key(id) && *passes < WAITING_PASSES_MAX);
         recovered
@@ -277,6 +315,7 @@ mod tests {
     use ottla_config::alter::{Change, Op};
 
     use super::*;
+    use crate::controller::configs::config_record;
     use crate::controller::tests::{config, elr_cluster, image_of, topic};
     use crate::controller::{CreateTopic, ElectionKind, Reassignment, Voters, unlimited};
     use crate::delta::Delta;
@@ -305,6 +344,7 @@ mod tests {
                 may_change_balancer: true,
                 ..AlterOptions::default()
             };
+
             let mut cluster = Self {
                 controller,
                 image,
@@ -348,6 +388,7 @@ mod tests {
                 leader: isr[0],
                 ..PartitionRecord::default()
             });
+
             let name = name.to_owned();
             self.apply(vec![TopicRecord { name, topic_id }.into()]);
             self.apply(partitions.map(Record::from).collect());
@@ -379,6 +420,7 @@ mod tests {
                 ConfigResource::cluster_default(),
                 nodes.iter().map(change).collect(),
             )];
+
             let mut outcome =
                 self.controller
                     .incremental_alter_configs(&self.image, &resources, &self.options);
@@ -434,11 +476,10 @@ mod tests {
     fn of_two_nodes_that_share_a_partition_only_one_gets_the_lock() {
         let mut cluster = Cluster::new();
         cluster.create("t", 12, &[1, 2, 3], &[1, 2, 3]);
-        assert!(
-            cluster
-                .refusal(&[1, 2], UNTIL_100)
-                .starts_with("12 partitions would have fewer")
-        );
+
+        let message = cluster.refusal(&[1, 2], UNTIL_100);
+        assert!(message.starts_with("12 partitions would have fewer"));
+
         cluster.begin(&[1, 4]);
         for value in [UNTIL_100, UNAVAILABLE] {
             let message = cluster.refusal(&[2], value);
@@ -447,6 +488,7 @@ mod tests {
                 "{message}"
             );
         }
+
         cluster.alter(&[1], None).unwrap();
         cluster.begin(&[2]);
     }
@@ -468,6 +510,7 @@ mod tests {
         cluster.create("offline", 1, &[4], &[4]);
         cluster.fence(4);
         assert_eq!(cluster.image.partition("offline", 0).unwrap().isr, [4]);
+
         cluster.refusal(&[2], UNTIL_100);
         cluster.begin(&[3, 4]);
     }
@@ -476,9 +519,10 @@ mod tests {
     fn a_running_member_of_the_elr_is_needed() {
         let mut cluster = Cluster::new();
         cluster.create("t", 1, &[1, 2, 3], &[1, 2]);
-        let leave = cluster.controller.partitions_without(&cluster.image, 2);
+        let leave = cluster.controller.leave_isrs(&cluster.image, 2);
         cluster.apply(leave);
         assert_eq!(cluster.image.partition("t", 0).unwrap().elr, [2]);
+
         cluster.refusal(&[2], UNTIL_100);
         cluster.begin(&[3]);
         cluster.fence(2);
@@ -503,11 +547,13 @@ mod tests {
         let mut cluster = Cluster::new();
         cluster.create("single", 1, &[1], &[1]);
         cluster.create("pair", 1, &[1, 2], &[1, 2]);
+
         let message = cluster.refusal(&[1], UNTIL_100);
         assert!(
             message.starts_with("2 partitions would become unavailable"),
             "{message}"
         );
+
         cluster.alter(&[1], Some(UNAVAILABLE)).unwrap();
         assert_eq!((cluster.leader("single"), cluster.leader("pair")), (1, 2));
         cluster.refusal(&[2], UNAVAILABLE);
@@ -520,21 +566,18 @@ mod tests {
             all: all.to_vec(),
             caught_up: caught_up.to_vec(),
         };
+
         cluster.options.voters = voters(&[1, 2, 3], &[1, 2]);
-        assert!(
-            cluster
-                .refusal(&[1], UNAVAILABLE)
-                .ends_with("of the voters 1,2,3, caught up: 1,2")
-        );
+        let message = cluster.refusal(&[1], UNAVAILABLE);
+        assert!(message.ends_with("of the voters 1,2,3, caught up: 1,2"));
         cluster.begin(&[3, 4]);
+
         cluster.options.voters = voters(&[1, 2, 3], &[1, 2, 3]);
         cluster.refusal(&[1], UNTIL_100);
+
         cluster.options.voters = voters(&[1], &[1]);
-        assert!(
-            cluster
-                .refusal(&[1], UNTIL_100)
-                .contains("fewer than 3 voters")
-        );
+        let message = cluster.refusal(&[1], UNTIL_100);
+        assert!(message.contains("fewer than 3 voters"));
         cluster.alter(&[1], Some(UNAVAILABLE)).unwrap();
     }
 
@@ -542,9 +585,11 @@ mod tests {
     fn unknown_nodes_and_past_times_are_rejected_and_a_dry_run_changes_nothing() {
         let mut cluster = Cluster::new();
         cluster.create("t", 1, &[1, 2, 3], &[1, 2, 3]);
+
         let mut code = |id, value| cluster.alter(&[id], Some(value)).unwrap_err().code;
         assert_eq!(code(7, UNTIL_100), ErrorCode::BrokerIdNotRegistered);
         assert_eq!(code(1, "0"), ErrorCode::InvalidConfig);
+
         cluster.options.validate_only = true;
         cluster.begin(&[1]);
         assert_eq!((cluster.leader("t"), nodes(&cluster.image).count()), (1, 0));
@@ -555,15 +600,12 @@ mod tests {
         let mut cluster = Cluster::new();
         cluster.create("t", 1, &[1, 2, 3], &[1, 2, 3]);
         cluster.begin(&[1]);
+
         let partition = cluster.image.partition("t", 0).unwrap();
-        assert_eq!(
-            (
-                partition.leader,
-                &partition.replicas[..],
-                &partition.isr[..]
-            ),
-            (2, &[1, 2, 3][..], &[1, 2, 3][..])
-        );
+        assert_eq!(partition.leader, 2);
+        assert_eq!(partition.replicas, [1, 2, 3]);
+        assert_eq!(partition.isr, [1, 2, 3]);
+
         assert_eq!(
             cluster.controller.balance_leaders(&cluster.image).records,
             []
@@ -576,6 +618,7 @@ mod tests {
             election.response[0].1.as_ref().unwrap_err().code,
             ErrorCode::PreferredLeaderNotAvailable
         );
+
         let new = CreateTopic {
             assignments: vec![(0, vec![1, 4])],
             replication_factor: -1,
@@ -587,6 +630,7 @@ mod tests {
                 .create_topics(&cluster.image, &[new], false, &mut unlimited);
         cluster.apply(created.records);
         assert_eq!(cluster.leader("new"), 4);
+
         cluster.fence(2);
         assert_eq!(cluster.leader("t"), 3);
         cluster.fence(3);
@@ -601,6 +645,7 @@ mod tests {
         cluster.create("t", 1, &[1, 2, 3], &[1]);
         cluster.pass(0);
         assert_eq!(cluster.leader("t"), 1);
+
         cluster.set_isr("t", &[1, 3]);
         cluster.pass(0);
         assert_eq!(cluster.leader("t"), 3);
@@ -612,17 +657,20 @@ mod tests {
         cluster.create("t", 120, &[1, 2, 3], &[1, 2, 3]);
         cluster.create("behind", 1, &[2, 3, 1], &[2, 3]);
         cluster.begin(&[1]);
+
         // A new active controller continues.
         cluster.controller = Controller::new(config(), 2);
         cluster.controller.activate(&cluster.image, 0);
         assert_eq!(cluster.pass(99), [0; 0]);
         assert_eq!(cluster.pass(100), [1]);
+
         cluster.pass(101);
         assert_eq!(
             cluster.controller.balance_leaders(&cluster.image).records,
             []
         );
         assert_eq!((cluster.led_by(1), nodes(&cluster.image).count()), (0, 0));
+
         cluster.set_isr("behind", &[2, 3, 1]);
         for expected in [50, 100, 120] {
             cluster.pass(102);
@@ -638,6 +686,7 @@ mod tests {
         cluster.create("behind", 1, &[2, 3, 1], &[2, 3]);
         cluster.begin(&[1]);
         cluster.alter(&[1], None).unwrap();
+
         for _ in 0..WAITING_PASSES_MAX {
             assert_eq!(
                 cluster.controller.balance_leaders(&cluster.image).records,
@@ -645,14 +694,9 @@ mod tests {
             );
             cluster.pass(0);
         }
-        assert_eq!(
-            cluster
-                .controller
-                .balance_leaders(&cluster.image)
-                .records
-                .len(),
-            1
-        );
+
+        let balanced = cluster.controller.balance_leaders(&cluster.image);
+        assert_eq!(balanced.records.len(), 1);
     }
 
     #[test]
@@ -669,15 +713,15 @@ mod tests {
     #[test]
     fn keys_of_the_balancer_reconfigure_nothing_and_need_the_permission() {
         let mut cluster = Cluster::new();
-        let (all, paused) = (
-            ConfigResource::cluster_default(),
-            Directive::Paused.to_string(),
-        );
+        let all = ConfigResource::cluster_default();
+        let paused = Directive::Paused.to_string();
         let delta = cluster.store(&all, &paused, "true");
         assert!(delta.is_empty());
+
         cluster.store(&all, "unclean.leader.election.enable", "true");
         let effective = cluster.controller.effective(&cluster.image);
         assert_eq!(ottla_config::describe::cluster_default(&effective).len(), 2);
+
         cluster.options.may_change_balancer = false;
         let refused = cluster.alter(&[1], Some(UNTIL_100)).unwrap_err();
         assert_eq!(refused.code, ErrorCode::ClusterAuthorizationFailed);
@@ -686,11 +730,13 @@ mod tests {
     #[test]
     fn the_old_alter_configs_request_changes_no_key_of_the_balancer() {
         let mut cluster = Cluster::new();
-        let (all, broker) = (ConfigResource::cluster_default(), ConfigResource::broker(1));
+        let all = ConfigResource::cluster_default();
+        let broker = ConfigResource::broker(1);
         cluster.begin(&[1]);
         cluster.store(&all, "ottla.balancer.auto", "disks");
         cluster.store(&all, "log.retention.ms", "7");
         cluster.store(&broker, "ottla.balancer.owns.cordon.2a", "true");
+
         let stale_copy = [
             ("min.insync.replicas", "2"),
             ("ottla.balancer.auto", "load"),
@@ -708,6 +754,7 @@ mod tests {
                 .alter_configs(&cluster.image, &resources, &AlterOptions::default());
         assert!(outcome.response.iter().all(|(_, result)| result.is_ok()));
         cluster.apply(outcome.records);
+
         let kept = [
             "min.insync.replicas=2",
             "ottla.balancer.auto=disks",
@@ -723,26 +770,18 @@ mod tests {
     #[test]
     fn new_partitions_avoid_draining_brokers_without_cordoning() {
         let mut cluster = Cluster::of(image_of(&BROKERS, &[("metadata.version", 29)]));
-        assert!(
-            !cluster
-                .image
-                .features
-                .metadata_version()
-                .has_cordoned_dirs()
-        );
+        let version = cluster.image.features.metadata_version();
+        assert!(!version.has_cordoned_dirs());
         cluster.store(
             &ConfigResource::cluster_default(),
             &Directive::Drain(2).to_string(),
             "true",
         );
+
         let mut place = |factor| cluster.controller.place(&cluster.image, 8, factor);
         assert!(!place(3).unwrap().concat().contains(&2));
-        assert!(
-            place(4)
-                .unwrap_err()
-                .message
-                .ends_with("Broker 2 is being decommissioned.")
-        );
+        let message = place(4).unwrap_err().message;
+        assert!(message.ends_with("Broker 2 is being decommissioned."));
     }
 
     #[test]
@@ -769,8 +808,10 @@ mod tests {
             ] {
                 cluster.store(&broker, name, value);
             }
+
             let outcome = cluster.controller.unregister_broker(&cluster.image, id, 0);
             cluster.apply(outcome.unwrap().records);
+
             let expected = remaining
                 .map(str::to_owned)
                 .into_iter()
@@ -794,13 +835,10 @@ mod tests {
                     .controller
                     .alter_reassignments(&cluster.image, &[request], true);
             cluster.apply(outcome.records);
-            outcome
-                .response
-                .pop()
-                .unwrap()
-                .1
-                .map_err(|problem| problem.code)
+            let (_, result) = outcome.response.pop().unwrap();
+            result.map_err(|problem| problem.code)
         };
+
         assert_eq!(
             reassign(&[2, 1], Some(&[1, 3])),
             Err(ErrorCode::InvalidUpdateVersion)
@@ -827,6 +865,7 @@ mod tests {
             cluster.apply(outcome.records);
             result
         };
+
         assert_eq!(pass("b", 1500), (1000, true));
         assert_eq!(pass("a", 7), (500, false));
         assert_eq!(pass("c", 1), (8, false));

@@ -7,6 +7,9 @@
 //! leaders return after maintenance, and the random number generator. Losing this state delays the
 //! fencing of a broker by at most one session timeout, and leaves these leaders to
 //! `auto.leader.rebalance.enable`.
+//!
+//! Each file of this module adds the operations of one subject to [`Controller`]. Those that change
+//! an existing partition build their records with [`PartitionChange`].
 
 mod acls;
 mod alter_partition;
@@ -86,18 +89,18 @@ pub struct Outcome<T> {
 }
 
 impl<T> Outcome<T> {
-    pub fn nothing(response: T) -> Self {
-        Self {
-            records: Vec::new(),
-            response,
-        }
+    fn new(records: Vec<Record>, response: T) -> Self {
+        Self { records, response }
     }
 
+    /// Returns an outcome that writes no records.
+    pub fn nothing(response: T) -> Self {
+        Self::new(Vec::new(), response)
+    }
+
+    /// Converts the response and keeps the records.
     pub fn map<U>(self, f: impl FnOnce(T) -> U) -> Outcome<U> {
-        Outcome {
-            records: self.records,
-            response: f(self.response),
-        }
+        Outcome::new(self.records, f(self.response))
     }
 }
 
@@ -123,16 +126,21 @@ impl Problem {
 const RECORDS_PER_REQUEST_MAX: usize = 10_000;
 
 /// Rejects the whole request if it would write too many records.
-fn limited<K, T>(
+fn limit_records<K, T>(
     outcome: Outcome<Vec<(K, Result<T, Problem>)>>,
 ) -> Outcome<Vec<(K, Result<T, Problem>)>> {
     if outcome.records.len() <= RECORDS_PER_REQUEST_MAX {
         return outcome;
     }
+
     let message = format!("The request makes more than {RECORDS_PER_REQUEST_MAX} changes.");
     let problem = Problem::new(ErrorCode::PolicyViolation, message);
-    let keys = outcome.response.into_iter().map(|(key, _)| key);
-    Outcome::nothing(keys.map(|key| (key, Err(problem.clone()))).collect())
+    let response = outcome
+        .response
+        .into_iter()
+        .map(|(key, _)| (key, Err(problem.clone())))
+        .collect();
+    Outcome::nothing(response)
 }
 
 /// Called with the number of partitions before they are created or deleted. It returns an error if
@@ -149,11 +157,15 @@ pub fn unlimited(_partitions: usize) -> Result<(), Problem> {
 pub struct Controller {
     config: Arc<BrokerConfig>,
     random: Random,
+
+    /// The session of each broker that has one, by broker id.
     sessions: BTreeMap<i32, brokers::Session>,
     /// Nodes that are in maintenance, or whose leaders have not returned since. The value counts
     /// the passes of [`Self::run_maintenance`] that have waited for the ISRs.
     displaced: BTreeMap<i32, u32>,
+    /// The reports from the latest heartbeats of the brokers.
     reports: Arc<ReplicaReports>,
+
     /// Topic with which [`Self::balance_leaders`] continues.
     next_balanced_topic: Option<Arc<str>>,
 }
@@ -181,6 +193,7 @@ impl Controller {
             .filter(|broker| !broker.fenced)
             .map(|broker| (broker.id, session.clone()))
             .collect();
+
         self.displaced = maintenance::nodes(image).map(|id| (id, 0)).collect();
         self.reports = Arc::new(ReplicaReports::pending(image));
     }
@@ -196,20 +209,43 @@ impl Controller {
         // Skip the keys of the balancer without reading them: there may be thousands, and this runs
         // for each ISR change.
         let defaults = image.configs.get(&ConfigResource::cluster_default());
-        let (before, after) = (..PREFIX.to_owned(), format!("{PREFIX}{}", char::MAX)..);
-        let cluster = defaults.range(before).chain(defaults.range(after));
-        let cluster = cluster.map(|(key, value)| (key.as_str(), value.as_str()));
-        let broker = pairs(image, &ConfigResource::broker(self.config.node_id));
+        let before_balancer = defaults.range(..PREFIX.to_owned());
+        let after_balancer = defaults.range(format!("{PREFIX}{}", char::MAX)..);
+        let cluster = before_balancer
+            .chain(after_balancer)
+            .map(|(key, value)| (key.as_str(), value.as_str()));
+
+        let broker = config_pairs(image, &ConfigResource::broker(self.config.node_id));
         EffectiveConfig::new(Arc::clone(&self.config), cluster, broker)
     }
 
     fn rules(&self, image: &Image) -> Rules {
-        Rules(self.effective(image), self.replica_states())
+        Rules {
+            config: self.effective(image),
+            states: self.replica_states(),
+        }
     }
 }
 
-/// Effective configs and replica states that determine elections.
-struct Rules(EffectiveConfig, Arc<ReplicaStates>);
+/// Effective configs and replica states that determine elections. An operation collects them once,
+/// and derives the [`TopicRules`] of each topic from them.
+struct Rules {
+    config: EffectiveConfig,
+    states: Arc<ReplicaStates>,
+}
+
+impl Rules {
+    fn for_topic(&self, image: &Image, topic: &Topic) -> TopicRules {
+        let overrides = config_pairs(image, &ConfigResource::topic(&*topic.name));
+        let settings = self.config.topic(overrides);
+
+        TopicRules {
+            min_isr: usize::try_from(settings.get(keys::topic::MIN_INSYNC_REPLICAS)).unwrap_or(1),
+            allows_unclean_election: settings.get(keys::topic::UNCLEAN_LEADER_ELECTION_ENABLE),
+            states: Arc::clone(&self.states),
+        }
+    }
+}
 
 /// Election settings of a topic.
 struct TopicRules {
@@ -218,19 +254,6 @@ struct TopicRules {
     min_isr: usize,
     allows_unclean_election: bool,
     states: Arc<ReplicaStates>,
-}
-
-impl Rules {
-    fn of(&self, image: &Image, topic: &Topic) -> TopicRules {
-        let settings = self
-            .0
-            .topic(pairs(image, &ConfigResource::topic(&*topic.name)));
-        TopicRules {
-            min_isr: usize::try_from(settings.get(keys::topic::MIN_INSYNC_REPLICAS)).unwrap_or(1),
-            allows_unclean_election: settings.get(keys::topic::UNCLEAN_LEADER_ELECTION_ENABLE),
-            states: Arc::clone(&self.1),
-        }
-    }
 }
 
 impl TopicRules {
@@ -268,12 +291,14 @@ impl Draft {
         }
     }
 
+    /// Adds a record, or fails if it contradicts the image of the draft.
     fn push(&mut self, record: impl Into<Record>) -> Result<(), Problem> {
         let record = record.into();
         let offset = self.image.offset + 1;
         self.image
             .apply(&record, offset, &mut Delta::default())
             .map_err(|error| Problem::new(ErrorCode::UnknownServerError, error.to_string()))?;
+
         self.records.push(record);
         Ok(())
     }
@@ -281,9 +306,14 @@ impl Draft {
     fn extend(&mut self, records: Vec<Record>) -> Result<(), Problem> {
         records.into_iter().try_for_each(|record| self.push(record))
     }
+
+    fn into_outcome<T>(self, response: T) -> Outcome<T> {
+        Outcome::new(self.records, response)
+    }
 }
 
-fn pairs<'a>(
+/// Returns the dynamic configs of a resource as pairs of key and value.
+fn config_pairs<'a>(
     image: &'a Image,
     resource: &ConfigResource,
 ) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {

@@ -13,7 +13,7 @@ use super::maintenance::is_in_maintenance;
 use super::replica_reports::Leaderless;
 use super::replica_states::{Impairment, ReplicaStates};
 use crate::image::topics::{NO_LEADER, NO_LEADER_CHANGE, RECOVERING};
-use crate::image::{Broker, Image, Partition};
+use crate::image::{Image, Partition};
 use crate::records::PartitionChangeRecord;
 
 /// Which replicas can be elected.
@@ -28,19 +28,29 @@ pub enum Election {
 }
 
 /// A pending change of a partition.
+///
+/// It starts with the current state. The caller sets the fields to the target state, and
+/// [`Self::build`] derives the leader, the ELR and the record from them.
 pub struct PartitionChange<'a> {
     image: &'a Image,
+    /// State before the change.
     partition: &'a Partition,
     topic_id: Uuid,
     partition_id: i32,
-    /// If the ISR becomes smaller than this, replicas that leave it remain eligible leaders.
-    pub min_isr: usize,
-    pub election: Election,
+
+    // The target state.
     pub isr: Vec<i32>,
     pub replicas: Vec<i32>,
     pub removing: Vec<i32>,
     pub adding: Vec<i32>,
     pub leader_recovery: i8,
+    /// The log directory of each replica, by broker id.
+    directories: BTreeMap<i32, Uuid>,
+    elr: Vec<i32>,
+
+    /// If the ISR becomes smaller than this, replicas that leave it remain eligible leaders.
+    pub min_isr: usize,
+    pub election: Election,
     /// Broker that shut down uncleanly. Its data cannot be trusted, so it is removed from the ELR
     /// too.
     pub unclean_shutdown: Option<i32>,
@@ -48,13 +58,29 @@ pub struct PartitionChange<'a> {
     pub leaving: Option<i32>,
     /// Reports of the brokers about their logs and disks, and the suspected brokers.
     pub(super) states: Option<Arc<ReplicaStates>>,
-    directories: BTreeMap<i32, Uuid>,
-    elr: Vec<i32>,
 }
 
+/// Result of an election.
 struct Elected {
     leader: i32,
+    /// Whether the leader may lack committed records.
     unclean: bool,
+}
+
+impl Elected {
+    fn clean(leader: i32) -> Self {
+        Self {
+            leader,
+            unclean: false,
+        }
+    }
+
+    fn unclean(leader: i32) -> Self {
+        Self {
+            leader,
+            unclean: true,
+        }
+    }
 }
 
 impl<'a> PartitionChange<'a> {
@@ -69,28 +95,35 @@ impl<'a> PartitionChange<'a> {
             .iter()
             .copied()
             .zip(partition.directories.iter().copied());
+
         Self {
             image,
             partition,
             topic_id,
             partition_id,
-            min_isr: 1,
-            election: Election::Online,
             isr: partition.isr.clone(),
             replicas: partition.replicas.clone(),
             removing: partition.removing.clone(),
             adding: partition.adding.clone(),
             leader_recovery: partition.leader_recovery,
+            directories: directories.collect(),
+            elr: partition.elr.clone(),
+            min_isr: 1,
+            election: Election::Online,
             unclean_shutdown: None,
             leaving: None,
             states: None,
-            directories: directories.collect(),
-            elr: partition.elr.clone(),
         }
     }
 
     pub fn set_directory(&mut self, broker_id: i32, directory: Uuid) {
         self.directories.insert(broker_id, directory);
+    }
+
+    /// Removes the broker from the ISR, and prevents its election.
+    pub(super) fn remove_from_isr(&mut self, broker_id: i32) {
+        self.leaving = Some(broker_id);
+        self.isr.retain(|id| *id != broker_id);
     }
 
     /// Elects another in-sync replica if one is a better leader than a broker in maintenance. The
@@ -112,6 +145,7 @@ impl<'a> PartitionChange<'a> {
             ..PartitionChangeRecord::default()
         };
         let untouched = record.clone();
+
         self.complete_reassignment();
         self.update_elr();
         self.elect(&mut record);
@@ -127,6 +161,7 @@ impl<'a> PartitionChange<'a> {
             self.elr.iter().all(|id| !self.isr.contains(id)),
             "the ELR and the ISR must be disjoint"
         );
+
         self.bump_epoch_if_replica_left(&mut record);
         self.set_elr(&mut record);
         self.set_isr(&mut record);
@@ -136,6 +171,7 @@ impl<'a> PartitionChange<'a> {
         if self.leader_recovery != self.partition.leader_recovery {
             record.leader_recovery_state = self.leader_recovery;
         }
+
         (record != untouched).then_some(record)
     }
 
@@ -146,19 +182,25 @@ impl<'a> PartitionChange<'a> {
         if self.adding.is_empty() && self.removing.is_empty() {
             return;
         }
+
         let stays = |id: &i32| !self.removing.contains(id);
         let replicas: Vec<i32> = self.replicas.iter().copied().filter(stays).collect();
         let isr: Vec<i32> = self.isr.iter().copied().filter(stays).collect();
-        let in_sync = self.adding.iter().all(|id| isr.contains(id));
-        let is_shorter = self.adding.len() < self.removing.len();
-        let lacks_one = is_shorter && !replicas.iter().all(|id| isr.contains(id));
-        if isr.is_empty() || replicas.is_empty() || !in_sync || lacks_one {
+        if isr.is_empty() || replicas.is_empty() {
+            return;
+        }
+
+        let all_in_sync = |ids: &[i32]| ids.iter().all(|id| isr.contains(id));
+        let reduces_replicas = self.adding.len() < self.removing.len();
+        if !all_in_sync(&self.adding) || (reduces_replicas && !all_in_sync(&replicas)) {
             return;
         }
         if self.awaits_repair(&isr) || self.awaits_maintenance(&isr) {
             return;
         }
-        (self.replicas, self.isr) = (replicas, isr);
+
+        self.replicas = replicas;
+        self.isr = isr;
         self.removing.clear();
         self.adding.clear();
     }
@@ -167,35 +209,36 @@ impl<'a> PartitionChange<'a> {
     /// The state of an offline replica is unknown. Unregistering the brokers of all removed
     /// replicas ends the wait.
     fn awaits_repair(&self, remaining: &[i32]) -> bool {
-        let has_sources = self
-            .removing
-            .iter()
-            .any(|id| self.image.brokers.contains_key(id));
-        let states = self.states.as_ref().filter(|_| has_sources);
-        states.is_some_and(|states| {
-            let may_be_damaged =
-                |id: &i32| !self.is_alive(*id) || states.reports.may_be_damaged(*id, self.id());
-            remaining.iter().any(may_be_damaged)
-        })
+        let Some(states) = &self.states else {
+            return false;
+        };
+
+        let is_registered = |id: &i32| self.image.brokers.contains_key(id);
+        let may_be_damaged =
+            |id: &i32| !self.is_alive(*id) || states.reports.may_be_damaged(*id, self.id());
+        self.removing.iter().any(is_registered) && remaining.iter().any(may_be_damaged)
     }
 
     /// Returns whether the partition needs the removed replicas while `remaining` ones are in
     /// maintenance. The controller has counted the removed replicas when it granted these locks.
     fn awaits_maintenance(&self, remaining: &[i32]) -> bool {
-        let staying = |isr: &[i32]| {
+        let count_outside_maintenance = |isr: &[i32]| {
             isr.iter()
                 .filter(|id| !is_in_maintenance(self.image, **id))
                 .count()
         };
-        staying(remaining) < self.min_isr.min(remaining.len()).min(staying(&self.isr))
+        let available_before = count_outside_maintenance(&self.isr);
+        let available_after = count_outside_maintenance(remaining);
+
+        let required = self.min_isr.min(remaining.len());
+        available_after < required && available_after < available_before
     }
 
     /// Returns the reason to prefer other replicas to the one on this broker.
     pub(super) fn impairment(&self, broker_id: i32) -> Option<Impairment> {
-        let replica = (self.id(), self.directories.get(&broker_id).copied());
-        self.states
-            .as_ref()?
-            .impairment(self.image, broker_id, Some(replica))
+        let states = self.states.as_ref()?;
+        let directory = self.directories.get(&broker_id).copied();
+        states.impairment(self.image, broker_id, Some((self.id(), directory)))
     }
 
     fn id(&self) -> TopicIdPartition {
@@ -218,35 +261,44 @@ impl<'a> PartitionChange<'a> {
             self.elr.clear();
             return;
         }
+
+        // The candidates are the previous members of the ELR and of the ISR.
         let mut elr = self.elr.clone();
         elr.extend(&self.partition.isr);
         elr.sort_unstable();
         elr.dedup();
+
         elr.retain(|id| {
-            !self.isr.contains(id)
-                && self.replicas.contains(id)
-                && Some(*id) != self.unclean_shutdown
+            let may_have_lost_data = Some(*id) == self.unclean_shutdown;
+            self.replicas.contains(id) && !self.isr.contains(id) && !may_have_lost_data
         });
         self.elr = elr;
     }
 
+    /// Runs the election. A leader from outside the ISR becomes its only member.
     fn elect(&mut self, record: &mut PartitionChangeRecord) {
         let elected = match self.election {
             Election::Preferred => self.preferred_leader(),
             Election::Online | Election::Unclean => self.any_leader(),
         };
-        if elected.leader == self.partition.leader {
+        let Elected { leader, unclean } = elected.unwrap_or(Elected::clean(NO_LEADER));
+        if leader == self.partition.leader {
             return;
         }
-        record.leader = elected.leader;
-        if self.elr.contains(&elected.leader) {
-            self.isr = vec![elected.leader];
-            let is_elr_enabled = self.image.features.is_elr_enabled();
-            self.elr
-                .retain(|id| is_elr_enabled && *id != elected.leader);
+        record.leader = leader;
+
+        if self.elr.contains(&leader) {
+            self.isr = vec![leader];
+            if self.image.features.is_elr_enabled() {
+                self.elr.retain(|id| *id != leader);
+            } else {
+                // The ELR was kept only until the partition had a leader again.
+                self.elr.clear();
+            }
         }
-        if elected.unclean {
-            self.isr = vec![elected.leader];
+
+        if unclean {
+            self.isr = vec![leader];
             self.elr.clear();
             if self.partition.leader_recovery != RECOVERING {
                 self.leader_recovery = RECOVERING;
@@ -254,37 +306,34 @@ impl<'a> PartitionChange<'a> {
         }
     }
 
-    fn preferred_leader(&self) -> Elected {
+    /// Chooses the preferred replica, or else any replica that needs no unclean election.
+    fn preferred_leader(&self) -> Option<Elected> {
         let preferred = self.replicas.first().copied().unwrap_or(NO_LEADER);
         if self.may_lead(preferred) && self.impairment(preferred).is_none() {
-            return clean(preferred);
+            return Some(Elected::clean(preferred));
         }
-        if self.may_lead(self.partition.leader) {
-            return clean(self.partition.leader);
-        }
-        self.first_in_sync()
-            .or_else(|| self.last_known_leader())
-            .unwrap_or(clean(NO_LEADER))
+        self.any_leader()
     }
 
-    fn any_leader(&self) -> Elected {
+    /// Chooses, in this order: the current leader, an eligible replica, the last known leader, and,
+    /// in an unclean election, any reachable replica.
+    fn any_leader(&self) -> Option<Elected> {
         if self.may_lead(self.partition.leader) {
-            return clean(self.partition.leader);
+            return Some(Elected::clean(self.partition.leader));
         }
-        let unclean = || {
-            let alive = self.first_choice(|id| self.is_reachable(id));
-            alive
-                .filter(|_| self.election == Election::Unclean)
-                .map(unclean)
-        };
-        self.first_in_sync()
-            .or_else(|| self.last_known_leader())
-            .or_else(unclean)
-            .unwrap_or(clean(NO_LEADER))
-    }
+        if let Some(eligible) = self.first_choice(|id| self.may_lead(id)) {
+            return Some(Elected::clean(eligible));
+        }
 
-    fn first_in_sync(&self) -> Option<Elected> {
-        self.first_choice(|id| self.may_lead(id)).map(clean)
+        if let Some(last_known) = self.last_known_leader() {
+            return Some(Elected::unclean(last_known));
+        }
+        if self.election == Election::Unclean {
+            return self
+                .first_choice(|id| self.is_reachable(id))
+                .map(Elected::unclean);
+        }
+        None
     }
 
     /// Returns the first of the least impaired candidates.
@@ -295,19 +344,21 @@ impl<'a> PartitionChange<'a> {
 
     /// Returns the last known leader if the ISR and the ELR are empty. It can be elected uncleanly,
     /// because it has most of the data. If another replica has more, that one is returned instead.
-    fn last_known_leader(&self) -> Option<Elected> {
-        match self.partition.last_known_elr.as_slice() {
-            [last] if self.tracks_elr() && self.elr.is_empty() && self.isr.is_empty() => {
-                // The last known leader may belong to a cancelled reassignment and no longer be a
-                // replica.
-                let may_return = self.replicas.contains(last) && self.is_alive(*last);
-                may_return
-                    .then(|| self.most_complete_replica(*last))?
-                    .filter(|id| self.is_reachable(*id))
-                    .map(unclean)
-            }
-            _ => None,
+    fn last_known_leader(&self) -> Option<i32> {
+        let [last_leader] = self.partition.last_known_elr[..] else {
+            return None;
+        };
+        if !self.tracks_elr() || !self.elr.is_empty() || !self.isr.is_empty() {
+            return None;
         }
+
+        // The last known leader may belong to a cancelled reassignment and no longer be a replica.
+        if !self.replicas.contains(&last_leader) || !self.is_alive(last_leader) {
+            return None;
+        }
+
+        let most_complete = self.most_complete_replica(last_leader)?;
+        self.is_reachable(most_complete).then_some(most_complete)
     }
 
     /// Returns `None` while the election waits for the reports of other replicas.
@@ -326,6 +377,7 @@ impl<'a> PartitionChange<'a> {
         })
     }
 
+    /// Returns whether the replica can be elected cleanly. The ELR counts only if the ISR is empty.
     fn may_lead(&self, id: i32) -> bool {
         let is_eligible = self.isr.contains(&id) || (self.isr.is_empty() && self.elr.contains(&id));
         is_eligible && self.is_alive(id)
@@ -337,14 +389,15 @@ impl<'a> PartitionChange<'a> {
         if self.leaving == Some(id) {
             return false;
         }
-        let directory = self.directories.get(&id).copied();
-        let has_directory =
-            |broker: &Broker| directory.is_none_or(|dir| broker.has_online_directory(dir));
-        self.image
-            .active_broker(id)
-            .is_some_and(|broker| has_directory(broker))
+        let Some(broker) = self.image.active_broker(id) else {
+            return false;
+        };
+
+        let directory = self.directories.get(&id);
+        directory.is_none_or(|directory| broker.has_online_directory(*directory))
     }
 
+    /// Like [`Self::is_alive`], but excludes a broker that refuses connections.
     fn is_reachable(&self, id: i32) -> bool {
         self.is_alive(id) && self.impairment(id) != Some(Impairment::Suspected)
     }
@@ -352,12 +405,11 @@ impl<'a> PartitionChange<'a> {
     /// Starts a new leader epoch if a replica is removed, so that its broker stops leading or
     /// following.
     fn bump_epoch_if_replica_left(&self, record: &mut PartitionChangeRecord) {
-        let left = self
-            .partition
-            .replicas
-            .iter()
-            .any(|id| !self.replicas.contains(id));
-        if record.leader == NO_LEADER_CHANGE && left {
+        let is_removed = |id: &i32| !self.replicas.contains(id);
+        let has_removed_replica = self.partition.replicas.iter().any(is_removed);
+
+        // A record that names a leader starts a new leader epoch, even if the leader is the same.
+        if record.leader == NO_LEADER_CHANGE && has_removed_replica {
             record.leader = self.partition.leader;
         }
     }
@@ -368,8 +420,12 @@ impl<'a> PartitionChange<'a> {
         if record.leader != NO_LEADER_CHANGE || !version.isr_shrink_bumps_leader_epoch() {
             return;
         }
-        let shrank = |isr: &Vec<i32>| self.partition.isr.iter().any(|id| !isr.contains(id));
-        if record.isr.as_ref().is_some_and(shrank) {
+        let Some(new_isr) = &record.isr else {
+            return;
+        };
+
+        let has_shrunk = self.partition.isr.iter().any(|id| !new_isr.contains(id));
+        if has_shrunk {
             record.leader = self.partition.leader;
         }
     }
@@ -389,25 +445,31 @@ impl<'a> PartitionChange<'a> {
         }
     }
 
+    /// Stores the last leader in `last_known_elr` when the ISR becomes empty, and clears that field
+    /// when the partition has a leader.
     fn set_last_known_leader(&self, record: &mut PartitionChangeRecord) {
-        let before = self.partition.leader;
-        let last_known_elr = &self.partition.last_known_elr;
-        let leads_on = record.leader >= 0 || (before != NO_LEADER && record.leader != NO_LEADER);
+        let old_leader = self.partition.leader;
+        let stored = self.partition.last_known_elr.as_slice();
+
         // A partition that went offline before ELR was enabled has its last leader in the ISR.
-        let last = match self.partition.isr[..] {
+        let last_leader = match self.partition.isr[..] {
             [only] => only,
-            _ => before,
+            _ => old_leader,
         };
-        if record.isr.as_ref().is_some_and(Vec::is_empty)
-            && self.replicas.contains(&last)
-            && last_known_elr.as_slice() != [last]
-        {
-            record.last_known_elr = Some(vec![last]);
-        } else if leads_on && !last_known_elr.is_empty() {
+        let empties_isr = record.isr.as_ref().is_some_and(Vec::is_empty);
+        if empties_isr && self.replicas.contains(&last_leader) && stored != [last_leader] {
+            record.last_known_elr = Some(vec![last_leader]);
+            return;
+        }
+
+        let keeps_leader = old_leader != NO_LEADER && record.leader != NO_LEADER;
+        let has_leader = record.leader >= 0 || keeps_leader;
+        if has_leader && !stored.is_empty() {
             record.last_known_elr = Some(Vec::new());
         }
     }
 
+    /// Writes the replicas, their log directories and the reassignment, where they have changed.
     fn set_assignment(&self, record: &mut PartitionChangeRecord) {
         if self.image.features.metadata_version().has_directories() {
             let directories: Vec<Uuid> = self
@@ -419,31 +481,19 @@ impl<'a> PartitionChange<'a> {
                 record.directories = Some(directories);
             }
         }
+
         let changed = |to: &Vec<i32>, from: &Vec<i32>| (to != from).then(|| to.clone());
         record.replicas = changed(&self.replicas, &self.partition.replicas);
         record.removing_replicas = changed(&self.removing, &self.partition.removing);
         record.adding_replicas = changed(&self.adding, &self.partition.adding);
     }
 
+    /// Returns the log directory of an existing replica, or the initial one of a new replica.
     fn directory_of(&self, id: i32) -> Uuid {
         self.directories
             .get(&id)
             .copied()
             .unwrap_or_else(|| super::placement::directory_for(self.image, id))
-    }
-}
-
-fn clean(leader: i32) -> Elected {
-    Elected {
-        leader,
-        unclean: false,
-    }
-}
-
-fn unclean(leader: i32) -> Elected {
-    Elected {
-        leader,
-        unclean: true,
     }
 }
 
@@ -498,20 +548,19 @@ mod tests {
         let mut builder = PartitionChange::new(image, Uuid::from_u128(9), 0, &before);
         change(&mut builder);
         let record = builder.build();
+
         let mut result = before.clone();
         if let Some(record) = &record {
             result.change(record);
         }
+
         assert_eq!(shown(&result), after);
         assert_eq!(result.leader_epoch, epochs, "leader epochs started");
         assert_eq!(result.partition_epoch, i32::from(record.is_some()));
     }
 
     fn leave(id: i32) -> impl Fn(&mut PartitionChange<'_>) {
-        move |change| {
-            change.leaving = Some(id);
-            change.isr.retain(|member| *member != id);
-        }
+        move |change| change.remove_from_isr(id)
     }
 
     #[test]
@@ -555,6 +604,7 @@ mod tests {
     fn a_broker_leaves_and_stays_eligible() {
         let alive = elr_cluster(&[(1, false), (2, false), (3, false)]);
         check(&alive, "1/1/-/-/1", leave(1), "1/-/1/1/-1", 1);
+
         let min_two = |id| {
             move |change: &mut PartitionChange<'_>| {
                 change.min_isr = 2;
@@ -563,6 +613,7 @@ mod tests {
         };
         check(&alive, "1,2/1,2/-/-/1", min_two(1), "1,2/2/1/-/2", 1);
         check(&alive, "1,2/1,2/-/-/1", leave(1), "1,2/2/-/-/2", 1);
+
         // A broker that shut down uncleanly is not eligible.
         let unclean = |change: &mut PartitionChange<'_>| {
             change.unclean_shutdown = Some(1);
@@ -577,6 +628,7 @@ mod tests {
         let alive = cluster(&[(1, false), (2, false), (3, true)]);
         check(&alive, "1/1/-/-/-1", |_| {}, "1/1/-/-/1", 1);
         check(&alive, "3/3/-/-/-1", |_| {}, "3/3/-/-/-1", 0);
+
         let elr = elr_cluster(&[(1, false), (2, false), (3, true)]);
         check(&elr, "1/-/1/1/-1", |_| {}, "1/1/-/-/1", 1);
         check(&elr, "3,2/-/2,3/3/-1", |_| {}, "3,2/2/3/-/2", 1);
@@ -589,11 +641,13 @@ mod tests {
     #[test]
     fn the_last_known_leader_is_elected_uncleanly() {
         let elr = elr_cluster(&[(1, false)]);
+
         let before = partition("1/-/-/1/-1");
         let record = PartitionChange::new(&elr, Uuid::from_u128(9), 0, &before)
             .build()
             .unwrap();
         assert_eq!(record.leader_recovery_state, RECOVERING);
+
         let before = partition("1/-/1/1/-1");
         let record = PartitionChange::new(&elr, Uuid::from_u128(9), 0, &before)
             .build()
@@ -608,6 +662,7 @@ mod tests {
     fn elections() {
         let alive = cluster(&[(1, false), (2, false), (3, true)]);
         let elect = |election| move |change: &mut PartitionChange<'_>| change.election = election;
+
         check(
             &alive,
             "1,2/1,2/-/-/2",
@@ -656,6 +711,7 @@ mod tests {
                 change.isr = isr.to_vec();
             }
         };
+
         check(
             &alive,
             "1,2/1,2/-/-/1",
@@ -681,6 +737,7 @@ mod tests {
                 change.isr = isr.to_vec();
             }
         };
+
         let before = "1,2,3/1,3/-/-/1";
         check(&alive, before, reassigning(&[1, 3]), before, 0);
         check(&alive, before, reassigning(&[1, 2, 3]), "1,2/1,2/-/-/1", 1);

@@ -8,6 +8,7 @@ use super::{Controller, Draft, Outcome, Permit, Problem};
 use crate::image::{Image, Topic};
 use crate::records::Record;
 
+/// One topic of a CreatePartitions request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CreatePartitions {
     pub topic: String,
@@ -27,15 +28,20 @@ impl Controller {
         validate_only: bool,
         permit: Permit<'_>,
     ) -> Outcome<Vec<(String, Result<(), Problem>)>> {
-        let additional = requests.iter().filter_map(|request| {
-            additional_partitions(image.topics.by_name(&request.topic)?, request).ok()
-        });
-        if additional.fold(0, usize::saturating_add) > PARTITIONS_PER_REQUEST_MAX {
+        let total = requests
+            .iter()
+            .filter_map(|request| {
+                let topic = image.topics.by_name(&request.topic)?;
+                additional_partitions(topic, request).ok()
+            })
+            .fold(0, usize::saturating_add);
+        if total > PARTITIONS_PER_REQUEST_MAX {
             let message = "Excessively large number of additional partitions per request.";
             let refusal = Problem::new(ErrorCode::PolicyViolation, message);
             let refuse = |request: &CreatePartitions| (request.topic.clone(), Err(refusal.clone()));
             return Outcome::nothing(requests.iter().map(refuse).collect());
         }
+
         let mut draft = Draft::new(image);
         let mut response = Vec::with_capacity(requests.len());
         for request in requests {
@@ -44,14 +50,14 @@ impl Controller {
                 .and_then(|records| draft.extend(records));
             response.push((request.topic.clone(), result));
         }
-        let records = if validate_only {
-            Vec::new()
-        } else {
-            draft.records
-        };
-        Outcome { records, response }
+
+        if validate_only {
+            return Outcome::nothing(response);
+        }
+        draft.into_outcome(response)
     }
 
+    /// Validates the request for one topic, and returns the records of its new partitions.
     fn new_partitions(
         &mut self,
         image: &Image,
@@ -67,65 +73,62 @@ impl Controller {
         if let Some(assignments) = &request.assignments {
             check_count(additional, assignments)?;
         }
-        let replication_factor = topic
-            .partitions
-            .values()
-            .next()
-            .map_or(1, |partition| partition.replicas.len());
-        let first = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+
+        // The new partitions get as many replicas as the first one has.
+        let first_partition = topic.partitions.values().next();
+        let replication_factor = first_partition.map_or(1, |partition| partition.replicas.len());
+        let first_new_index = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let placed = match &request.assignments {
             None => self.place(image, additional, replication_factor)?,
             Some(assignments) => {
-                check_assignments(image, first, replication_factor, assignments)?;
+                for (index, replicas) in (first_new_index..).zip(assignments) {
+                    check_assignment(image, index, replicas, Some(replication_factor))?;
+                }
                 assignments.clone()
             }
         };
+
+        // The quota comes last, so that an invalid request does not consume it.
         self.check_replica_limits(image, &placed)?;
         permit(additional)?;
+
         let states = self.replica_states();
-        let records = (first..).zip(placed).map(|(index, replicas)| {
+        let records = (first_new_index..).zip(placed).map(|(index, replicas)| {
             new_partition(image, &states, topic.id, index, replicas).into()
         });
         Ok(records.collect())
     }
 }
 
+/// Returns the number of partitions to add, or an error if the request is not an increase.
 fn additional_partitions(topic: &Topic, request: &CreatePartitions) -> Result<usize, Problem> {
-    let now = topic.partitions.len();
+    let current = topic.partitions.len();
     let refuse = |message: String| Err(Problem::new(ErrorCode::InvalidPartitions, message));
+
     match usize::try_from(request.count) {
-        Ok(count) if count == now => refuse(format!("Topic already has {now} partition(s).")),
-        Ok(count) if count > now => Ok(count - now),
+        Ok(count) if count > current => Ok(count - current),
+        Ok(count) if count == current => {
+            refuse(format!("Topic already has {current} partition(s)."))
+        }
         _ => refuse(format!(
-            "The topic {} currently has {now} partition(s); {} would not be an increase.",
+            "The topic {} currently has {current} partition(s); {} would not be an increase.",
             topic.name, request.count
         )),
     }
 }
 
+/// Checks that a manual assignment has one entry for each new partition.
 fn check_count(additional: usize, assignments: &[Vec<i32>]) -> Result<(), Problem> {
-    if assignments.len() == additional {
+    let assignments = assignments.len();
+    if assignments == additional {
         return Ok(());
     }
-    let assignments = assignments.len();
-    Err(Problem::new(
-        ErrorCode::InvalidReplicaAssignment,
-        format!(
-            "Attempted to add {additional} additional partition(s), but only {assignments} \
-             assignment(s) were specified."
-        ),
-    ))
-}
 
-fn check_assignments(
-    image: &Image,
-    first: i32,
-    replication_factor: usize,
-    assignments: &[Vec<i32>],
-) -> Result<(), Problem> {
-    (first..).zip(assignments).try_for_each(|(id, replicas)| {
-        check_assignment(image, id, replicas, Some(replication_factor))
-    })
+    let message = format!(
+        "Attempted to add {additional} additional partition(s), but only {assignments} \
+         assignment(s) were specified."
+    );
+    Err(Problem::new(ErrorCode::InvalidReplicaAssignment, message))
 }
 
 #[cfg(test)]
@@ -141,24 +144,29 @@ mod tests {
             harness.create(topic(name, 1)).unwrap();
         }
         let image = harness.image();
+
         let mut create = |counts: [i32; 3]| {
-            let requests = ["a", "b", "unknown"].into_iter().zip(counts);
-            let requests = requests.map(|(name, count)| CreatePartitions {
-                topic: name.to_owned(),
-                count,
-                assignments: None,
-            });
-            let requests: Vec<_> = requests.collect();
+            let requests: Vec<_> = ["a", "b", "unknown"]
+                .into_iter()
+                .zip(counts)
+                .map(|(name, count)| CreatePartitions {
+                    topic: name.to_owned(),
+                    count,
+                    assignments: None,
+                })
+                .collect();
             let outcome =
                 harness
                     .controller
                     .create_partitions(&image, &requests, false, &mut unlimited);
-            let results = outcome.response.into_iter();
-            let codes: Vec<_> = results
+            let codes: Vec<_> = outcome
+                .response
+                .into_iter()
                 .map(|(_, result)| result.err().map(|problem| problem.code))
                 .collect();
             (outcome.records.len(), codes)
         };
+
         let unknown = Some(ErrorCode::UnknownTopicOrPartition);
         assert_eq!(
             create([2, 10_000, 50_000]),

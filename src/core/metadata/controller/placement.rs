@@ -28,17 +28,19 @@ const DRAIN_DIRECTIVE_PREFIX: &str = "ottla.balancer.drain.";
 
 /// Returns the log directory recorded for a new replica until the broker reports the actual one.
 pub fn directory_for(image: &Image, broker_id: i32) -> Uuid {
-    image
-        .brokers
-        .get(&broker_id)
-        .map_or(DIRECTORY_MIGRATING, |broker| {
-            broker.directory_for_new_replica()
-        })
+    match image.brokers.get(&broker_id) {
+        Some(broker) => broker.directory_for_new_replica(),
+        None => DIRECTORY_MIGRATING,
+    }
 }
 
-/// Whether a broker would exceed its replica limit, and the impairment of a new replica on it.
-/// Lower is better.
-type Rank = (bool, Option<Impairment>);
+/// How suitable a broker is for a new replica. Lower is better, and the default is the best.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// Whether the broker would exceed its replica limit. This outweighs any impairment.
+    exceeds_limit: bool,
+    impairment: Option<Impairment>,
+}
 
 impl Controller {
     /// Returns the replicas of `count` new partitions, with the preferred leader first. A broker
@@ -50,22 +52,29 @@ impl Controller {
         replication_factor: usize,
     ) -> Result<Vec<Vec<i32>>, Problem> {
         let states = self.replica_states();
+
+        // Each round avoids the brokers that an earlier round has overloaded. The set only grows,
+        // so the loop ends.
         let mut at_limit = BTreeSet::new();
         loop {
-            let rank = |id| (at_limit.contains(&id), states.impairment(image, id, None));
+            let rank = |id| Rank {
+                exceeds_limit: at_limit.contains(&id),
+                impairment: states.impairment(image, id, None),
+            };
             let placed = place(image, count, replication_factor, rank, &mut self.random)?;
-            let known = at_limit.len();
-            at_limit.extend(
-                self.exceeded_limits(image, &placed)
-                    .map(|exceeded| exceeded.broker_id),
-            );
-            if at_limit.len() == known {
+
+            let avoided_count = at_limit.len();
+            for exceeded in self.exceeded_limits(image, &placed) {
+                at_limit.insert(exceeded.broker_id);
+            }
+            if at_limit.len() == avoided_count {
                 return Ok(placed);
             }
         }
     }
 }
 
+/// Places `count` partitions on the best brokers by `rank` that suffice for the replication factor.
 fn place(
     image: &Image,
     count: usize,
@@ -73,17 +82,17 @@ fn place(
     rank: impl Fn(i32) -> Rank,
     random: &mut Random,
 ) -> Result<Vec<Vec<i32>>, Problem> {
-    let directives = image
+    let drains: Vec<Directive> = image
         .configs
-        .with_prefix(&ConfigResource::cluster_default(), DRAIN_DIRECTIVE_PREFIX);
-    let directives = Vec::from_iter(directives.filter_map(|(name, _)| Directive::parse(name)));
-    // A broker is fenced when its controlled shutdown ends, but keeps the flag until it registers
-    // again.
+        .with_prefix(&ConfigResource::cluster_default(), DRAIN_DIRECTIVE_PREFIX)
+        .filter_map(|(name, _)| Directive::parse(name))
+        .collect();
     let (draining, usable): (Vec<_>, Vec<_>) = image
         .brokers
         .values()
-        .filter(|broker| (broker.fenced || !broker.in_controlled_shutdown) && !broker.is_cordoned())
-        .partition(|broker| directives.contains(&Directive::Drain(broker.id)));
+        .filter(|broker| accepts_replicas(broker))
+        .partition(|broker| drains.contains(&Directive::Drain(broker.id)));
+
     let refuse = |mut message: String| {
         if let Some(broker) = draining.first() {
             message += &format!(" Broker {} is being decommissioned.", broker.id);
@@ -98,40 +107,46 @@ fn place(
             usable.len()
         )));
     }
+
+    // Only the unfenced brokers with the best rank lead the new partitions.
     let mut usable = ranked(usable, rank);
     let unfenced = usable.iter().filter(|(_, broker)| !broker.fenced);
-    let Some(best) = unfenced.map(|(rank, _)| *rank).min() else {
+    let Some(leader_rank) = unfenced.map(|(rank, _)| *rank).min() else {
         return Err(refuse(format!(
             "Unable to replicate the partition {replication_factor} time(s): All brokers are \
              currently fenced or in controlled shutdown."
         )));
     };
-    let worst = worst_needed(&usable, replication_factor).max(best);
-    usable.retain(|(rank, _)| *rank <= worst);
-    let mut racks: BTreeMap<Option<&str>, Rack> = BTreeMap::new();
-    for (rank, broker) in usable {
-        let rack = racks.entry(broker.rack.as_deref()).or_default();
-        let list = if broker.fenced || rank > best {
-            &mut rack.fenced
-        } else {
-            &mut rack.unfenced
-        };
-        list.push(broker.id);
-    }
-    let unfenced: usize = racks.values().map(|rack| rack.unfenced.len()).sum();
-    let mut placer = Placer {
-        racks: racks.into_values().collect(),
-        next_rack: 0,
-    };
-    let placed = (0..count).map(|index| {
-        if index % unfenced == 0 {
+    let worst_rank = worst_needed(&usable, replication_factor).max(leader_rank);
+    usable.retain(|(rank, _)| *rank <= worst_rank);
+
+    let mut placer = Placer::new(&usable, leader_rank);
+    let leader_count = placer.leader_count();
+    debug_assert!(
+        leader_count > 0,
+        "the best unfenced broker must remain usable"
+    );
+
+    let mut placed = Vec::with_capacity(count);
+    for index in 0..count {
+        if index % leader_count == 0 {
             placer.shuffle(random);
         }
-        placer.next(replication_factor)
-    });
-    Ok(placed.collect())
+        placed.push(placer.next(replication_factor));
+    }
+    Ok(placed)
 }
 
+/// Returns whether the broker is neither shutting down nor cordoned.
+fn accepts_replicas(broker: &Broker) -> bool {
+    // A broker is fenced when its controlled shutdown ends, but keeps the flag until it registers
+    // again.
+    let is_shutting_down = broker.in_controlled_shutdown && !broker.fenced;
+    !is_shutting_down && !broker.is_cordoned()
+}
+
+/// Returns each broker with its rank.
+///
 /// If any broker is to be avoided, fenced ones rank like those with a full disk. They may never
 /// return, so they must not replace a broker in maintenance.
 fn ranked(brokers: Vec<&Arc<Broker>>, rank: impl Fn(i32) -> Rank) -> Vec<(Rank, &Arc<Broker>)> {
@@ -139,9 +154,11 @@ fn ranked(brokers: Vec<&Arc<Broker>>, rank: impl Fn(i32) -> Rank) -> Vec<(Rank, 
         .into_iter()
         .map(|broker| (rank(broker.id), broker))
         .collect();
-    if ranked.iter().any(|(rank, _)| *rank != Rank::default()) {
-        for ((_, impairment), _) in ranked.iter_mut().filter(|(_, broker)| broker.fenced) {
-            impairment.get_or_insert(Impairment::DiskFull);
+
+    let avoids_any = ranked.iter().any(|(rank, _)| *rank != Rank::default());
+    if avoids_any {
+        for (rank, _) in ranked.iter_mut().filter(|(_, broker)| broker.fenced) {
+            rank.impairment.get_or_insert(Impairment::DiskFull);
         }
     }
     ranked
@@ -155,6 +172,7 @@ fn worst_needed(brokers: &[(Rank, &Arc<Broker>)], replication_factor: usize) -> 
         let best = best_of_rack.entry(&broker.rack).or_insert(*rank);
         *best = (*best).min(*rank);
     }
+
     let worst_of_best = |mut ranks: Vec<Rank>| {
         ranks.sort_unstable();
         ranks.into_iter().take(replication_factor).max()
@@ -164,77 +182,115 @@ fn worst_needed(brokers: &[(Rank, &Arc<Broker>)], replication_factor: usize) -> 
     for_factor.max(for_racks).unwrap_or_default()
 }
 
-#[derive(Default)]
-struct Rack {
-    unfenced: Vec<i32>,
-    fenced: Vec<i32>,
-    /// Index of the first broker for the next partition that starts in this rack.
-    start: usize,
-}
-
+/// Round robin over the racks. Brokers without a rack count as one rack.
 struct Placer {
     racks: Vec<Rack>,
+    /// Index of the rack at which the search for the next leader starts.
     next_rack: usize,
 }
 
 impl Placer {
+    /// Groups the brokers by rack. Those that are fenced or rank worse than `leader_rank` get only
+    /// followers.
+    fn new(brokers: &[(Rank, &Arc<Broker>)], leader_rank: Rank) -> Self {
+        let mut racks: BTreeMap<Option<&str>, Rack> = BTreeMap::new();
+        for (rank, broker) in brokers {
+            let rack = racks.entry(broker.rack.as_deref()).or_default();
+            if broker.fenced || *rank > leader_rank {
+                rack.followers_only.push(broker.id);
+            } else {
+                rack.leaders.push(broker.id);
+            }
+        }
+
+        Self {
+            racks: racks.into_values().collect(),
+            next_rack: 0,
+        }
+    }
+
+    /// Returns the number of brokers that can lead.
+    fn leader_count(&self) -> usize {
+        self.racks.iter().map(|rack| rack.leaders.len()).sum()
+    }
+
     fn shuffle(&mut self, random: &mut Random) {
         for rack in &mut self.racks {
-            random.shuffle(&mut rack.unfenced);
-            random.shuffle(&mut rack.fenced);
+            random.shuffle(&mut rack.leaders);
+            random.shuffle(&mut rack.followers_only);
         }
         random.shuffle(&mut self.racks);
     }
 
+    /// Returns the replicas of the next partition, taking one broker from each rack in turn.
     fn next(&mut self, replication_factor: usize) -> Vec<i32> {
-        let mut replicas = Vec::with_capacity(replication_factor);
-        let first = self.next_leader_rack();
+        let leader_rack = self.next_leader_rack();
+
         // The n-th replica in a rack is n positions after the rack's start, so that no broker is
         // chosen twice.
-        let mut taken = vec![0usize; self.racks.len()];
-        let mut at = first;
+        let mut replicas = Vec::with_capacity(replication_factor);
+        let mut taken_by_rack = vec![0usize; self.racks.len()];
+        let mut index = leader_rack;
         while replicas.len() < replication_factor {
-            if let (Some(rack), Some(taken)) = (self.racks.get(at), taken.get_mut(at))
+            if let Some(rack) = self.racks.get(index)
+                && let Some(taken) = taken_by_rack.get_mut(index)
                 && let Some(id) = rack.nth(*taken)
             {
                 replicas.push(id);
                 *taken += 1;
             }
-            at = (at + 1) % self.racks.len();
+            index = (index + 1) % self.racks.len();
         }
-        for (rack, taken) in self.racks.iter_mut().zip(taken) {
-            rack.start += usize::from(taken > 0);
+
+        // The next partition starts one rack later, and one broker later in each rack that was
+        // used.
+        for (rack, taken) in self.racks.iter_mut().zip(taken_by_rack) {
+            if taken > 0 {
+                rack.start += 1;
+            }
         }
-        self.next_rack = (first + 1) % self.racks.len();
+        self.next_rack = (leader_rack + 1) % self.racks.len();
+
         replicas
     }
 
     /// Returns the next rack with a broker that can lead. `place` has checked that there is one.
     fn next_leader_rack(&self) -> usize {
+        let has_leader = |index: &usize| {
+            let rack = self.racks.get(*index);
+            rack.is_some_and(|rack| !rack.leaders.is_empty())
+        };
         (0..self.racks.len())
             .map(|step| (self.next_rack + step) % self.racks.len())
-            .find(|at| {
-                self.racks
-                    .get(*at)
-                    .is_some_and(|rack| !rack.unfenced.is_empty())
-            })
+            .find(has_leader)
             .unwrap_or(0)
     }
 }
 
+/// The usable brokers of one rack.
+#[derive(Default)]
+struct Rack {
+    /// Brokers that can be the preferred leader of a new partition.
+    leaders: Vec<i32>,
+    /// Fenced brokers and those with a worse rank. They get a replica only after all `leaders`.
+    followers_only: Vec<i32>,
+    /// Index of the first broker for the next partition that starts in this rack.
+    start: usize,
+}
+
 impl Rack {
+    /// Returns the broker for the `n`-th replica of a partition in this rack, if there are that
+    /// many.
     fn nth(&self, n: usize) -> Option<i32> {
-        match n.checked_sub(self.unfenced.len()) {
-            None => self
-                .unfenced
-                .get((self.start + n) % self.unfenced.len())
-                .copied(),
-            Some(n) if n < self.fenced.len() => self
-                .fenced
-                .get((self.start + n) % self.fenced.len())
-                .copied(),
-            Some(_) => None,
+        let (brokers, n) = match n.checked_sub(self.leaders.len()) {
+            None => (&self.leaders, n),
+            Some(n) => (&self.followers_only, n),
+        };
+        if n >= brokers.len() {
+            return None;
         }
+
+        brokers.get((self.start + n) % brokers.len()).copied()
     }
 }
 
@@ -262,6 +318,7 @@ mod tests {
     fn leaders_are_distributed_and_replicas_distinct() {
         let image = cluster(&[(1, false), (2, false), (3, false)]);
         let placed = placed(&image, 9, 2);
+
         let mut leads = BTreeMap::<i32, usize>::new();
         for replicas in &placed {
             *leads.entry(replicas[0]).or_default() += 1;
@@ -287,6 +344,7 @@ mod tests {
             fenced: false,
             ..RegisterBrokerRecord::default()
         }));
+
         let pairs: BTreeSet<Vec<i32>> = placed(&image, 5000, 2).into_iter().collect();
         assert!(pairs.iter().all(|pair| pair[0] % 3 != pair[1] % 3));
         assert_eq!(pairs.len(), 9 * 6);
@@ -302,8 +360,12 @@ mod tests {
                 ..RegisterBrokerRecord::default()
             },
         ));
-        let rank = |id| (false, (id == 4).then_some(Impairment::DiskFull));
+        let rank = |id| Rank {
+            exceeds_limit: false,
+            impairment: (id == 4).then_some(Impairment::DiskFull),
+        };
         let placed = |factor| super::place(&image, 12, factor, rank, &mut Random::new(7)).unwrap();
+
         assert!(!placed(2).concat().contains(&4));
         assert!(placed(3).iter().all(|replicas| replicas[1..].contains(&4)));
     }
@@ -319,6 +381,7 @@ mod tests {
                 ..RegisterBrokerRecord::default()
             }
         }));
+
         assert_eq!(placed(&image, 3, 2), vec![vec![1, 2]; 3]);
         assert!(place(&image, 1, 3, &mut Random::new(1)).is_err());
     }

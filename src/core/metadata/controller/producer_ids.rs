@@ -9,6 +9,7 @@ use crate::records::ProducerIdsRecord;
 /// Number of ids in a block (KIP-730).
 const BLOCK_IDS: i64 = 1000;
 
+/// A range of consecutive producer ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerIdBlock {
     pub first: i64,
@@ -16,6 +17,7 @@ pub struct ProducerIdBlock {
 }
 
 impl Controller {
+    /// Reserves the next block of producer ids for a broker.
     pub fn allocate_producer_ids(
         &self,
         image: &Image,
@@ -23,21 +25,22 @@ impl Controller {
         broker_epoch: i64,
     ) -> Result<Outcome<ProducerIdBlock>, Problem> {
         super::brokers::check_epoch(image, broker_id, broker_epoch)?;
+
         let first = image.next_producer_id.unwrap_or(0);
-        let next_producer_id = first.checked_add(BLOCK_IDS).ok_or_else(|| {
-            Problem::new(ErrorCode::UnknownServerError, "Exhausted all producer ids.")
-        })?;
+        let Some(next_producer_id) = first.checked_add(BLOCK_IDS) else {
+            let message = "Exhausted all producer ids.";
+            return Err(Problem::new(ErrorCode::UnknownServerError, message));
+        };
+
         let record = ProducerIdsRecord {
             broker_id,
             broker_epoch,
             next_producer_id,
         };
-        Ok(Outcome {
-            records: vec![record.into()],
-            response: ProducerIdBlock {
-                first,
-                count: BLOCK_IDS as i32,
-            },
-        })
+        let block = ProducerIdBlock {
+            first,
+            count: BLOCK_IDS as i32,
+        };
+        Ok(Outcome::new(vec![record.into()], block))
     }
 }

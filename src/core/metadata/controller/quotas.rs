@@ -4,13 +4,17 @@ use std::collections::BTreeMap;
 
 use ottla_base::ErrorCode;
 
-use super::{Controller, Outcome, Problem, limited};
+use super::{Controller, Outcome, Problem, limit_records};
 use crate::image::{Image, QuotaEntity};
 use crate::records::{ClientQuotaRecord, Record};
 
+// The types of the parts of an entity.
 const USER: &str = "user";
 const CLIENT_ID: &str = "client-id";
 const IP: &str = "ip";
+
+/// Largest fractional part with which a value still counts as an integer.
+const FRACTION_MAX: f64 = 1e-6;
 
 /// New quotas of an entity. `None` removes a quota.
 #[derive(Clone, Debug, PartialEq)]
@@ -35,16 +39,20 @@ impl Controller {
         let mut records = Vec::new();
         let mut results = BTreeMap::new();
         for QuotaChange { entity, quotas } in changes {
-            let named = quotas.len();
+            let requested_count = quotas.len();
             let quotas: BTreeMap<String, Option<f64>> = quotas.into_iter().collect();
-            let result = if quotas.len() < named || results.contains_key(&entity) {
+            let has_duplicate_key = quotas.len() < requested_count;
+
+            let result = if has_duplicate_key || results.contains_key(&entity) {
                 invalid(format!("Ignoring duplicate entity {:?}", entity.parts()))
             } else {
-                change(image, &entity, &quotas, &is_host).map(|changed| records.extend(changed))
+                changed_quotas(image, &entity, &quotas, &is_host)
             };
+            let result = result.map(|changed| records.extend(changed));
             results.insert(entity, result);
         }
-        let mut outcome = limited(Outcome {
+
+        let mut outcome = limit_records(Outcome {
             records: records.into_iter().map(Record::from).collect(),
             response: results.into_iter().collect(),
         });
@@ -55,7 +63,8 @@ impl Controller {
     }
 }
 
-fn change(
+/// Validates the quotas of one entity, and returns records for those that differ from the image.
+fn changed_quotas(
     image: &Image,
     entity: &QuotaEntity,
     quotas: &BTreeMap<String, Option<f64>>,
@@ -63,11 +72,13 @@ fn change(
 ) -> Result<Vec<ClientQuotaRecord>, Problem> {
     let is_by_ip = check_entity(entity, is_host)?;
     let current = image.client_quotas.get(entity);
+
     let mut records = Vec::new();
     for (key, value) in quotas {
         if let Some(value) = value {
             check_quota(is_by_ip, key, *value)?;
         }
+
         let before = current.and_then(|current| current.get(key)).copied();
         if before != *value {
             records.push(entity.to_record(key, *value));
@@ -90,6 +101,7 @@ fn check_entity(entity: &QuotaEntity, is_host: impl Fn(&str) -> bool) -> Result<
             return invalid(format!("Empty {kind} not supported"));
         }
     }
+
     let Some((_, host)) = parts.iter().find(|(kind, _)| kind == IP) else {
         return Ok(false);
     };
@@ -100,33 +112,40 @@ fn check_entity(entity: &QuotaEntity, is_host: impl Fn(&str) -> bool) -> Result<
                 .to_owned(),
         );
     }
-    match host.as_deref().filter(|host| !is_host(host)) {
-        Some(host) => invalid(format!("{host} is not a valid IP or resolvable host.")),
-        None => Ok(true),
+    match host.as_deref() {
+        Some(host) if !is_host(host) => {
+            invalid(format!("{host} is not a valid IP or resolvable host."))
+        }
+        _ => Ok(true),
     }
 }
 
+/// Checks that the key is valid for the type of the entity, and the value for the key.
 fn check_quota(is_by_ip: bool, key: &str, value: f64) -> Result<(), Problem> {
-    // Maximum value of quotas that must be integers.
-    let whole_max = match (is_by_ip, key) {
+    // Only the quotas that must be integers have a maximum.
+    let integer_max = match (is_by_ip, key) {
         (true, "connection_creation_rate") => Some(f64::from(i32::MAX)),
         (false, "producer_byte_rate" | "consumer_byte_rate") => Some(i64::MAX as f64),
         (false, "request_percentage" | "controller_mutation_rate") => None,
         _ => return invalid(format!("Invalid configuration key {key}")),
     };
+
     if !value.is_finite() {
         return invalid(format!("Quota {key} must be a finite number"));
     }
     if value <= 0.0 {
         return invalid(format!("Quota {key} must be greater than 0"));
     }
-    match whole_max {
-        Some(max) if value > max => invalid(format!("Proposed value for {key} is too large.")),
-        Some(_) if (value % 1.0).abs() > 1e-6 => {
-            invalid(format!("{key} cannot be a fractional value."))
+
+    if let Some(max) = integer_max {
+        if value > max {
+            return invalid(format!("Proposed value for {key} is too large."));
         }
-        _ => Ok(()),
+        if (value % 1.0).abs() > FRACTION_MAX {
+            return invalid(format!("{key} cannot be a fractional value."));
+        }
     }
+    Ok(())
 }
 
 fn invalid<T>(why: String) -> Result<T, Problem> {
@@ -171,6 +190,7 @@ mod tests {
             let offset = image.offset + 1;
             image.apply(record, offset, &mut Delta::default()).unwrap();
         }
+
         let refused = outcome
             .response
             .into_iter()
@@ -186,6 +206,7 @@ mod tests {
         let harness = TestController::started();
         let mut image = harness.image();
         let alice = entity(&[("user", Some("alice")), ("client-id", None)]);
+
         let quotas = [
             ("producer_byte_rate", Some(1024.0)),
             ("request_percentage", Some(0.5)),
@@ -194,6 +215,7 @@ mod tests {
             alter(&harness, &mut image, vec![set(&alice, &quotas)]),
             (2, vec![])
         );
+
         // Values that are already set produce no records.
         let again = [
             quotas[0],
@@ -204,6 +226,7 @@ mod tests {
             alter(&harness, &mut image, vec![set(&alice, &again)]),
             (0, vec![])
         );
+
         let removed = [("producer_byte_rate", None), ("request_percentage", None)];
         assert_eq!(
             alter(&harness, &mut image, vec![set(&alice, &removed)]),
@@ -219,6 +242,7 @@ mod tests {
         let user = entity(&[("user", Some("u"))]);
         let ip = |name| entity(&[("ip", name)]);
         let rate = [("connection_creation_rate", Some(5.0))];
+
         for (change, why) in [
             (
                 set(&entity(&[]), &rate),
@@ -274,6 +298,7 @@ mod tests {
                 "{refused:?}, not {why}"
             );
         }
+
         assert_eq!(
             alter(
                 &harness,
@@ -290,8 +315,10 @@ mod tests {
         let mut image = harness.image();
         let user = entity(&[("user", None)]);
         let changes = [1.0, 2.0].map(|rate| set(&user, &[("request_percentage", Some(rate))]));
+
         let (records, refused) = alter(&harness, &mut image, changes.to_vec());
         assert_eq!((records, refused.len()), (1, 1));
+
         let quotas = image.client_quotas.get(&user).unwrap();
         assert_eq!(quotas.get("request_percentage"), Some(&1.0));
     }

@@ -1,11 +1,13 @@
 //! Partition reassignments: start, replace, cancel and list. AlterPartition completes them.
+//!
+//! During a reassignment, the replica list contains both the old and the new replicas (KIP-455).
 
 use std::collections::HashSet;
 
 use ottla_base::{ErrorCode, TopicPartition, quote};
 
 use super::topics::check_replicas;
-use super::{Controller, Election, Outcome, Problem, Rules, limited};
+use super::{Controller, Election, Outcome, PartitionChange, Problem, Rules, limit_records};
 use crate::image::topics::RECOVERING;
 use crate::image::{Image, Partition, Topic};
 use crate::records::Record;
@@ -20,6 +22,7 @@ pub struct Reassignment {
     pub expected: Option<Vec<i32>>,
 }
 
+/// One partition of a ListPartitionReassignments response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OngoingReassignment {
     pub partition: TopicPartition,
@@ -29,6 +32,7 @@ pub struct OngoingReassignment {
 }
 
 impl Controller {
+    /// Starts, replaces or cancels reassignments. Each partition succeeds or fails independently.
     pub fn alter_reassignments(
         &self,
         image: &Image,
@@ -43,10 +47,12 @@ impl Controller {
             let result = result.map(|record| records.extend(record));
             response.push((request.partition.clone(), result));
         }
-        limited(Outcome { records, response })
+
+        limit_records(Outcome { records, response })
     }
 }
 
+/// Returns the record for one partition of the request, or `None` if nothing changes.
 fn reassign(
     image: &Image,
     rules: &Rules,
@@ -54,51 +60,47 @@ fn reassign(
     allow_factor_change: bool,
 ) -> Result<Option<Record>, Problem> {
     let id = &request.partition;
-    let unknown = |what: String| Problem::new(ErrorCode::UnknownTopicOrPartition, what);
-    let topic = image.topics.by_name(&id.topic).ok_or_else(|| {
-        unknown(format!(
-            "Unable to find a topic named {}.",
-            quote::name(&id.topic)
-        ))
-    })?;
-    let partition = topic.partitions.get(&id.partition).ok_or_else(|| {
-        unknown(format!(
-            "Unable to find partition {}:{}.",
-            id.topic, id.partition
-        ))
-    })?;
+    let Some(topic) = image.topics.by_name(&id.topic) else {
+        let message = format!("Unable to find a topic named {}.", quote::name(&id.topic));
+        return Err(Problem::new(ErrorCode::UnknownTopicOrPartition, message));
+    };
+    let Some(partition) = topic.partitions.get(&id.partition) else {
+        let message = format!("Unable to find partition {}:{}.", id.topic, id.partition);
+        return Err(Problem::new(ErrorCode::UnknownTopicOrPartition, message));
+    };
     check_expected(partition, request)?;
-    match &request.replicas {
-        None => cancel(image, rules, topic, id.partition, partition),
-        Some(target) => {
-            check_replicas(image, target, None)?;
-            if !allow_factor_change && target.len() != factor_of(partition) {
-                return Err(Problem::new(
-                    ErrorCode::InvalidReplicationFactor,
-                    format!(
-                        "The replication factor is changed from {} to {}",
-                        factor_of(partition),
-                        target.len()
-                    ),
-                ));
-            }
-            Ok(start(image, rules, topic, id.partition, partition, target))
-        }
+
+    let Some(target) = &request.replicas else {
+        return cancel(image, rules, topic, id.partition, partition);
+    };
+
+    check_replicas(image, target, None)?;
+    if !allow_factor_change && target.len() != factor_of(partition) {
+        let message = format!(
+            "The replication factor is changed from {} to {}",
+            factor_of(partition),
+            target.len()
+        );
+        return Err(Problem::new(ErrorCode::InvalidReplicationFactor, message));
     }
+    Ok(start(image, rules, topic, id.partition, partition, target))
 }
 
+/// Checks the precondition in [`Reassignment::expected`].
 fn check_expected(partition: &Partition, request: &Reassignment) -> Result<(), Problem> {
-    match &request.expected {
-        Some(expected) if *expected != partition.replicas => Err(Problem::new(
-            ErrorCode::InvalidUpdateVersion,
-            format!("The replicas have changed to {:?}.", partition.replicas),
-        )),
-        Some(_) if request.replicas.is_some() && partition.is_reassigning() => Err(Problem::new(
-            ErrorCode::ReassignmentInProgress,
-            "Another reassignment of the partition is in progress.",
-        )),
-        _ => Ok(()),
+    let Some(expected) = &request.expected else {
+        return Ok(());
+    };
+
+    if *expected != partition.replicas {
+        let message = format!("The replicas have changed to {:?}.", partition.replicas);
+        return Err(Problem::new(ErrorCode::InvalidUpdateVersion, message));
     }
+    if request.replicas.is_some() && partition.is_reassigning() {
+        let message = "Another reassignment of the partition is in progress.";
+        return Err(Problem::new(ErrorCode::ReassignmentInProgress, message));
+    }
+    Ok(())
 }
 
 /// Starts a reassignment. The replica list contains the new replicas first, then the replicas to
@@ -111,20 +113,25 @@ fn start(
     partition: &Partition,
     target: &[i32],
 ) -> Option<Record> {
-    let rules = rules.of(image, topic);
+    let rules = rules.for_topic(image, topic);
     let mut change = rules.change(image, topic, index, partition);
-    let is_new = |id: &i32| !partition.replicas.contains(id) || partition.adding.contains(id);
-    change.adding = target.iter().copied().filter(is_new).collect();
+
+    // A replica that the replaced reassignment was adding is still new.
+    let is_added = |id: &i32| !partition.replicas.contains(id) || partition.adding.contains(id);
+    let is_removed = |id: &i32| !target.contains(id);
+    change.adding = target.iter().copied().filter(is_added).collect();
     change.removing = partition
         .replicas
         .iter()
         .copied()
-        .filter(|id| !target.contains(id))
+        .filter(is_removed)
         .collect();
     change.replicas = [target, change.removing.as_slice()].concat();
+
     change.build().map(Record::from)
 }
 
+/// Cancels a reassignment: removes the replicas that it was adding, and keeps all others.
 fn cancel(
     image: &Image,
     rules: &Rules,
@@ -135,59 +142,65 @@ fn cancel(
     if !partition.is_reassigning() {
         return Err(Problem::new(ErrorCode::NoReassignmentInProgress, ""));
     }
-    let rules = rules.of(image, topic);
+
+    let rules = rules.for_topic(image, topic);
     let mut change = rules.change(image, topic, index, partition);
-    let was_there = |id: &i32| !partition.adding.contains(id);
-    change.replicas.retain(was_there);
-    change.isr.retain(was_there);
+    let is_original = |id: &i32| !partition.adding.contains(id);
+    change.replicas.retain(is_original);
+    change.isr.retain(is_original);
     change.adding.clear();
     change.removing.clear();
+
     if change.isr.is_empty() {
         if !rules.allows_unclean_election {
-            return Err(Problem::new(
-                ErrorCode::InvalidReplicaAssignment,
-                format!(
-                    "Unable to revert partition assignment for {}:{index} because it would \
-                     require an unclean leader election.",
-                    topic.name
-                ),
-            ));
+            let message = format!(
+                "Unable to revert partition assignment for {}:{index} because it would \
+                 require an unclean leader election.",
+                topic.name
+            );
+            return Err(Problem::new(ErrorCode::InvalidReplicaAssignment, message));
         }
-        change.election = Election::Unclean;
-        // The reassignment removes all in-sync replicas. Without ELR, the ISR must not be empty, so
-        // one of the new replicas is added, although it may lack records.
-        if !image.features.is_elr_enabled() {
-            let alive = |id: &&i32| image.active_broker(**id).is_some();
-            let chosen = change
-                .replicas
-                .iter()
-                .find(alive)
-                .or(change.replicas.first());
-            change.isr = chosen.copied().into_iter().collect();
-            change.leader_recovery = RECOVERING;
-        }
+        revert_uncleanly(image, &mut change);
     }
+
     Ok(change.build().map(Record::from))
 }
 
+/// Prepares the unclean election after a cancellation that leaves no in-sync replica.
+fn revert_uncleanly(image: &Image, change: &mut PartitionChange<'_>) {
+    change.election = Election::Unclean;
+
+    // Without ELR, the ISR must not be empty, so one of the remaining replicas is added, although
+    // it may lack records.
+    if !image.features.is_elr_enabled() {
+        let is_active = |id: &&i32| image.active_broker(**id).is_some();
+        let first_active = change.replicas.iter().find(is_active);
+        let chosen = first_active.or(change.replicas.first());
+        change.isr = chosen.copied().into_iter().collect();
+        change.leader_recovery = RECOVERING;
+    }
+}
+
 /// Returns the ongoing reassignments of these partitions, or of all topics if there is no list.
-pub fn ongoing(image: &Image, of: Option<&[TopicPartition]>) -> Vec<OngoingReassignment> {
-    let describe = |topic: &Topic, index: i32, partition: &Partition| OngoingReassignment {
-        partition: TopicPartition::new(topic.name.clone(), index),
-        replicas: partition.replicas.clone(),
-        adding: partition.adding.clone(),
-        removing: partition.removing.clone(),
-    };
-    let of: Option<HashSet<&TopicPartition>> = of.map(|of| of.iter().collect());
-    let is_requested = |topic: &Topic, index: i32| {
-        let id = || TopicPartition::new(topic.name.clone(), index);
-        of.as_ref().is_none_or(|of| of.contains(&id()))
-    };
+pub fn ongoing(image: &Image, partitions: Option<&[TopicPartition]>) -> Vec<OngoingReassignment> {
+    let requested: Option<HashSet<&TopicPartition>> = partitions.map(HashSet::from_iter);
+    let is_requested = |id: &TopicPartition| requested.as_ref().is_none_or(|ids| ids.contains(id));
+
     let mut reassignments = Vec::new();
     for topic in image.topics.offline_or_reassigning() {
-        for (index, partition) in topic.partitions.iter().filter(|(_, p)| p.is_reassigning()) {
-            if is_requested(topic, *index) {
-                reassignments.push(describe(topic, *index, partition));
+        for (index, partition) in &topic.partitions {
+            if !partition.is_reassigning() {
+                continue;
+            }
+
+            let id = TopicPartition::new(topic.name.clone(), *index);
+            if is_requested(&id) {
+                reassignments.push(OngoingReassignment {
+                    partition: id,
+                    replicas: partition.replicas.clone(),
+                    adding: partition.adding.clone(),
+                    removing: partition.removing.clone(),
+                });
             }
         }
     }

@@ -1,4 +1,10 @@
 //! Registers and unregisters brokers.
+//!
+//! Each process of a broker has its own incarnation id. A registration with a new id gets a new
+//! broker epoch, and removes the previous process from the ISRs. One with the same id only updates
+//! the registration.
+
+use std::sync::Arc;
 
 use ottla_base::{ErrorCode, Uuid};
 use ottla_config::balancer::{Directive, PREFIX};
@@ -8,7 +14,7 @@ use super::brokers::{Session, SessionEvent};
 use super::configs::config_record;
 use super::decommissioned::resume_decommission;
 use super::{Controller, Outcome, Problem};
-use crate::features::METADATA_VERSION;
+use crate::features::{KRAFT_VERSION, METADATA_VERSION};
 use crate::image::{Broker, ConfigResource, Endpoint, FeatureRange, Image};
 use crate::records::{Record, RegisterBrokerRecord, UnregisterBrokerRecord};
 
@@ -38,55 +44,74 @@ impl Controller {
         request: &RegisterBroker,
         now_ms: i64,
     ) -> Result<Outcome<i64>, Problem> {
-        let existing = image.brokers.get(&request.broker_id);
-        self.refuse_second_incarnation(existing.map(|b| &**b), request, now_ms)?;
+        let existing = image.brokers.get(&request.broker_id).map(Arc::as_ref);
+        self.refuse_second_incarnation(existing, request, now_ms)?;
         check_features(image, request)?;
         check_directories(image, request)?;
-        let is_same_incarnation =
-            existing.is_some_and(|broker| broker.incarnation_id == request.incarnation_id);
-        let mut records = Vec::new();
-        let mut broker_epoch = None;
-        if let Some(broker) = existing {
-            if is_same_incarnation {
-                broker_epoch = Some(broker.epoch);
-            } else {
-                // A new process has replaced the old one. Unless the old process shut down cleanly,
-                // its unflushed records are lost.
-                let is_unclean = request.previous_broker_epoch != broker.epoch;
-                records = if is_unclean {
-                    self.partitions_after_unclean_shutdown(image, broker.id)
-                } else {
-                    self.partitions_without(image, broker.id)
-                };
-            }
-        }
-        let broker_epoch = broker_epoch.unwrap_or(image.offset + 1 + records.len() as i64);
-        let mut record = registration_record(image, request, broker_epoch);
-        if let Some(broker) = existing.filter(|_| is_same_incarnation) {
-            record.fenced = broker.fenced;
-            record.in_controlled_shutdown = broker.in_controlled_shutdown;
-            record
-                .cordoned_log_dirs
-                .clone_from(&broker.cordoned_directories);
-            // The broker registers again after an upgrade that adds log directories to
-            // registrations. A directory that failed before this is missing, but its replicas may
-            // have been assigned to it.
-            if !record.log_dirs.is_empty() {
-                let is_missing =
-                    |id: &Uuid| id.as_u128() >= RESERVED_IDS && !record.log_dirs.contains(id);
-                records = self.partitions_in_directories(image, broker.id, is_missing);
-            }
-        }
-        records.push(record.into());
-        records.extend(resume_decommission(image, request));
-        if !is_same_incarnation || !self.sessions.contains_key(&request.broker_id) {
+
+        let same_incarnation =
+            existing.filter(|broker| broker.incarnation_id == request.incarnation_id);
+        let mut outcome = match same_incarnation {
+            Some(broker) => self.update_registration(image, request, broker),
+            None => self.register_incarnation(image, request, existing),
+        };
+        outcome.records.extend(resume_decommission(image, request));
+
+        // A broker that only updates its registration keeps its session, if it has one.
+        if same_incarnation.is_none() || !self.sessions.contains_key(&request.broker_id) {
             let session = Session::new(SessionEvent::Registration, now_ms);
             self.sessions.insert(request.broker_id, session);
         }
-        Ok(Outcome {
-            records,
-            response: broker_epoch,
-        })
+        Ok(outcome)
+    }
+
+    /// Registers a new process, which replaces the `previous` one of the broker if there is one.
+    fn register_incarnation(
+        &self,
+        image: &Image,
+        request: &RegisterBroker,
+        previous: Option<&Broker>,
+    ) -> Outcome<i64> {
+        // Unless the previous process shut down cleanly, its unflushed records are lost.
+        let mut records = match previous {
+            None => Vec::new(),
+            Some(broker) if request.previous_broker_epoch == broker.epoch => {
+                self.leave_isrs(image, broker.id)
+            }
+            Some(broker) => self.leave_isrs_and_elrs(image, broker.id),
+        };
+
+        let broker_epoch = image.offset + 1 + records.len() as i64;
+        records.push(registration_record(image, request, broker_epoch).into());
+        Outcome::new(records, broker_epoch)
+    }
+
+    /// Registers the same process again. It keeps its broker epoch and its state.
+    fn update_registration(
+        &self,
+        image: &Image,
+        request: &RegisterBroker,
+        broker: &Broker,
+    ) -> Outcome<i64> {
+        let record = RegisterBrokerRecord {
+            fenced: broker.fenced,
+            in_controlled_shutdown: broker.in_controlled_shutdown,
+            cordoned_log_dirs: broker.cordoned_directories.clone(),
+            ..registration_record(image, request, broker.epoch)
+        };
+
+        // The broker registers again after an upgrade that adds log directories to
+        // registrations. A directory that failed before this is missing, but its replicas may
+        // have been assigned to it.
+        let mut records = Vec::new();
+        if !record.log_dirs.is_empty() {
+            let is_missing =
+                |id: &Uuid| id.as_u128() >= RESERVED_IDS && !record.log_dirs.contains(id);
+            records = self.leave_isrs_in_directories(image, broker.id, is_missing);
+        }
+
+        records.push(record.into());
+        Outcome::new(records, broker.epoch)
     }
 
     /// Unregisters a stopped broker, after removing it from all ISRs and ELRs, and deleting the
@@ -98,61 +123,71 @@ impl Controller {
         broker_id: i32,
         now_ms: i64,
     ) -> Result<Outcome<()>, Problem> {
-        let broker = image.brokers.get(&broker_id).ok_or_else(|| {
-            Problem::new(
-                ErrorCode::BrokerIdNotRegistered,
-                format!("Broker ID {broker_id} is not currently registered"),
-            )
-        })?;
-        let mut records = self.partitions_after_unclean_shutdown(image, broker_id);
+        let Some(broker) = image.brokers.get(&broker_id) else {
+            let message = format!("Broker ID {broker_id} is not currently registered");
+            return Err(Problem::new(ErrorCode::BrokerIdNotRegistered, message));
+        };
+
+        let mut records = self.leave_isrs_and_elrs(image, broker_id);
         records.extend(self.finish_decommission(image, broker, now_ms)?);
         records.extend(delete_balancer_configs(image, broker_id));
-        records.push(
-            UnregisterBrokerRecord {
-                broker_id,
-                broker_epoch: broker.epoch,
-            }
-            .into(),
-        );
+        records.push(Record::from(UnregisterBrokerRecord {
+            broker_id,
+            broker_epoch: broker.epoch,
+        }));
+
         self.sessions.remove(&broker_id);
-        Ok(Outcome {
-            records,
-            response: (),
-        })
+        Ok(Outcome::new(records, ()))
     }
 
+    /// Rejects a new process while the registered one with the same broker id appears to be
+    /// running.
     fn refuse_second_incarnation(
         &self,
         existing: Option<&Broker>,
         request: &RegisterBroker,
         now_ms: i64,
     ) -> Result<(), Problem> {
-        let Some(broker) = existing.filter(|b| b.incarnation_id != request.incarnation_id) else {
+        let Some(broker) = existing else {
             return Ok(());
         };
+
+        let may_register = broker.incarnation_id == request.incarnation_id
+            || !self.has_live_session(broker.id, now_ms)
+            || broker.in_controlled_shutdown
+            || self.is_suspected(broker.id);
+        if may_register {
+            return Ok(());
+        }
+
+        let message = format!(
+            "Another broker is registered with that broker id: {}.",
+            broker.id
+        );
+        Err(Problem::new(
+            ErrorCode::DuplicateBrokerRegistration,
+            message,
+        ))
+    }
+
+    /// Returns whether the session of the broker indicates that its registered process is running.
+    fn has_live_session(&self, broker_id: i32, now_ms: i64) -> bool {
+        let Some(session) = self.sessions.get(&broker_id) else {
+            return false;
+        };
         let timeout_ms = self.config.get(keys::BROKER_SESSION_TIMEOUT_MS).into();
-        let session = self
-            .sessions
-            .get(&broker.id)
-            .filter(|session| session.is_valid(now_ms, timeout_ms));
-        let is_alive = session.is_some_and(|session| match session.last_event {
+        if !session.is_valid(now_ms, timeout_ms) {
+            return false;
+        }
+
+        match session.last_event {
             SessionEvent::Heartbeat => true,
             // As in Kafka, a registration can be replaced until its first heartbeat.
             SessionEvent::Registration => false,
             // If the broker runs in this process, its previous process has ended, because this one
             // holds the lock of the log directories.
-            SessionEvent::Election => Some(broker.id) != self.local_broker(),
-        });
-        if !is_alive || broker.in_controlled_shutdown || self.is_suspected(broker.id) {
-            return Ok(());
+            SessionEvent::Election => Some(broker_id) != self.local_broker(),
         }
-        Err(Problem::new(
-            ErrorCode::DuplicateBrokerRegistration,
-            format!(
-                "Another broker is registered with that broker id: {}.",
-                broker.id
-            ),
-        ))
     }
 }
 
@@ -162,12 +197,15 @@ impl Controller {
 fn delete_balancer_configs(image: &Image, broker_id: i32) -> Vec<Record> {
     let resource = ConfigResource::broker(broker_id);
     let value = |key: &str| image.configs.value(&resource, key);
+
     let cordoned = value(keys::CORDONED_LOG_DIRS.name()).unwrap_or_default();
     let mut cordoned: Vec<&str> = cordoned.split(',').map(str::trim).collect();
     let cordoned_before = cordoned.len();
+
     let mut records = Vec::new();
     for (name, _) in image.configs.with_prefix(&resource, PREFIX) {
         match Directive::parse(name) {
+            // A rate that an operator has changed since is no longer the balancer's.
             Some(Directive::OwnsRate(key, rate)) if value(&key) == Some(&rate.to_string()) => {
                 records.push(config_record(&resource, key, None));
             }
@@ -176,6 +214,7 @@ fn delete_balancer_configs(image: &Image, broker_id: i32) -> Vec<Record> {
         }
         records.push(config_record(&resource, name.to_owned(), None));
     }
+
     if cordoned.len() < cordoned_before {
         let remaining = (!cordoned.is_empty()).then(|| cordoned.join(","));
         records.push(config_record(
@@ -192,7 +231,12 @@ fn registration_record(
     request: &RegisterBroker,
     broker_epoch: i64,
 ) -> RegisterBrokerRecord {
-    let has_directories = image.features.metadata_version().has_directories();
+    let log_dirs = if image.features.metadata_version().has_directories() {
+        request.log_dirs.clone()
+    } else {
+        Vec::new()
+    };
+
     RegisterBrokerRecord {
         broker_id: request.broker_id,
         is_migrating_zk_broker: request.is_migrating_zk_broker,
@@ -203,55 +247,48 @@ fn registration_record(
         rack: request.rack.clone(),
         fenced: true,
         in_controlled_shutdown: false,
-        log_dirs: if has_directories {
-            request.log_dirs.clone()
-        } else {
-            Vec::new()
-        },
+        log_dirs,
         cordoned_log_dirs: None,
     }
 }
 
 /// Every finalized feature level must be within the range that the broker supports.
 fn check_features(image: &Image, request: &RegisterBroker) -> Result<(), Problem> {
-    if !request.features.iter().any(|f| f.name == METADATA_VERSION) {
-        return Err(Problem::new(
-            ErrorCode::InvalidRegistration,
-            format!("Request features do not contain '{METADATA_VERSION}'"),
-        ));
+    let find_range = |name: &str| request.features.iter().find(|range| range.name == name);
+    if find_range(METADATA_VERSION).is_none() {
+        let message = format!("Request features do not contain '{METADATA_VERSION}'");
+        return Err(Problem::new(ErrorCode::InvalidRegistration, message));
     }
-    let finalized = image
-        .features
-        .iter()
-        .chain([(crate::features::KRAFT_VERSION, image.features.kraft_version)]);
-    for (name, level) in finalized {
-        let range = request.features.iter().find(|f| f.name == name);
-        let is_supported = range.map_or(level == 0, |f| {
-            (f.min_supported_version..=f.max_supported_version).contains(&level)
-        });
-        if !is_supported {
-            return Err(Problem::new(
-                ErrorCode::UnsupportedVersion,
-                format!(
-                    "Unable to register because the broker does not support finalized version \
-                     {level} of {name}. The broker wants a version between {} and {}, inclusive.",
-                    range.map_or(0, |f| f.min_supported_version),
-                    range.map_or(0, |f| f.max_supported_version)
-                ),
-            ));
+
+    let kraft_version = (KRAFT_VERSION, image.features.kraft_version);
+    for (name, level) in image.features.iter().chain([kraft_version]) {
+        // A broker that does not list a feature supports only level 0.
+        let (min, max) = match find_range(name) {
+            Some(range) => (range.min_supported_version, range.max_supported_version),
+            None => (0, 0),
+        };
+        if !(min..=max).contains(&level) {
+            let message = format!(
+                "Unable to register because the broker does not support finalized version \
+                 {level} of {name}. The broker wants a version between {min} and {max}, inclusive."
+            );
+            return Err(Problem::new(ErrorCode::UnsupportedVersion, message));
         }
     }
     Ok(())
 }
 
+/// The broker must have a log directory, and the id of each must be unique in the cluster.
 fn check_directories(image: &Image, request: &RegisterBroker) -> Result<(), Problem> {
     if !image.features.metadata_version().has_directories() {
         return Ok(());
     }
+
     let refuse = |message: &str| Err(Problem::new(ErrorCode::InvalidRegistration, message));
     if request.log_dirs.is_empty() {
         return refuse("No directories specified in request");
     }
+
     let mut unique = request.log_dirs.clone();
     unique.sort();
     unique.dedup();
@@ -261,8 +298,12 @@ fn check_directories(image: &Image, request: &RegisterBroker) -> Result<(), Prob
     if unique.iter().any(|id| id.as_u128() < RESERVED_IDS) {
         return refuse("Reserved directory id in request");
     }
-    let of_another = image.brokers.values().filter(|b| b.id != request.broker_id);
-    for broker in of_another {
+
+    for broker in image
+        .brokers
+        .values()
+        .filter(|broker| broker.id != request.broker_id)
+    {
         if broker.directories.iter().any(|id| unique.contains(id)) {
             return refuse("A directory id in the request belongs to another broker");
         }
@@ -281,6 +322,7 @@ mod tests {
         assert!(harness.heartbeat(true, false).is_fenced);
         let refused = harness.register(Uuid::from_u128(1001), -1).unwrap_err();
         assert_eq!(refused.code, ErrorCode::DuplicateBrokerRegistration);
+
         harness.now_ms += 9_000;
         harness.register(Uuid::from_u128(1001), -1).unwrap();
     }
@@ -299,9 +341,11 @@ mod tests {
         let mut harness = TestController::started();
         harness.now_ms += 9_000;
         harness.register(Uuid::from_u128(1001), -1).unwrap();
+
         let image = harness.image();
         harness.controller.activate(&image, harness.now_ms);
         assert!(harness.controller.sessions.is_empty());
+
         harness.register(Uuid::from_u128(1001), -1).unwrap();
         assert!(harness.controller.sessions.contains_key(&1));
     }

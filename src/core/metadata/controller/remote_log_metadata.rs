@@ -12,16 +12,16 @@ use crate::image::{ConfigKind, ConfigResource, Image};
 
 const ENABLE: &str = keys::topic::REMOTE_STORAGE_ENABLE.name();
 const POLICY: &str = keys::topic::CLEANUP_POLICY.name();
-const RETENTION: [&str; 2] = [
-    keys::topic::RETENTION_MS.name(),
-    keys::topic::RETENTION_BYTES.name(),
-];
+const RETENTION_MS: &str = keys::topic::RETENTION_MS.name();
+const RETENTION_BYTES: &str = keys::topic::RETENTION_BYTES.name();
 
-/// The number of partitions determines which of them has the metadata of a segment.
+/// Refuses new partitions, because their number determines which of them has the metadata of a
+/// segment.
 pub(super) fn check_new_partitions(topic: &str) -> Result<(), Problem> {
     if topic != TOPIC {
         return Ok(());
     }
+
     let message = format!(
         "Partitions cannot be added to {TOPIC}, because the brokers would no longer find the \
          metadata of the remote segments."
@@ -29,23 +29,29 @@ pub(super) fn check_new_partitions(topic: &str) -> Result<(), Problem> {
     Err(Problem::new(ErrorCode::InvalidPartitions, message))
 }
 
+/// Refuses the deletion while any topic uses tiered storage.
 pub(super) fn check_deletion(image: &Image, topic: &str) -> Result<(), Problem> {
     if topic != TOPIC {
         return Ok(());
     }
-    let mut topics = image.configs.of_kind(ConfigKind::Topic);
-    let tiered = topics.find(|(name, configs)| {
-        *name != TOPIC && configs.get(ENABLE).is_some_and(|value| is_true(value))
-    });
+
+    let has_tiered_topic = image
+        .configs
+        .of_kind(ConfigKind::Topic)
+        .any(|(name, configs)| {
+            name != TOPIC && configs.get(ENABLE).is_some_and(|value| is_true(value))
+        });
+    if !has_tiered_topic {
+        return Ok(());
+    }
+
     // The message names no topic, because the client may not be allowed to describe it.
-    tiered.map_or(Ok(()), |_| {
-        let message = format!(
-            "{TOPIC} cannot be deleted while topics have {ENABLE}=true, because their remote \
-             records would be lost. After deleting these topics, wait until 'ottla tier check' \
-             lists no objects that are not yet deleted, or they stay in the store."
-        );
-        Err(Problem::new(ErrorCode::PolicyViolation, message))
-    })
+    let message = format!(
+        "{TOPIC} cannot be deleted while topics have {ENABLE}=true, because their remote \
+         records would be lost. After deleting these topics, wait until 'ottla tier check' \
+         lists no objects that are not yet deleted, or they stay in the store."
+    );
+    Err(Problem::new(ErrorCode::PolicyViolation, message))
 }
 
 /// Refuses compaction and a lower retention. These settings cannot be removed either, because the
@@ -58,28 +64,35 @@ pub(super) fn check_configs(
     if resource.kind != ConfigKind::Topic || resource.name != TOPIC {
         return Ok(());
     }
-    let limit = |value: Option<&&str>| {
-        value
-            .and_then(|value| value.trim().parse().ok())
-            .unwrap_or(u64::MAX)
-    };
-    let loses_records = |key: &&str| match (before.get(*key), after.get(*key)) {
-        (old, new) if old == new => false,
-        (_, None) => true,
-        (_, Some(policy)) if *key == POLICY => policy.contains("compact"),
-        (old, new) => limit(new) < limit(old),
-    };
-    RETENTION
-        .into_iter()
-        .chain([POLICY])
-        .find(loses_records)
-        .map_or(Ok(()), |key| {
+
+    for key in [RETENTION_MS, RETENTION_BYTES, POLICY] {
+        if may_delete_records(key, before.get(key).copied(), after.get(key).copied()) {
             let message = format!(
                 "This change of {key} could delete records of {TOPIC}, without which the remote \
                  records of tiered topics cannot be read."
             );
-            Err(Problem::new(ErrorCode::InvalidConfig, message))
-        })
+            return Err(Problem::new(ErrorCode::InvalidConfig, message));
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether this change of the cleanup policy or of a retention limit can delete records.
+fn may_delete_records(key: &str, old: Option<&str>, new: Option<&str>) -> bool {
+    if old == new {
+        return false;
+    }
+
+    match new {
+        None => true,
+        Some(policy) if key == POLICY => policy.contains("compact"),
+        Some(limit) => retention_limit(limit) < old.map_or(u64::MAX, retention_limit),
+    }
+}
+
+/// Parses a retention limit. A negative value means that there is none.
+fn retention_limit(value: &str) -> u64 {
+    value.trim().parse().unwrap_or(u64::MAX)
 }
 
 fn is_true(value: &str) -> bool {
@@ -109,6 +122,7 @@ mod tests {
                 .into(),
             ..CreateTopic::default()
         });
+
         let image = harness.image();
         let outcome = harness
             .controller
@@ -125,11 +139,13 @@ mod tests {
             count: 2,
             assignments: None,
         });
+
         let image = harness.image();
         let outcome =
             harness
                 .controller
                 .create_partitions(&image, &requests, false, &mut unlimited);
+
         let codes: Vec<_> = outcome
             .response
             .into_iter()
@@ -148,6 +164,7 @@ mod tests {
                 ENABLE.to_owned(),
                 Some(is_tiered.to_string()),
             )]);
+
             let mut outcome =
                 harness
                     .controller
@@ -180,11 +197,13 @@ mod tests {
                 .collect();
             let resources =
                 [TOPIC, "t"].map(|topic| (ConfigResource::topic(topic), values.clone()));
+
             let image = harness.image();
             let outcome =
                 harness
                     .controller
                     .alter_configs(&image, &resources, &AlterOptions::default());
+
             let accepted: Vec<_> = outcome
                 .response
                 .iter()

@@ -26,14 +26,15 @@ impl Controller {
         image: &Image,
         partitions: &[Vec<i32>],
     ) -> Result<(), Problem> {
-        let Some(ExceededLimit {
+        let Some(exceeded) = self.exceeded_limits(image, partitions).next() else {
+            return Ok(());
+        };
+
+        let ExceededLimit {
             broker_id,
             count,
             max,
-        }) = self.exceeded_limits(image, partitions).next()
-        else {
-            return Ok(());
-        };
+        } = exceeded;
         let message = format!(
             "Broker {broker_id} would have {count} replicas, but its limit is {max}. Delete \
              topics, move replicas to other brokers, or raise {} on that broker. The default \
@@ -53,6 +54,7 @@ impl Controller {
         for broker_id in partitions.iter().flatten() {
             *added.entry(*broker_id).or_default() += 1;
         }
+
         added.into_iter().filter_map(move |(broker_id, added)| {
             let count = image.topics.replica_count(broker_id) + added;
             let max = self.reports.replicas_max(broker_id)?;
@@ -81,10 +83,8 @@ mod tests {
             replicas_max,
             ..ReplicaReport::default()
         };
-        let (image, report) = (
-            harness.image(),
-            ReplicaReport::from_bytes(&report.to_bytes().unwrap()),
-        );
+        let report = ReplicaReport::from_bytes(&report.to_bytes().unwrap());
+        let image = harness.image();
         harness
             .controller
             .record_report(&image, &image.brokers[&1], report.as_ref(), 0);
@@ -101,10 +101,9 @@ mod tests {
     #[test]
     fn earlier_topics_of_a_request_count_towards_the_limit() {
         let mut harness = limited_to(10);
-        let (image, topics) = (
-            harness.image(),
-            [topic("a", 4), topic("b", 7), topic("c", 2)],
-        );
+
+        let image = harness.image();
+        let topics = [topic("a", 4), topic("b", 7), topic("c", 2)];
         let created = harness
             .controller
             .create_topics(&image, &topics, false, &mut unlimited);

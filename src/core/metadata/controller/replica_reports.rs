@@ -17,7 +17,7 @@ use ottla_base::{TopicIdPartition, Uuid, record_schema};
 use ottla_config::{Settings as _, keys};
 
 use super::Controller;
-use crate::image::{Broker, Image, Partition};
+use crate::image::{Broker, Image};
 use crate::records::Record;
 
 record_schema! {
@@ -35,6 +35,7 @@ record_schema! {
         hanging_dirs: Vec<Uuid>, tag 2;
     }
 
+    /// The log of a replica, with the data that is needed to compare it with other logs.
     pub struct ReportedLog {
         topic_id: Uuid;
         partition: i32;
@@ -51,6 +52,7 @@ record_schema! {
         appears_intact: bool, tag 0;
     }
 
+    /// A leader epoch and the offset of its first record.
     pub struct ReportedEpoch {
         epoch: i32;
         start_offset: i64;
@@ -93,30 +95,45 @@ impl ReportedLog {
     /// A later epoch alone proves nothing: its records may be uncommitted, and may replace records
     /// that were committed afterwards.
     fn extends(&self, other: &Self) -> bool {
-        let end = other.end_offset;
-        let is_continued = match other.last_epoch() {
-            // The other log is empty. With an earlier epoch, this one has diverged before it.
-            _ if other.start_offset >= end => {
-                self.last_epoch() >= other.epochs.last().map(|entry| entry.epoch)
-            }
-            None => false,
-            // This log has deleted these offsets. With an earlier epoch, it has missed an unclean
-            // election of the shorter log.
-            Some(epoch) if self.start_offset >= end => self.last_epoch() >= Some(epoch),
-            Some(epoch) => self.epoch_before(end) == Some(epoch),
-        };
-        is_continued && self.end_offset > end
+        self.end_offset > other.end_offset && self.continues(other)
     }
 
+    /// Returns whether this log has not diverged from `other` before the end of `other`.
+    fn continues(&self, other: &Self) -> bool {
+        let other_end = other.end_offset;
+
+        // The other log is empty. With an earlier epoch, this one has diverged before it.
+        if other.start_offset >= other_end {
+            let other_epoch = other.epochs.last().map(|entry| entry.epoch);
+            return self.last_epoch() >= other_epoch;
+        }
+
+        let Some(other_epoch) = other.last_epoch() else {
+            return false;
+        };
+
+        // This log has deleted these offsets. With an earlier epoch, it has missed an unclean
+        // election of the shorter log.
+        if self.start_offset >= other_end {
+            return self.last_epoch() >= Some(other_epoch);
+        }
+
+        self.epoch_before(other_end) == Some(other_epoch)
+    }
+
+    /// Returns the leader epoch of the last record.
     fn last_epoch(&self) -> Option<i32> {
         self.epoch_before(self.end_offset)
     }
 }
 
-/// The latest report of each broker, by broker id.
+/// The latest report of each broker.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ReplicaReports(BTreeMap<i32, BrokerReport>);
+pub(super) struct ReplicaReports {
+    by_broker: BTreeMap<i32, BrokerReport>,
+}
 
+/// A [`ReplicaReport`] as the controller keeps it, indexed by partition.
 #[derive(Clone, Debug, Default)]
 struct BrokerReport {
     /// Whether the broker has sent no heartbeat since this controller became active.
@@ -161,41 +178,40 @@ impl ReplicaReports {
             is_pending: true,
             ..BrokerReport::default()
         };
-        let unfenced = image.brokers.values().filter(|broker| !broker.fenced);
-        Self(
-            unfenced
-                .map(|broker| (broker.id, pending.clone()))
-                .collect(),
-        )
+        let by_broker = image
+            .brokers
+            .values()
+            .filter(|broker| !broker.fenced)
+            .map(|broker| (broker.id, pending.clone()))
+            .collect();
+        Self { by_broker }
     }
 
     /// Returns whether the replica of an active broker is damaged, or may be because its first
     /// report is missing.
     pub fn may_be_damaged(&self, broker_id: i32, id: TopicIdPartition) -> bool {
-        let report = self.0.get(&broker_id);
+        let report = self.by_broker.get(&broker_id);
         report.is_some_and(|report| report.is_pending || report.damaged.contains(&id))
     }
 
     pub fn is_damaged(&self, broker_id: i32, id: TopicIdPartition) -> bool {
-        let report = self.0.get(&broker_id);
+        let report = self.by_broker.get(&broker_id);
         report.is_some_and(|report| report.damaged.contains(&id))
     }
 
     pub fn full_dirs(&self, broker_id: i32) -> &[Uuid] {
-        self.0
-            .get(&broker_id)
-            .map_or(&[], |report| &report.full_dirs)
+        let report = self.by_broker.get(&broker_id);
+        report.map_or(&[], |report| &report.full_dirs)
     }
 
     pub fn has_hanging_dir(&self, broker_id: i32) -> bool {
-        self.0
-            .get(&broker_id)
-            .is_some_and(|report| report.has_hanging_dir)
+        let report = self.by_broker.get(&broker_id);
+        report.is_some_and(|report| report.has_hanging_dir)
     }
 
     /// Returns the maximum number of replicas of a broker, if it has reported one.
     pub fn replicas_max(&self, broker_id: i32) -> Option<usize> {
-        self.0.get(&broker_id)?.replicas_max
+        self.by_broker.get(&broker_id)?.replicas_max
     }
 
     fn log_state(&self, partition: &Leaderless<'_>, broker_id: i32) -> LogState<'_> {
@@ -205,58 +221,66 @@ impl ReplicaReports {
         if !broker.is_active() {
             return LogState::Awaited;
         }
-        let Some(report) = self
-            .0
-            .get(&broker_id)
-            .filter(|_| (partition.is_alive)(broker_id))
-        else {
+
+        let Some(report) = self.by_broker.get(&broker_id) else {
             return LogState::Unavailable;
         };
-        let received = report.logs.get(&partition.id);
-        match received.filter(|received| received.log.leader_epoch == partition.leader_epoch) {
-            None => LogState::Awaited,
+        if !(partition.is_alive)(broker_id) {
+            return LogState::Unavailable;
+        }
 
-            Some(received) => LogState::Reported(received),
+        // A report from another leader epoch does not count, because the log may have changed
+        // since.
+        match report.logs.get(&partition.id) {
+            Some(received) if received.log.leader_epoch == partition.leader_epoch => {
+                LogState::Reported(received)
+            }
+            _ => LogState::Awaited,
         }
     }
 
     /// Returns the replica to elect: the last known leader, unless another log extends its log.
     /// Returns `None` if the election must wait for reports.
     pub fn most_complete_replica(&self, partition: &Leaderless<'_>) -> Option<i32> {
-        let others = partition
+        let others: Vec<(i32, LogState<'_>)> = partition
             .replicas
             .iter()
-            .filter(|id| **id != partition.last_leader);
-        let others: Vec<_> = others
+            .filter(|id| **id != partition.last_leader)
             .map(|id| (*id, self.log_state(partition, *id)))
             .collect();
-        if others
+        let has_nothing_to_compare = others
             .iter()
-            .all(|(_, state)| matches!(state, LogState::Unavailable))
-        {
+            .all(|(_, state)| matches!(state, LogState::Unavailable));
+        if has_nothing_to_compare {
             return Some(partition.last_leader);
         }
+
         let last = match self.log_state(partition, partition.last_leader) {
             LogState::Reported(last) => last,
             LogState::Awaited if partition.may_wait => return None,
             LogState::Awaited | LogState::Unavailable => return Some(partition.last_leader),
         };
-        let is_incomplete = others
+
+        let lacks_reports = others
             .iter()
             .any(|(_, state)| matches!(state, LogState::Awaited));
-        if is_incomplete && partition.may_wait && last.wait_ms > 0 && !last.log.appears_intact {
+        let should_wait = partition.may_wait && last.wait_ms > 0 && !last.log.appears_intact;
+        if lacks_reports && should_wait {
             return None;
         }
-        // Of equal logs, `max_by_key` returns the last one, which is then the most preferred
-        // replica.
+
+        // Of equal logs, `max_by_key` returns the last one. In reverse order, that is the most
+        // preferred replica.
         let longer = others.iter().rev().filter_map(|(id, state)| match state {
             LogState::Reported(ReceivedLog { log, .. }) if log.extends(&last.log) => {
                 Some((*id, log))
             }
             _ => None,
         });
-        let longest = longer.max_by_key(|(_, log)| (log.last_epoch(), log.end_offset));
-        Some(longest.map_or(partition.last_leader, |(id, _)| id))
+        match longer.max_by_key(|(_, log)| (log.last_epoch(), log.end_offset)) {
+            Some((id, _)) => Some(id),
+            None => Some(partition.last_leader),
+        }
     }
 }
 
@@ -284,37 +308,43 @@ impl Controller {
         elapsed_ms: i64,
     ) -> bool {
         let timeout_ms = self.config.get(keys::OTTLA_UNCLEAN_RECOVERY_TIMEOUT_MS);
-        let reports = &mut Arc::make_mut(&mut self.reports).0;
+        let reports = &mut Arc::make_mut(&mut self.reports).by_broker;
         let previous = reports.remove(&broker.id).unwrap_or_default();
         let Some(report) = report else {
             return previous.may_delay();
         };
-        let logs = report.leaderless.iter().map(|log| {
+
+        let mut logs = BTreeMap::new();
+        for log in &report.leaderless {
             let id = id_of(log.topic_id, log.partition);
-            let topic = image.topics.by_id(id.topic_id);
-            let state = topic.and_then(|topic| topic.partitions.get(&id.partition));
-            let is_waiting =
-                broker.is_active() && state.is_some_and(|state| state.lacks_eligible_replicas());
-            let earlier = previous.logs.get(&id).filter(|_| is_waiting);
-            let wait_ms = earlier.map_or(timeout_ms, |earlier| {
-                earlier.wait_ms.saturating_sub(elapsed_ms)
-            });
+
+            // The wait counts down only while this replica could be elected, and otherwise starts
+            // again.
+            let is_waiting = broker.is_active() && lacks_eligible_replicas(image, id);
+            let wait_ms = match previous.logs.get(&id) {
+                Some(earlier) if is_waiting => earlier.wait_ms.saturating_sub(elapsed_ms),
+                _ => timeout_ms,
+            };
+
             let log = log.clone();
-            (id, ReceivedLog { log, wait_ms })
-        });
-        let damaged = report.damaged.iter();
+            logs.insert(id, ReceivedLog { log, wait_ms });
+        }
+
+        let damaged = report
+            .damaged
+            .iter()
+            .map(|replica| id_of(replica.topic_id, replica.partition))
+            .collect();
+        let replicas_max = usize::try_from(report.replicas_max).ok();
         let current = BrokerReport {
             is_pending: false,
-            replicas_max: usize::try_from(report.replicas_max)
-                .ok()
-                .filter(|max| *max > 0),
+            logs,
+            damaged,
+            replicas_max: replicas_max.filter(|max| *max > 0),
             full_dirs: report.full_dirs.clone(),
             has_hanging_dir: !report.hanging_dirs.is_empty(),
-            logs: logs.collect(),
-            damaged: damaged
-                .map(|replica| id_of(replica.topic_id, replica.partition))
-                .collect(),
         };
+
         let may_delay = previous.may_delay() || current.may_delay();
         reports.insert(broker.id, current);
         may_delay
@@ -323,12 +353,18 @@ impl Controller {
     /// Runs the elections and completes the reassignments that no longer wait for a report or for
     /// the end of a maintenance.
     pub(super) fn delayed_changes(&self, image: &Image) -> Vec<Record> {
-        let concerns = |partition: &Partition| {
-            partition.lacks_eligible_replicas()
-                || (partition.has_leader() && !partition.removing.is_empty())
-        };
-        self.pending_changes(image, concerns)
+        self.pending_changes(image, |partition| {
+            let is_removing_replicas = partition.has_leader() && !partition.removing.is_empty();
+            partition.lacks_eligible_replicas() || is_removing_replicas
+        })
     }
+}
+
+/// Returns whether the partition exists, and its ISR and ELR are empty.
+fn lacks_eligible_replicas(image: &Image, id: TopicIdPartition) -> bool {
+    let topic = image.topics.by_id(id.topic_id);
+    let partition = topic.and_then(|topic| topic.partitions.get(&id.partition));
+    partition.is_some_and(|partition| partition.lacks_eligible_replicas())
 }
 
 fn id_of(topic_id: Uuid, partition: i32) -> TopicIdPartition {
@@ -348,8 +384,8 @@ mod tests {
     use crate::controller::tests::{config, elr_cluster};
     use crate::controller::{AlterOptions, ElectionKind, Heartbeat, Reassignment};
     use crate::delta::Delta;
-    use crate::image::ConfigResource;
     use crate::image::topics::{NO_LEADER, RECOVERING};
+    use crate::image::{ConfigResource, Partition};
     use crate::records::{PartitionRecord, TopicRecord};
 
     const TOPIC_ID: Uuid = Uuid::from_u128(1000);
@@ -370,7 +406,9 @@ mod tests {
                 image: elr_cluster(&[(1, true), (2, true), (3, true)]),
                 now_ms: 0,
             };
-            let (name, topic_id) = ("t".to_owned(), TOPIC_ID);
+
+            let name = "t".to_owned();
+            let topic_id = TOPIC_ID;
             let partition = PartitionRecord {
                 topic_id,
                 partition_id: 0,
@@ -432,6 +470,7 @@ mod tests {
                     .map(|report| ReplicaReport::from_bytes(&report.to_bytes().unwrap()).unwrap()),
                 ..Heartbeat::default()
             };
+
             let outcome = self
                 .controller
                 .heartbeat(&self.image, &request, self.now_ms);
@@ -440,15 +479,11 @@ mod tests {
         }
 
         fn report(&mut self, broker_id: i32, log: ReportedLog) -> i32 {
-            let (leaderless, damaged) = (vec![log], Vec::new());
-            self.heartbeat(
-                broker_id,
-                Some(ReplicaReport {
-                    leaderless,
-                    damaged,
-                    ..ReplicaReport::default()
-                }),
-            )
+            let report = ReplicaReport {
+                leaderless: vec![log],
+                ..ReplicaReport::default()
+            };
+            self.heartbeat(broker_id, Some(report))
         }
 
         fn report_damage(&mut self, broker_id: i32, is_damaged: bool) {
@@ -456,15 +491,11 @@ mod tests {
                 topic_id: TOPIC_ID,
                 partition: 0,
             };
-            let (leaderless, damaged) = (Vec::new(), Vec::from_iter(is_damaged.then_some(replica)));
-            self.heartbeat(
-                broker_id,
-                Some(ReplicaReport {
-                    leaderless,
-                    damaged,
-                    ..ReplicaReport::default()
-                }),
-            );
+            let report = ReplicaReport {
+                damaged: Vec::from_iter(is_damaged.then_some(replica)),
+                ..ReplicaReport::default()
+            };
+            self.heartbeat(broker_id, Some(report));
         }
 
         fn fail_over(&mut self) {
@@ -510,6 +541,7 @@ mod tests {
             });
         let mut epochs: Vec<_> = epochs.collect();
         epochs.dedup_by_key(|entry| entry.epoch);
+
         ReportedLog {
             topic_id: TOPIC_ID,
             leader_epoch: LEADER_EPOCH,
@@ -540,11 +572,13 @@ mod tests {
             (["11", "??22", "11"], 1),
             (["??", "???", "1"], 1),
         ];
+
         for (logs, leader) in cases {
             for order in [[1, 2, 3], [3, 2, 1]] {
                 let mut cluster = Cluster::crashed(&[1, 2, 3], &[]);
                 let leaders = order.map(|id| cluster.report(id, log(logs[id as usize - 1])));
                 assert_eq!(leaders, [NO_LEADER, NO_LEADER, leader], "{logs:?}");
+
                 let state = cluster.partition();
                 assert_eq!(
                     (&state.isr, state.leader_recovery),
@@ -560,12 +594,15 @@ mod tests {
         let mut cluster = Cluster::crashed(&[1, 2, 3], &[]);
         cluster.report(1, log("1"));
         cluster.report(2, log("11"));
+
         cluster.now_ms += TIMEOUT_MS - 1;
         assert_eq!(cluster.report(1, log("1")), NO_LEADER);
+
         // A change of the clock is no waiting time.
         cluster.now_ms += 1_000_000;
         cluster.controller.shift_sessions(1_000_000);
         assert_eq!(cluster.report(1, log("1")), NO_LEADER);
+
         cluster.now_ms += 1;
         assert_eq!(cluster.report(1, log("1")), 2);
     }
@@ -576,6 +613,7 @@ mod tests {
         cluster.report(1, log("1"));
         cluster.now_ms += TIMEOUT_MS;
         cluster.report(1, log("1"));
+
         cluster.unregister(3);
         assert_eq!(cluster.report(1, log("1")), NO_LEADER);
         assert_eq!(cluster.report(2, log("11")), 2);
@@ -598,13 +636,16 @@ mod tests {
         ] {
             let mut cluster = Cluster::crashed(&[1, 2], &[]);
             cluster.report(1, log("1"));
+
             let configs = BTreeMap::from([("min.insync.replicas".to_owned(), "2".to_owned())]);
-            let (image, options) = (&cluster.image, AlterOptions::default());
+            let image = &cluster.image;
+            let options = AlterOptions::default();
             let outcome = cluster
                 .controller
                 .alter_configs(image, &[(resource, configs)], &options);
             assert!(matches!(outcome.records[0], Record::ClearElr(_)));
             cluster.apply(outcome.records);
+
             assert_eq!(cluster.report(2, log("11")), 2);
         }
     }
@@ -613,12 +654,9 @@ mod tests {
     fn the_election_waits_while_the_broker_with_the_longest_log_is_suspected() {
         let mut cluster = Cluster::crashed(&[1, 2], &[]);
         cluster.report(2, log("11"));
-        cluster
-            .controller
-            .sessions
-            .get_mut(&2)
-            .unwrap()
-            .is_suspected = true;
+        let session = cluster.controller.sessions.get_mut(&2).unwrap();
+        session.is_suspected = true;
+
         assert_eq!(cluster.report(1, log("1")), NO_LEADER);
         assert_eq!(cluster.report(2, log("11")), 2);
     }
@@ -635,9 +673,11 @@ mod tests {
     fn elections_do_not_wait_for_logs_that_cannot_be_compared() {
         assert_eq!(Cluster::crashed(&[1], &[]).report(1, log("1")), 1);
         assert_eq!(Cluster::crashed(&[1, 2], &[]).heartbeat(1, None), 1);
+
         let mut cluster = Cluster::crashed(&[1, 2], &[]);
         assert_eq!(cluster.report(1, log("1")), NO_LEADER);
         assert_eq!(cluster.heartbeat(2, None), 1);
+
         let mut cluster = Cluster::crashed(&[1, 2], &[]);
         cluster.unregister(2);
         assert_eq!(cluster.heartbeat(1, Some(ReplicaReport::default())), 1);
@@ -668,6 +708,7 @@ mod tests {
         let mut cluster = Cluster::crashed(&[1, 2, 3], &[]);
         cluster.report(1, log("1"));
         cluster.report(2, log("11"));
+
         cluster.fail_over();
         assert_eq!(cluster.report(3, log("1")), NO_LEADER);
         assert_eq!(cluster.report(1, log("1")), NO_LEADER);
@@ -679,10 +720,12 @@ mod tests {
         let mut cluster = Cluster::damaged();
         cluster.reassign(&[1, 2]);
         cluster.report_damage(2, true);
+
         cluster.fail_over();
         cluster.report_damage(1, false);
         cluster.report_damage(2, true);
         assert_eq!(cluster.partition().removing, [3]);
+
         cluster.report_damage(2, false);
         assert_eq!(cluster.partition().replicas, [1, 2]);
     }
@@ -732,13 +775,11 @@ mod tests {
                 epoch: 2,
                 start_offset: 3,
             }];
-            cluster.report(
-                1,
-                ReportedLog {
-                    epochs,
-                    ..log("---")
-                },
-            );
+            let emptied = ReportedLog {
+                epochs,
+                ..log("---")
+            };
+            cluster.report(1, emptied);
             assert_eq!(cluster.report(2, log(other)), leader);
         }
     }

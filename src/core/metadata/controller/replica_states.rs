@@ -1,4 +1,4 @@
-//! The one function that says whether a replica can serve, and why not (decision 42).
+//! Determines whether a replica is impaired, and how severely (decision 42).
 //!
 //! Elections, placement, reassignments and the maintenance lock derive their choices from it.
 //! `docs/operating/replica-states.md` has the resulting table.
@@ -57,6 +57,7 @@ impl fmt::Display for Impairment {
 #[derive(Debug)]
 pub(super) struct ReplicaStates {
     pub reports: Arc<ReplicaReports>,
+    /// Brokers that have refused a connection since their last heartbeat.
     suspected: Vec<i32>,
 }
 
@@ -64,11 +65,17 @@ pub(super) struct ReplicaStates {
 pub(super) type Replica = (TopicIdPartition, Option<Uuid>);
 
 impl Controller {
+    /// Returns the current reports and suspected brokers, for the decisions of one operation.
     pub(super) fn replica_states(&self) -> Arc<ReplicaStates> {
-        let ids = self.sessions.keys().copied();
+        let suspected = self
+            .sessions
+            .keys()
+            .copied()
+            .filter(|id| self.is_suspected(*id))
+            .collect();
         Arc::new(ReplicaStates {
             reports: Arc::clone(&self.reports),
-            suspected: ids.filter(|id| self.is_suspected(*id)).collect(),
+            suspected,
         })
     }
 }
@@ -83,6 +90,7 @@ impl ReplicaStates {
         replica: Option<Replica>,
     ) -> Option<Impairment> {
         let directory = replica.and_then(|(_, directory)| directory);
+
         if self.suspected.contains(&broker_id) {
             Some(Impairment::Suspected)
         } else if self.reports.has_hanging_dir(broker_id) {
@@ -100,19 +108,26 @@ impl ReplicaStates {
         }
     }
 
-    /// If the directory is not known yet, returns whether all directories that the broker could
-    /// choose are full.
+    /// Returns whether the log directory of a replica is full. If the directory is not known yet,
+    /// returns whether all directories that the broker could choose are full.
     fn is_full(&self, image: &Image, broker_id: i32, directory: Option<Uuid>) -> bool {
         let full = self.reports.full_dirs(broker_id);
-        let Some(broker) = image.brokers.get(&broker_id).filter(|_| !full.is_empty()) else {
+        if full.is_empty() {
+            return false;
+        }
+        let Some(broker) = image.brokers.get(&broker_id) else {
             return false;
         };
-        if let Some(directory) = directory.filter(|id| broker.directories.contains(id)) {
+
+        if let Some(directory) = directory
+            && broker.directories.contains(&directory)
+        {
             return full.contains(&directory);
         }
+
         let cordoned = broker.cordoned_directories.as_deref().unwrap_or_default();
-        let mut directories = broker.directories.iter();
-        directories.all(|id| full.contains(id) || cordoned.contains(id))
+        let is_unusable = |id: &Uuid| full.contains(id) || cordoned.contains(id);
+        broker.directories.iter().all(is_unusable)
     }
 }
 
@@ -145,7 +160,8 @@ mod tests {
 
     impl Cluster {
         fn new() -> Self {
-            let (controller, image) = (Controller::new(config(), 1), elr_cluster(&[]));
+            let controller = Controller::new(config(), 1);
+            let image = elr_cluster(&[]);
             let mut cluster = Self { controller, image };
             for id in 1..=4 {
                 cluster.register(id, dirs(id));
@@ -179,6 +195,7 @@ mod tests {
                 log_dirs,
                 ..RegisterBroker::default()
             };
+
             let outcome = self.controller.register_broker(&self.image, &request, 0);
             self.done(outcome.unwrap());
         }
@@ -264,11 +281,8 @@ mod tests {
             let outcome =
                 self.controller
                     .create_topics(&self.image, &[topic], false, &mut unlimited);
-            self.done(outcome)
-                .remove(0)
-                .1
-                .map(drop)
-                .map_err(|problem| problem.code)
+            let (_, result) = self.done(outcome).remove(0);
+            result.map(drop).map_err(|problem| problem.code)
         }
 
         fn create(&mut self, name: &str, replicas: &[i32]) {
@@ -321,6 +335,7 @@ mod tests {
                 leader_recovery: 0,
                 partition_epoch: partition.partition_epoch,
             };
+
             let leader = &self.image.brokers[&partition.leader];
             let outcome =
                 self.controller
@@ -337,6 +352,7 @@ mod tests {
         cluster.create("preferred", &[3, 2]);
         cluster.reassign("preferred", &[2, 3]);
         impair(&mut cluster);
+
         assert_eq!(
             cluster.controller.balance_leaders(&cluster.image).records,
             []
@@ -347,6 +363,7 @@ mod tests {
                 .elect_leaders(&cluster.image, ElectionKind::Preferred, None);
         let refusal = cluster.done(requested).remove(0).1.unwrap_err();
         assert_eq!(refusal.code, ErrorCode::PreferredLeaderNotAvailable);
+
         cluster.stop(1);
         assert_eq!(cluster.partition("failover").leader, 3);
         cluster.stop(3);
@@ -358,8 +375,10 @@ mod tests {
     fn check_placement(impair: impl Fn(&mut Cluster)) {
         let mut cluster = Cluster::new();
         impair(&mut cluster);
+
         assert_eq!(cluster.placed(3), [vec![1, 3, 4], vec![1, 3, 4]]);
         assert_eq!(cluster.placed(4), [vec![1, 3, 4], vec![1, 2, 3, 4]]);
+
         cluster.create("assigned", &[2, 3]);
         assert_eq!(cluster.partition("assigned").leader, 3);
     }
@@ -370,12 +389,14 @@ mod tests {
         let mut cluster = Cluster::new();
         cluster.create("t", &[1, 2]);
         impair(&mut cluster);
+
         let refusal = cluster.lock(1).unwrap_err();
         assert!(
             refusal.ends_with(&format!("t-0; broker 2 {reason}")),
             "{refusal}"
         );
         cluster.lock(2).unwrap();
+
         let epoch = cluster.image.brokers[&1].epoch;
         let hint = cluster.controller.suspect_broker(&cluster.image, 1, epoch);
         cluster.done(hint.unwrap());
@@ -406,9 +427,11 @@ mod tests {
             &[(id, dirs(2)[0])],
         );
         cluster.done(assigned.unwrap());
+
         cluster.report_full(2, vec![dirs(2)[0]]);
         assert_eq!(cluster.placed(1)[0], [1, 2, 3, 4]);
         cluster.lock(1).unwrap_err();
+
         cluster.report_full(2, vec![dirs(2)[1]]);
         cluster.lock(1).unwrap();
     }
@@ -440,16 +463,13 @@ mod tests {
         cluster.create("t", &[1, 2]);
         cluster.lock(1).unwrap();
         cluster.mark(&Directive::Maintenance(1), None).unwrap();
+
         cluster.report_damage(1);
         assert_eq!(cluster.placed(1)[0], [1, 2, 3, 4]);
-        assert_eq!(
-            cluster
-                .controller
-                .run_maintenance(&cluster.image, 0)
-                .records,
-            []
-        );
+        let pass = cluster.controller.run_maintenance(&cluster.image, 0);
+        assert_eq!(pass.records, []);
         cluster.lock(2).unwrap_err();
+
         cluster.report(1, ReplicaReport::default());
         cluster.lock(2).unwrap();
         assert_eq!(cluster.partition("t").leader, 1);
@@ -463,6 +483,7 @@ mod tests {
         assert_eq!(cluster.placed(2)[0], [1, 2, 3, 4]);
         cluster.lock(1).unwrap();
         cluster.lock(2).unwrap_err();
+
         cluster.mark(&Directive::Maintenance(1), None).unwrap();
         cluster.report_damage(1);
         cluster.lock(2).unwrap_err();
@@ -473,12 +494,8 @@ mod tests {
     #[test]
     fn a_suspected_broker_is_avoided() {
         let impair = |cluster: &mut Cluster| {
-            cluster
-                .controller
-                .sessions
-                .get_mut(&2)
-                .unwrap()
-                .is_suspected = true
+            let session = cluster.controller.sessions.get_mut(&2).unwrap();
+            session.is_suspected = true;
         };
         check_elections(impair);
         check_placement(impair);
@@ -490,6 +507,7 @@ mod tests {
         let impair = |cluster: &mut Cluster| cluster.lock(2).unwrap();
         check_elections(impair);
         check_placement(impair);
+
         let mut cluster = Cluster::new();
         cluster.stop(4);
         impair(&mut cluster);
@@ -504,10 +522,12 @@ mod tests {
         cluster.reassign("single", &[2]);
         cluster.reassign("pair", &[2, 3]);
         cluster.lock(2).unwrap();
+
         cluster.set_isr("single", &[1, 2]);
         cluster.set_isr("pair", &[1, 3, 2]);
         assert_eq!(cluster.partition("single").replicas, [2, 1]);
         assert_eq!(cluster.partition("pair").replicas, [2, 3]);
+
         cluster.mark(&Directive::Maintenance(2), None).unwrap();
         let pass = cluster.controller.run_maintenance(&cluster.image, 0);
         cluster.done(pass);
@@ -519,6 +539,7 @@ mod tests {
         let impair =
             |cluster: &mut Cluster| cluster.mark(&Directive::Drain(2), Some("true")).unwrap();
         check_elections(impair);
+
         let mut cluster = Cluster::new();
         cluster.create("t", &[1, 2]);
         impair(&mut cluster);
@@ -531,6 +552,7 @@ mod tests {
     fn a_drained_broker_stays_decommissioned_until_it_has_new_disks() {
         let mut cluster = Cluster::new();
         cluster.mark(&Directive::Drain(2), Some("true")).unwrap();
+
         // One of its disks is replaced in the second restart.
         for log_dirs in [dirs(2), vec![dirs(2)[1], dirs(7)[0]]] {
             cluster.stop(2);
@@ -545,18 +567,14 @@ mod tests {
             cluster.report(2, ReplicaReport::default());
             assert_eq!(cluster.placed(3)[1], [1, 3, 4]);
         }
+
         cluster.stop(2);
         cluster.unregister(2).unwrap();
         cluster.register(2, dirs(8));
         cluster.report(2, ReplicaReport::default());
         assert_eq!(cluster.placed(3)[1], [1, 2, 3, 4]);
-        assert!(
-            cluster
-                .image
-                .configs
-                .get(&ConfigResource::cluster_default())
-                .is_empty()
-        );
+        let defaults = ConfigResource::cluster_default();
+        assert!(cluster.image.configs.get(&defaults).is_empty());
     }
 
     #[test]
@@ -571,14 +589,18 @@ mod tests {
             replication_factor,
             ..topic(name, 24)
         };
+
         cluster.try_create(wide("avoided", 3)).unwrap();
         assert_eq!(cluster.image.topics.replica_count(2), 0);
+
         cluster.try_create(topic("fits", 20)).unwrap();
         assert_eq!(cluster.image.topics.replica_count(2), 5);
+
         assert_eq!(
             cluster.try_create(wide("needed", 4)),
             Err(ErrorCode::PolicyViolation)
         );
+
         cluster.stop(2);
         assert_eq!(
             cluster.try_create(wide("needed", 4)),
@@ -596,6 +618,7 @@ mod tests {
         cluster.stop(3);
         cluster.lock(1).unwrap_err();
         cluster.lock(2).unwrap();
+
         cluster.stop(1);
         let partition = cluster.partition("t");
         assert_eq!(

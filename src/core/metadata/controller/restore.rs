@@ -19,26 +19,25 @@ impl Controller {
     pub fn skip_used_ids(image: &Image) -> Vec<Record> {
         let version = image.features.metadata_version();
         let mut records = Vec::new();
+
         for topic in image.topics.iter() {
-            records.extend(topic.partitions.iter().map(|(index, partition)| {
-                Record::from(PartitionRecord {
-                    leader_epoch: partition
-                        .leader_epoch
-                        .checked_add(SKIPPED_EPOCHS)
-                        .unwrap_or(partition.leader_epoch),
+            for (index, partition) in &topic.partitions {
+                let skipped_epoch = partition.leader_epoch.checked_add(SKIPPED_EPOCHS);
+                records.push(Record::from(PartitionRecord {
+                    leader_epoch: skipped_epoch.unwrap_or(partition.leader_epoch),
                     partition_epoch: partition.partition_epoch.saturating_add(1),
                     ..partition.to_record(topic.id, *index, version)
-                })
-            }));
+                }));
+            }
         }
+
+        let next_producer_id = image.next_producer_id.unwrap_or(0);
         records.push(Record::from(ProducerIdsRecord {
             broker_id: -1,
             broker_epoch: -1,
-            next_producer_id: image
-                .next_producer_id
-                .unwrap_or(0)
-                .saturating_add(SKIPPED_PRODUCER_IDS),
+            next_producer_id: next_producer_id.saturating_add(SKIPPED_PRODUCER_IDS),
         }));
+
         records
     }
 }

@@ -47,7 +47,7 @@ impl Controller {
         let mut by_user = BTreeMap::<String, Result<ScramChange, Problem>>::new();
         for change in changes {
             let user = change.user().to_owned();
-            let outcome = match by_user.remove(&user) {
+            let checked = match by_user.remove(&user) {
                 None => check(image, &change).map(|()| change),
                 Some(Ok(_)) => Err(Problem::new(
                     ErrorCode::DuplicateResource,
@@ -55,22 +55,27 @@ impl Controller {
                 )),
                 Some(Err(problem)) => Err(problem),
             };
-            by_user.insert(user, outcome);
+            by_user.insert(user, checked);
         }
+
         let mut records = Vec::new();
-        let mut write = |(user, outcome): (String, Result<ScramChange, Problem>)| {
-            (
-                user,
-                outcome.and_then(record).map(|record| records.push(record)),
-            )
-        };
-        let response = by_user.into_iter().map(&mut write).collect();
+        let mut response = Vec::with_capacity(by_user.len());
+        for (user, checked) in by_user {
+            match checked.and_then(into_record) {
+                Ok(record) => {
+                    records.push(record);
+                    response.push((user, Ok(())));
+                }
+                Err(problem) => response.push((user, Err(problem))),
+            }
+        }
         Outcome { records, response }
     }
 }
 
 fn check(image: &Image, change: &ScramChange) -> Result<(), Problem> {
     let refuse = |code, text: &str| Err(Problem::new(code, text));
+
     if !image.features.metadata_version().has_scram() {
         return refuse(
             ErrorCode::UnsupportedVersion,
@@ -89,6 +94,7 @@ fn check(image: &Image, change: &ScramChange) -> Result<(), Problem> {
             "Unknown SCRAM mechanism",
         );
     };
+
     match change {
         ScramChange::Remove { user, .. } if image.scram.get(mechanism, user).is_none() => refuse(
             ErrorCode::ResourceNotFound,
@@ -104,7 +110,8 @@ fn check(image: &Image, change: &ScramChange) -> Result<(), Problem> {
     }
 }
 
-fn record(change: ScramChange) -> Result<Record, Problem> {
+/// Converts a checked change to its record. Fails for a credential without a key.
+fn into_record(change: ScramChange) -> Result<Record, Problem> {
     match change {
         ScramChange::Remove {
             user: name,
@@ -152,6 +159,7 @@ mod tests {
                     .apply(record, offset, &mut crate::Delta::default())
                     .unwrap();
             }
+
             let code =
                 |result: Result<(), Problem>| result.map_or_else(|p| p.code, |()| ErrorCode::None);
             let results = outcome
@@ -160,6 +168,7 @@ mod tests {
                 .map(|(user, result)| (user, code(result)));
             (outcome.records.len(), results.collect::<Vec<_>>())
         };
+
         let entry = |user: &str, code| (user.to_owned(), code);
         let changes = vec![
             remove("missing", 1),
@@ -178,6 +187,7 @@ mod tests {
             set("twice", 2, 4096),
             set("missing", 1, 4096),
         ];
+
         let expected = [
             entry("", ErrorCode::UnacceptableCredential),
             entry("alice", ErrorCode::None),
@@ -188,6 +198,7 @@ mod tests {
             entry("other", ErrorCode::UnsupportedSaslMechanism),
             entry("twice", ErrorCode::DuplicateResource),
         ];
+
         assert_eq!(alter(changes), (1, expected.to_vec()));
         assert_eq!(alter(vec![remove("alice", 2)]).0, 0);
         assert_eq!(alter(vec![remove("alice", 1), set("alice", 2, 4096)]).0, 0);

@@ -56,33 +56,38 @@ pub struct Obstacle {
     pub reason: String,
 }
 
+/// Whether one partition, or the quorum, stays available without the stopping nodes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Verdict {
     Safe,
+    /// Too few of the other members are available at the moment.
     NotNow,
+    /// There are too few members to spare one, even if all are available.
     Never,
 }
 
 impl StopCheck {
-    /// Returns a permanent obstacle in preference to a temporary one.
+    /// Checks whether the nodes can be stopped. Returns a permanent obstacle in preference to a
+    /// temporary one.
     pub fn run<'a>(
         &self,
         partitions: impl Iterator<Item = PartitionState<'a>>,
         impairments: Impairments<'_>,
         voters: &Voters,
     ) -> Result<(), Obstacle> {
-        let (mut never, mut not_now) = (Vec::new(), Vec::new());
+        let mut never = Vec::new();
+        let mut not_now = Vec::new();
         for partition in partitions {
-            match self.of_partition(&partition, impairments) {
+            match self.partition_verdict(&partition, impairments) {
                 Verdict::Safe => {}
                 Verdict::NotNow => not_now.push(partition),
                 Verdict::Never => never.push(partition),
             }
         }
-        let quorum = self.of_quorum(voters);
-        let is_permanent = !never.is_empty() || quorum == Verdict::Never;
+        let quorum = self.quorum_verdict(voters);
+
         let mut reason = if !never.is_empty() {
-            listed(
+            describe_partitions(
                 &never,
                 "would become unavailable, because the replication factor is not above \
                  min.insync.replicas",
@@ -91,24 +96,29 @@ impl StopCheck {
             "the quorum would lose its majority, because it has fewer than 3 voters".to_owned()
         } else if !not_now.is_empty() {
             let what = "would have fewer in-sync replicas than min.insync.replicas";
-            listed(&not_now, what) + &self.faults(&not_now, impairments)
+            describe_partitions(&not_now, what) + &self.describe_faults(&not_now, impairments)
         } else if quorum == Verdict::NotNow {
             format!(
                 "the quorum would lose its majority; of the voters {}, caught up: {}",
-                ids(&voters.all),
-                ids(&voters.caught_up)
+                join_ids(&voters.all),
+                join_ids(&voters.caught_up)
             )
         } else {
             return Ok(());
         };
-        let others = self
+
+        // A temporary obstacle may end with the maintenance of other nodes, so name them.
+        let is_permanent = !never.is_empty() || quorum == Verdict::Never;
+        let others: Vec<i32> = self
             .in_maintenance
             .iter()
-            .filter(|id| !self.stopping.contains(id));
-        let others: Vec<i32> = others.copied().collect();
+            .copied()
+            .filter(|id| !self.stopping.contains(id))
+            .collect();
         if !is_permanent && !others.is_empty() {
-            reason += &format!("; already in maintenance: {}", ids(&others));
+            reason += &format!("; already in maintenance: {}", join_ids(&others));
         }
+
         Err(Obstacle {
             is_permanent,
             reason,
@@ -122,92 +132,116 @@ impl StopCheck {
     /// broker could be restarted while all disks are full, or while all copies of a record are
     /// damaged.
     pub fn remaining(&self, partition: &PartitionState<'_>, impairments: Impairments<'_>) -> usize {
-        let can_serve = |id: i32| match impairments(partition, id).filter(|one| one.is_fault()) {
-            None => true,
+        let can_serve = |id: i32| match impairments(partition, id) {
             Some(Impairment::Suspected) => false,
-            fault => self
-                .lost(partition)
-                .all(|lost| impairments(partition, lost) == fault),
+            Some(fault) if fault.is_fault() => self
+                .lost_replicas(partition)
+                .all(|lost| impairments(partition, lost) == Some(fault)),
+            _ => true,
         };
-        let staying = partition.isr.iter().filter(|id| self.stays(id));
-        staying
-            .filter(|id| !self.fenced.contains(id) && can_serve(**id))
+
+        partition
+            .isr
+            .iter()
+            .filter(|id| self.stays(id) && !self.fenced.contains(id) && can_serve(**id))
             .count()
     }
 
     /// Returns the stopping brokers that the partition may need. That includes a running member of
     /// the ELR: it can replace the leader, and may lose that status in a restart. A fenced broker
     /// is never needed, so that a restart can bring it back.
-    fn lost(&self, partition: &PartitionState<'_>) -> impl Iterator<Item = i32> {
+    fn lost_replicas(&self, partition: &PartitionState<'_>) -> impl Iterator<Item = i32> {
         let eligible = partition.isr.iter().chain(partition.elr).copied();
         eligible.filter(|id| self.stopping.contains(id) && !self.fenced.contains(id))
     }
 
     /// Names the faults of the other in-sync replicas, which the metadata does not show.
-    fn faults(&self, partitions: &[PartitionState<'_>], impairments: Impairments<'_>) -> String {
+    fn describe_faults(
+        &self,
+        partitions: &[PartitionState<'_>],
+        impairments: Impairments<'_>,
+    ) -> String {
         let mut faults = BTreeSet::new();
         for partition in partitions {
-            let others = partition
-                .isr
-                .iter()
-                .filter(|id| !self.stopping.contains(id));
-            faults.extend(others.filter_map(|id| Some((*id, impairments(partition, *id)?))));
+            for id in partition.isr {
+                if !self.stopping.contains(id)
+                    && let Some(impairment) = impairments(partition, *id)
+                    && impairment.is_fault()
+                {
+                    faults.insert((*id, impairment));
+                }
+            }
         }
-        let faults = faults.into_iter().filter(|(_, fault)| fault.is_fault());
+
         let clauses: Vec<String> = faults
+            .into_iter()
             .map(|(id, fault)| format!("; broker {id} {fault}"))
             .collect();
         clauses.concat()
     }
 
-    fn of_partition(
+    fn partition_verdict(
         &self,
         partition: &PartitionState<'_>,
         impairments: Impairments<'_>,
     ) -> Verdict {
-        if self.lost(partition).next().is_none() {
+        if self.lost_replicas(partition).next().is_none() {
             return Verdict::Safe;
         }
-        self.verdict(
-            self.remaining(partition, impairments),
-            partition.min_isr.min(partition.replicas.len()).max(1),
-            partition
-                .replicas
-                .len()
-                .saturating_sub(partition.adding.len()),
-        )
+
+        let replica_count = partition.replicas.len();
+        let remaining = self.remaining(partition, impairments);
+        let required = partition.min_isr.min(replica_count).max(1);
+        let members = replica_count.saturating_sub(partition.adding.len());
+        self.verdict(remaining, required, members)
     }
 
-    fn of_quorum(&self, voters: &Voters) -> Verdict {
-        if !voters.all.iter().any(|id| self.stopping.contains(id)) {
+    fn quorum_verdict(&self, voters: &Voters) -> Verdict {
+        let stops_voter = voters.all.iter().any(|id| self.stopping.contains(id));
+        if !stops_voter {
             return Verdict::Safe;
         }
+
         let remaining = voters.caught_up.iter().filter(|id| self.stays(id)).count();
-        self.verdict(remaining, voters.all.len() / 2 + 1, voters.all.len())
+        let majority = voters.all.len() / 2 + 1;
+        self.verdict(remaining, majority, voters.all.len())
     }
 
+    /// Judges a partition or a quorum that needs `required` of its `members`, of which `remaining`
+    /// keep serving.
     fn verdict(&self, remaining: usize, required: usize, members: usize) -> Verdict {
-        let has_no_spare = required >= members;
         if remaining >= required {
-            Verdict::Safe
-        } else if has_no_spare && !self.allows_unavailable {
+            return Verdict::Safe;
+        }
+        let has_spare = required < members;
+        if has_spare {
+            return Verdict::NotNow;
+        }
+
+        // Without a spare member, any stop is an interruption. If the operator accepts that, the
+        // members must still stop one at a time.
+        if !self.allows_unavailable {
             Verdict::Never
-        } else if has_no_spare && remaining + 1 >= members {
+        } else if remaining + 1 >= members {
             Verdict::Safe
         } else {
             Verdict::NotNow
         }
     }
 
+    /// Returns whether the node is neither stopping nor in maintenance.
     fn stays(&self, id: &i32) -> bool {
         !self.stopping.contains(id) && !self.in_maintenance.contains(id)
     }
 }
 
-fn listed(partitions: &[PartitionState<'_>], what: &str) -> String {
+/// Returns a clause such as "2 partitions `what`: a-0, b-1".
+fn describe_partitions(partitions: &[PartitionState<'_>], what: &str) -> String {
     let name = |partition: &PartitionState<'_>| format!("{}-{}", partition.topic, partition.index);
     let names: Vec<String> = partitions.iter().take(NAMED_MAX).map(name).collect();
-    let (count, names) = (partitions.len(), names.join(", "));
+    let names = names.join(", ");
+
+    let count = partitions.len();
     match count {
         1 => format!("1 partition {what}: {names}"),
         ..=NAMED_MAX => format!("{count} partitions {what}: {names}"),
@@ -218,6 +252,6 @@ fn listed(partitions: &[PartitionState<'_>], what: &str) -> String {
     }
 }
 
-fn ids(ids: &[i32]) -> String {
+fn join_ids(ids: &[i32]) -> String {
     ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",")
 }

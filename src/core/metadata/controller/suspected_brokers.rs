@@ -39,39 +39,51 @@ impl Controller {
         if broker.fenced || Some(broker_id) == self.local_broker() {
             return Ok(Outcome::nothing(Failover::NotNeeded));
         }
+
         if let Some(session) = self.sessions.get_mut(&broker_id) {
             session.is_suspected = true;
         }
-        let can_take_over = |id: i32| {
-            id != broker_id && image.active_broker(id).is_some() && !self.is_suspected(id)
-        };
-        let leave = |change: &mut PartitionChange<'_>| {
-            let can_serve = |id: i32| !change.impairment(id).is_some_and(Impairment::is_fault);
-            let others = change
-                .isr
-                .iter()
-                .filter(|id| can_take_over(**id) && can_serve(**id));
-            if change.election != Election::Unclean && others.count() >= change.min_isr.max(1) {
-                change.leaving = Some(broker_id);
-                change.isr.retain(|id| *id != broker_id);
-            }
-        };
+
         let is_in_sync =
             |partition: &Partition| partition.has_leader() && partition.isr.contains(&broker_id);
+        let records = self.changes_on_broker(image, broker_id, is_in_sync, |change| {
+            if self.can_spare(image, change, broker_id) {
+                change.remove_from_isr(broker_id);
+            }
+        });
         let mut draft = Draft::new(image);
-        draft.extend(self.changes_on(image, broker_id, is_in_sync, leave))?;
-        let has_successor = image.brokers.keys().any(|id| can_take_over(*id));
-        let response = if has_successor && !is_eligible_leader(&draft.image, broker_id) {
-            self.enter(&mut draft, broker, State::Fenced)?;
-            self.sessions.remove(&broker_id);
-            Failover::Complete
-        } else {
-            Failover::Partial
-        };
-        Ok(Outcome {
-            records: draft.records,
-            response,
-        })
+        draft.extend(records)?;
+
+        let has_successor = image
+            .brokers
+            .keys()
+            .any(|id| self.can_take_over(image, *id, broker_id));
+        if !has_successor || is_eligible_leader(&draft.image, broker_id) {
+            return Ok(draft.into_outcome(Failover::Partial));
+        }
+
+        self.change_state(&mut draft, broker, State::Fenced)?;
+        self.sessions.remove(&broker_id);
+        Ok(draft.into_outcome(Failover::Complete))
+    }
+
+    /// Returns whether the suspected broker can leave the ISR of a partition without harm.
+    fn can_spare(&self, image: &Image, change: &PartitionChange<'_>, suspect_id: i32) -> bool {
+        if change.election == Election::Unclean {
+            return false;
+        }
+
+        let has_fault = |id: i32| change.impairment(id).is_some_and(Impairment::is_fault);
+        let others = change
+            .isr
+            .iter()
+            .filter(|id| self.can_take_over(image, **id, suspect_id) && !has_fault(**id));
+        others.count() >= change.min_isr.max(1)
+    }
+
+    /// Returns whether broker `id` can replace the suspected broker.
+    fn can_take_over(&self, image: &Image, id: i32, suspect_id: i32) -> bool {
+        id != suspect_id && image.active_broker(id).is_some() && !self.is_suspected(id)
     }
 
     /// Returns whether the broker has refused a connection since its last heartbeat.
@@ -84,9 +96,13 @@ impl Controller {
 /// Returns whether the broker is in an ISR or an ELR. A fenced member of an ELR cannot be elected,
 /// so the failure of the leader would leave the partition offline or cause an unclean election.
 fn is_eligible_leader(image: &Image, broker_id: i32) -> bool {
-    let mut partitions = image.topics.partitions_on(broker_id);
-    partitions
-        .any(|partition| partition.isr.contains(&broker_id) || partition.elr.contains(&broker_id))
+    let is_eligible = |partition: &Partition| {
+        partition.isr.contains(&broker_id) || partition.elr.contains(&broker_id)
+    };
+    image
+        .topics
+        .partitions_on(broker_id)
+        .any(|partition| is_eligible(partition))
 }
 
 #[cfg(test)]
@@ -150,6 +166,7 @@ mod tests {
                 eligible_leader_replicas: Some(elr.to_vec()),
                 ..PartitionRecord::default()
             };
+
             self.apply(vec![
                 TopicRecord {
                     name: name.to_owned(),
@@ -220,6 +237,7 @@ mod tests {
             cluster.create("led", &[1, 2], &[1, 2], &[], 2);
             cluster.create("followed", &[2, 1], &[2, 1], &[], 2);
             cluster.create("unclean", &[1, 2, 3], &[1, 2, 3], &[], 1);
+
             assert_eq!(cluster.suspect(1), Failover::Partial);
             assert_eq!(cluster.state("unclean"), (1, &[1, 2, 3][..]));
             assert_eq!(cluster.state("replicated"), (2, &[2, 3][..]));
@@ -228,6 +246,7 @@ mod tests {
             assert_eq!(cluster.state("led"), (1, &[1, 2][..]));
             assert_eq!(cluster.state("followed"), (2, &[2, 1][..]));
             assert!(!cluster.image.brokers[&1].fenced);
+
             let expired = cluster
                 .controller
                 .fence_stale(&cluster.image, 9_000)
@@ -241,9 +260,11 @@ mod tests {
         let mut cluster = Cluster::new(elr_cluster(&BROKERS));
         cluster.create("three", &[1, 2, 3], &[1, 2, 3], &[], 2);
         cluster.create("two", &[1, 2], &[1, 2], &[], 1);
+
         assert_eq!(cluster.suspect(1), Failover::Complete);
         assert!(cluster.image.brokers[&1].fenced);
         assert_eq!(cluster.suspect(1), Failover::NotNeeded);
+
         assert_eq!(cluster.suspect(2), Failover::Partial);
         assert_eq!(cluster.suspect(3), Failover::Partial);
         assert_eq!(cluster.state("three"), (2, &[2, 3][..]));
@@ -257,11 +278,13 @@ mod tests {
             cluster.create("single", &[2], &[2], &[], 1);
             cluster.create("t", &[1, 2], &[1, 2], &[], 1);
             cluster.create("unclean", &[1, 2], &[1], &[], 1);
+
             assert_eq!(cluster.suspect(2), Failover::Partial);
             cluster.fence(1);
             let refused = Err(ErrorCode::EligibleLeadersNotAvailable);
             assert_eq!(cluster.elect("t", ElectionKind::Unclean), refused);
             assert!(!cluster.partition("unclean").has_leader());
+
             cluster.heartbeat(2);
             assert_eq!(cluster.state("unclean"), (2, &[2][..]));
             assert!(!cluster.partition("t").has_leader());
@@ -273,9 +296,11 @@ mod tests {
     fn a_suspected_member_of_the_isr_is_elected_last() {
         let mut cluster = Cluster::new(elr_cluster(&BROKERS));
         cluster.create("t", &[1, 2, 3], &[2, 1, 3], &[], 3);
+
         assert_eq!(cluster.suspect(1), Failover::Partial);
         let refused = Err(ErrorCode::PreferredLeaderNotAvailable);
         assert_eq!(cluster.elect("t", ElectionKind::Preferred), refused);
+
         cluster.fence(2);
         assert_eq!(cluster.partition("t").leader, 3);
         cluster.fence(3);
@@ -288,6 +313,7 @@ mod tests {
         cluster.create("t", &[1, 2, 3], &[2], &[1], 2);
         assert_eq!(cluster.suspect(1), Failover::Partial);
         assert_eq!(cluster.partition("t").elr, [1]);
+
         let mut last = Cluster::new(elr_cluster(&[(1, true), (2, false)]));
         assert_eq!(last.suspect(2), Failover::Partial);
     }
@@ -298,6 +324,7 @@ mod tests {
         cluster.create("single", &[1], &[1], &[], 1);
         let topic_id = cluster.create("t", &[1, 2], &[1, 2], &[], 1);
         cluster.suspect(1);
+
         let member = |broker_id| IsrMember {
             broker_id,
             broker_epoch: -1,
@@ -310,6 +337,7 @@ mod tests {
             leader_recovery: 0,
             partition_epoch: cluster.partition("t").partition_epoch,
         }];
+
         let Cluster {
             mut controller,
             image,
@@ -323,7 +351,9 @@ mod tests {
                 .remove(0)
                 .map(|partition| partition.isr)
         };
+
         assert_eq!(expand(&controller), Err(ErrorCode::IneligibleReplica));
+
         let heartbeat = Heartbeat {
             broker_id: 1,
             broker_epoch: image.brokers[&1].epoch,
@@ -347,6 +377,7 @@ mod tests {
             log_dirs: vec![Uuid::from_u128(5000)],
             ..RegisterBroker::default()
         };
+
         let refused = cluster
             .controller
             .register_broker(&cluster.image, &request, 1);
@@ -354,6 +385,7 @@ mod tests {
             refused.unwrap_err().code,
             ErrorCode::DuplicateBrokerRegistration
         );
+
         cluster.suspect(1);
         cluster
             .controller

@@ -14,7 +14,7 @@ use crate::records::{DelegationTokenRecord, RemoveDelegationTokenRecord};
 /// Maximum number of expired tokens removed at a time.
 const REMOVED_PER_PASS_MAX: usize = 1000;
 
-/// Principals include their type, for example `User:alice`.
+/// A CreateDelegationToken request. Principals include their type, for example `User:alice`.
 #[derive(Clone, Debug)]
 pub struct CreateToken {
     pub owner: String,
@@ -34,6 +34,8 @@ pub struct TokenChange {
 }
 
 impl Controller {
+    /// Creates a token and returns it. It expires after `delegation.token.expiry.time.ms` unless it
+    /// is renewed.
     pub fn create_token(
         &mut self,
         image: &Image,
@@ -41,23 +43,23 @@ impl Controller {
         now_ms: i64,
     ) -> Result<Outcome<DelegationTokenRecord>, Problem> {
         check_version(image)?;
-        let longest_ms = self.config.get(keys::DELEGATION_TOKEN_MAX_LIFETIME_MS);
-        let max_timestamp = now_ms.saturating_add(shorter(longest_ms, request.lifetime_ms));
+
+        let lifetime_max_ms = self.config.get(keys::DELEGATION_TOKEN_MAX_LIFETIME_MS);
+        let lifetime_ms = granted_ms(lifetime_max_ms, request.lifetime_ms);
+        let max_timestamp = now_ms.saturating_add(lifetime_ms);
+        let period_end_ms = now_ms.saturating_add(self.token_period_ms());
+        let token_id = self.random.uuid();
+
         let token = DelegationTokenRecord {
             owner: request.owner,
             requester: request.requester,
             renewers: request.renewers,
             issue_timestamp: now_ms,
             max_timestamp,
-            expiration_timestamp: now_ms
-                .saturating_add(self.token_period_ms())
-                .min(max_timestamp),
-            token_id: uuid_to_string(self.random.uuid()),
+            expiration_timestamp: period_end_ms.min(max_timestamp),
+            token_id: uuid_to_string(token_id),
         };
-        Ok(Outcome {
-            records: vec![token.clone().into()],
-            response: token,
-        })
+        Ok(Outcome::new(vec![token.clone().into()], token))
     }
 
     /// Renews a token and returns its new expiry time.
@@ -72,8 +74,9 @@ impl Controller {
             return Err(refusal(ErrorCode::DelegationTokenExpired));
         }
         check_renewer(token, change)?;
-        let period_ms = shorter(self.token_period_ms(), change.period_ms);
-        Ok(until(token, now_ms.saturating_add(period_ms)))
+
+        let period_ms = granted_ms(self.token_period_ms(), change.period_ms);
+        Ok(set_expiry(token, now_ms.saturating_add(period_ms)))
     }
 
     /// Sets the expiry time of a token, or removes it immediately if the period is negative.
@@ -86,32 +89,29 @@ impl Controller {
     ) -> Result<Outcome<i64>, Problem> {
         let token = find(image, change)?;
         check_renewer(token, change)?;
+
         if change.period_ms < 0 {
-            return Ok(Outcome {
-                records: vec![removal(token).into()],
-                response: now_ms,
-            });
+            return Ok(Outcome::new(vec![removal(token).into()], now_ms));
         }
+
         if is_expired(token, now_ms) {
             return Err(refusal(ErrorCode::DelegationTokenExpired));
         }
-        Ok(until(token, now_ms.saturating_add(change.period_ms)))
+        Ok(set_expiry(token, now_ms.saturating_add(change.period_ms)))
     }
 
     /// Removes expired tokens. The response is true if more may remain.
     pub fn remove_old_tokens(&self, image: &Image, now_ms: i64) -> Outcome<bool> {
-        let old = image
+        let records: Vec<_> = image
             .delegation_tokens
             .values()
-            .filter(|token| is_expired(token, now_ms));
-        let records: Vec<_> = old
+            .filter(|token| is_expired(token, now_ms))
             .take(REMOVED_PER_PASS_MAX)
             .map(|token| removal(token).into())
             .collect();
-        Outcome {
-            response: records.len() == REMOVED_PER_PASS_MAX,
-            records,
-        }
+
+        let may_have_more = records.len() == REMOVED_PER_PASS_MAX;
+        Outcome::new(records, may_have_more)
     }
 
     fn token_period_ms(&self) -> i64 {
@@ -119,11 +119,12 @@ impl Controller {
     }
 }
 
-/// Returns the requested time, if it is positive and within the allowed maximum.
-fn shorter(allowed_ms: i64, requested_ms: i64) -> i64 {
-    match requested_ms {
-        ..=0 => allowed_ms,
-        _ => allowed_ms.min(requested_ms),
+/// Returns the requested duration if it is positive and within the maximum, or else the maximum.
+fn granted_ms(max_ms: i64, requested_ms: i64) -> i64 {
+    if requested_ms > 0 {
+        requested_ms.min(max_ms)
+    } else {
+        max_ms
     }
 }
 
@@ -148,6 +149,7 @@ fn find<'a>(
     token.ok_or_else(|| refusal(ErrorCode::DelegationTokenNotFound))
 }
 
+/// Only the owner and the renewers of a token may change its expiry time.
 fn check_renewer(token: &DelegationTokenRecord, change: &TokenChange) -> Result<(), Problem> {
     if token.owner == change.principal || token.renewers.contains(&change.principal) {
         Ok(())
@@ -160,16 +162,15 @@ fn is_expired(token: &DelegationTokenRecord, now_ms: i64) -> bool {
     token.max_timestamp.min(token.expiration_timestamp) < now_ms
 }
 
-fn until(token: &DelegationTokenRecord, end_ms: i64) -> Outcome<i64> {
+/// Lets the token expire at `end_ms`, but not after its maximum lifetime. The response is the new
+/// expiry time.
+fn set_expiry(token: &DelegationTokenRecord, end_ms: i64) -> Outcome<i64> {
     let expiration_timestamp = end_ms.min(token.max_timestamp);
     let token = DelegationTokenRecord {
         expiration_timestamp,
         ..token.clone()
     };
-    Outcome {
-        records: vec![token.into()],
-        response: expiration_timestamp,
-    }
+    Outcome::new(vec![token.into()], expiration_timestamp)
 }
 
 fn removal(token: &DelegationTokenRecord) -> RemoveDelegationTokenRecord {
@@ -222,11 +223,13 @@ mod tests {
     fn tokens_expire_after_their_maximum_lifetime() {
         let mut harness = TestController::started();
         let mut image = harness.image();
+
         let token = create(&mut harness, &mut image, -1);
         assert_eq!(
             (token.max_timestamp, token.expiration_timestamp),
             (1000 + 7 * DAY_MS, 1000 + DAY_MS)
         );
+
         let short = create(&mut harness, &mut image, 500);
         assert_eq!(
             (short.max_timestamp, short.expiration_timestamp),
@@ -250,13 +253,9 @@ mod tests {
             renew(&image, 0, 1001 + DAY_MS),
             Err(ErrorCode::DelegationTokenExpired)
         );
-        assert!(
-            harness
-                .controller
-                .remove_old_tokens(&image, 1500)
-                .records
-                .is_empty()
-        );
+
+        let too_early = harness.controller.remove_old_tokens(&image, 1500);
+        assert!(too_early.records.is_empty());
         let removed = harness.controller.remove_old_tokens(&image, 1501);
         let more = apply(&mut image, removed);
         assert!(!more && image.delegation_tokens.contains_key(&token.token_id));
@@ -275,11 +274,13 @@ mod tests {
                 .map(|outcome| apply(&mut image, outcome))
                 .map_err(|problem| problem.code)
         };
+
         // The requester of a token for another owner cannot expire it.
         assert_eq!(
             expire("User:admin", -1),
             Err(ErrorCode::DelegationTokenOwnerMismatch)
         );
+
         assert_eq!(expire("User:bob", 10), Ok(5010));
         assert_eq!(expire("User:alice", i64::MAX), Ok(1000 + 7 * DAY_MS));
         assert_eq!(expire("User:alice", -1), Ok(5000));

@@ -9,6 +9,7 @@ use ottla_config::alter::validate_topic;
 use ottla_config::tiered::INITIAL_LEADER_EPOCH;
 use ottla_config::{EffectiveConfig, Settings as _, keys};
 
+use super::configs::MIN_ISR;
 use super::replica_states::ReplicaStates;
 use super::{Controller, Draft, Outcome, Permit, Problem, placement};
 use crate::image::topics::NO_LEADER;
@@ -17,6 +18,7 @@ use crate::records::{
     ClearElrRecord, ConfigRecord, PartitionRecord, RemoveTopicRecord, TopicRecord,
 };
 
+/// Upper limit of [`INITIAL_LEADER_EPOCH`], which prevents an overflow in later elections.
 const INITIAL_LEADER_EPOCH_MAX: i32 = 1_000_000_000;
 
 /// A topic to create.
@@ -32,6 +34,7 @@ pub struct CreateTopic {
     pub configs: Vec<(String, Option<String>)>,
 }
 
+/// A new topic, with the defaults of the cluster filled in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreatedTopic {
     pub id: Uuid,
@@ -54,6 +57,7 @@ impl Controller {
         let defaults = self.effective(image);
         let count = |topic: &CreateTopic| requested_partitions(topic, &defaults);
         let total = topics.iter().map(count).fold(0, usize::saturating_add);
+
         let mut draft = Draft::new(image);
         let mut response = Vec::with_capacity(topics.len());
         for topic in topics {
@@ -64,13 +68,11 @@ impl Controller {
             };
             response.push((topic.name.clone(), result));
         }
+
         if validate_only {
             return Outcome::nothing(response);
         }
-        Outcome {
-            records: draft.records,
-            response,
-        }
+        draft.into_outcome(response)
     }
 
     /// Deletes topics by their ids.
@@ -83,23 +85,25 @@ impl Controller {
         let mut seen = BTreeSet::new();
         let mut records = Vec::new();
         let mut delete = |id: Uuid| {
-            let topic = image.topics.by_id(id).ok_or_else(|| {
-                Problem::new(
-                    ErrorCode::UnknownTopicId,
-                    "This server does not host this topic ID.",
-                )
-            })?;
+            let Some(topic) = image.topics.by_id(id) else {
+                let message = "This server does not host this topic ID.";
+                return Err(Problem::new(ErrorCode::UnknownTopicId, message));
+            };
             super::remote_log_metadata::check_deletion(image, &topic.name)?;
+
+            // A repeated id succeeds too, but must not get a second record.
             if seen.insert(id) {
                 permit(topic.partitions.len())?;
                 records.push(RemoveTopicRecord { topic_id: id }.into());
             }
             Ok(())
         };
+
         let response = ids.iter().map(|id| (*id, delete(*id))).collect();
         Outcome { records, response }
     }
 
+    /// Adds the records of one topic to the draft. The draft is unchanged after an error.
     fn create_topic(
         &mut self,
         draft: &mut Draft,
@@ -109,27 +113,31 @@ impl Controller {
     ) -> Result<CreatedTopic, Problem> {
         validate_topic_name(&topic.name)?;
         refuse_existing(&draft.image, &topic.name)?;
-        let (topic, leader_epoch) = &split_leader_epoch(topic)?;
-        check_configs(topic, defaults)?;
+        let (topic, leader_epoch) = split_leader_epoch(topic)?;
+        check_configs(&topic, defaults)?;
+
         let partitions = if topic.assignments.is_empty() {
-            self.placed_partitions(&draft.image, topic, defaults)?
+            self.placed_partitions(&draft.image, &topic, defaults)?
         } else {
-            assigned_partitions(&draft.image, topic)?
+            assigned_partitions(&draft.image, &topic)?
         };
+
         // Existing applications may need a coordinator or tiered storage for the first time while a
         // broker is at its limit.
-        if !is_internal_topic(&topic.name) && topic.name != REMOTE_LOG_METADATA_TOPIC {
+        let is_exempt = is_internal_topic(&topic.name) || topic.name == REMOTE_LOG_METADATA_TOPIC;
+        if !is_exempt {
             self.check_replica_limits(&draft.image, &partitions)?;
         }
         permit(partitions.len())?;
+
         let topic_id = self.unused_topic_id(&draft.image);
+        let replication_factor = partitions.first().map_or(0, Vec::len);
         let created = CreatedTopic {
             id: topic_id,
             partitions: i32::try_from(partitions.len()).unwrap_or(i32::MAX),
-            replication_factor: partitions
-                .first()
-                .map_or(0, |replicas| replicas.len() as i16),
+            replication_factor: replication_factor as i16,
         };
+
         // Build the records of the topic in a separate draft, which is discarded if one of them is
         // invalid.
         let mut attempt = Draft::new(&draft.image);
@@ -137,14 +145,15 @@ impl Controller {
             name: topic.name.clone(),
             topic_id,
         })?;
-        push_configs(&mut attempt, topic)?;
+        push_configs(&mut attempt, &topic)?;
         let states = self.replica_states();
         for (index, replicas) in (0i32..).zip(partitions) {
             attempt.push(PartitionRecord {
-                leader_epoch: *leader_epoch,
+                leader_epoch,
                 ..new_partition(&draft.image, &states, topic_id, index, replicas)
             })?;
         }
+
         draft.records.append(&mut attempt.records);
         draft.image = attempt.image;
         Ok(created)
@@ -178,6 +187,7 @@ impl Controller {
                 "Number of partitions was set to an invalid non-positive value.",
             ));
         }
+
         let replication_factor = match topic.replication_factor {
             -1 => defaults.get(keys::DEFAULT_REPLICATION_FACTOR),
             requested => requested.into(),
@@ -186,30 +196,31 @@ impl Controller {
         if count > PARTITIONS_PER_REQUEST_MAX {
             return Err(too_many_partitions());
         }
+
         let factor = usize::try_from(replication_factor).unwrap_or(0);
         self.place(image, count, factor)
     }
 }
 
-/// Returns the topic without [`INITIAL_LEADER_EPOCH`], and that epoch. Its limit prevents an
-/// overflow in later elections.
+/// Returns the topic without the config [`INITIAL_LEADER_EPOCH`], and that epoch, which is 0 by
+/// default.
 fn split_leader_epoch(topic: &CreateTopic) -> Result<(CreateTopic, i32), Problem> {
-    let (mut topic, mut epoch) = (topic.clone(), Some(0));
-    for (_, value) in topic
+    let mut topic = topic.clone();
+    let mut epoch = Some(0);
+    let entries = topic
         .configs
-        .extract_if(.., |(name, _)| name == INITIAL_LEADER_EPOCH)
-    {
+        .extract_if(.., |(name, _)| name == INITIAL_LEADER_EPOCH);
+    for (_, value) in entries {
         epoch = value.and_then(|value| value.parse().ok());
     }
-    match epoch {
-        Some(epoch @ 0..=INITIAL_LEADER_EPOCH_MAX) => Ok((topic, epoch)),
-        _ => Err(Problem::new(
-            ErrorCode::InvalidConfig,
-            format!(
-                "{INITIAL_LEADER_EPOCH} must be a number from 0 to {INITIAL_LEADER_EPOCH_MAX}."
-            ),
-        )),
-    }
+
+    let Some(epoch @ 0..=INITIAL_LEADER_EPOCH_MAX) = epoch else {
+        let message = format!(
+            "{INITIAL_LEADER_EPOCH} must be a number from 0 to {INITIAL_LEADER_EPOCH_MAX}."
+        );
+        return Err(Problem::new(ErrorCode::InvalidConfig, message));
+    };
+    Ok((topic, epoch))
 }
 
 fn check_configs(topic: &CreateTopic, defaults: &EffectiveConfig) -> Result<(), Problem> {
@@ -220,20 +231,19 @@ fn check_configs(topic: &CreateTopic, defaults: &EffectiveConfig) -> Result<(), 
         .map(|(name, _)| name.as_str())
         .collect();
     if !nulls.is_empty() {
-        return Err(Problem::new(
-            ErrorCode::InvalidConfig,
-            format!(
-                "Null value not supported for topic configs: {}",
-                nulls.join(",")
-            ),
-        ));
+        let message = format!(
+            "Null value not supported for topic configs: {}",
+            nulls.join(",")
+        );
+        return Err(Problem::new(ErrorCode::InvalidConfig, message));
     }
-    let own: BTreeMap<&str, &str> = topic
+
+    let configs: BTreeMap<&str, &str> = topic
         .configs
         .iter()
         .filter_map(|(name, value)| Some((name.as_str(), value.as_deref()?)))
         .collect();
-    validate_topic(&own, &BTreeMap::new(), defaults)?;
+    validate_topic(&configs, &BTreeMap::new(), defaults)?;
     Ok(())
 }
 
@@ -245,13 +255,15 @@ pub fn validate_topic_name(name: &str) -> Result<(), Problem> {
             format!("Creation of internal topic {METADATA_TOPIC} is prohibited."),
         ));
     }
+
     match topic_name::problem(name) {
         None => Ok(()),
         Some(why) => Err(Problem::new(ErrorCode::InvalidTopicException, why)),
     }
 }
 
-/// Names that differ only in `.` and `_` collide, because metric names contain `_` in place of `.`.
+/// Rejects the name of an existing topic. Names that differ only in `.` and `_` collide, because
+/// metric names contain `_` in place of `.`.
 fn refuse_existing(image: &Image, name: &str) -> Result<(), Problem> {
     if image.topics.by_name(name).is_some() {
         return Err(Problem::new(
@@ -259,6 +271,7 @@ fn refuse_existing(image: &Image, name: &str) -> Result<(), Problem> {
             format!("Topic '{name}' already exists."),
         ));
     }
+
     match image.topics.colliding(name) {
         None => Ok(()),
         Some(other) => Err(Problem::new(
@@ -268,6 +281,7 @@ fn refuse_existing(image: &Image, name: &str) -> Result<(), Problem> {
     }
 }
 
+/// Validates the manual assignment of a topic, and returns the replicas in partition order.
 fn assigned_partitions(image: &Image, topic: &CreateTopic) -> Result<Vec<Vec<i32>>, Problem> {
     let manual = "A manual partition assignment was specified, but";
     if topic.replication_factor != -1 {
@@ -278,18 +292,22 @@ fn assigned_partitions(image: &Image, topic: &CreateTopic) -> Result<Vec<Vec<i32
         let message = format!("{manual} numPartitions was not set to -1.");
         return Err(Problem::new(ErrorCode::InvalidRequest, message));
     }
-    let by_index: BTreeMap<i32, &Vec<i32>> =
-        topic.assignments.iter().map(|(i, r)| (*i, r)).collect();
-    let is_sequence = by_index
-        .keys()
-        .copied()
-        .eq(0..topic.assignments.len() as i32);
+
+    let by_index: BTreeMap<i32, &Vec<i32>> = topic
+        .assignments
+        .iter()
+        .map(|(index, replicas)| (*index, replicas))
+        .collect();
+    let expected_indexes = 0..topic.assignments.len() as i32;
+    let is_sequence = by_index.keys().copied().eq(expected_indexes);
     if !is_sequence {
         return Err(Problem::new(
             ErrorCode::InvalidReplicaAssignment,
             "partitions should be a consecutive 0-based integer sequence",
         ));
     }
+
+    // All partitions must have as many replicas as the first.
     let mut replication_factor = None;
     let mut partitions = Vec::with_capacity(by_index.len());
     for (index, replicas) in by_index {
@@ -308,6 +326,7 @@ pub(super) fn check_assignment(
     replication_factor: Option<usize>,
 ) -> Result<(), Problem> {
     check_replicas(image, replicas, replication_factor)?;
+
     if !replicas.iter().any(|id| image.active_broker(*id).is_some()) {
         return refuse_assignment(format!(
             "All brokers specified in the manual partition assignment for partition \
@@ -329,25 +348,30 @@ pub(super) fn check_replicas(
             "The manual partition assignment includes an empty replica list.".into(),
         );
     }
+
     let mut sorted = replicas.to_vec();
     sorted.sort_unstable();
+    let refuse = |problem: String| {
+        refuse_assignment(format!(
+            "The manual partition assignment includes {problem}."
+        ))
+    };
     let mut previous = None;
     for id in sorted {
-        let problem = match image.brokers.get(&id) {
-            None => format!("broker {id}, but no such broker is registered"),
-            Some(broker) if broker.is_cordoned() => {
-                format!("broker {id}, but all its log directories are cordoned")
-            }
-            Some(_) if previous == Some(id) => format!("the broker {id} more than once"),
-            Some(_) => {
-                previous = Some(id);
-                continue;
-            }
+        let Some(broker) = image.brokers.get(&id) else {
+            return refuse(format!("broker {id}, but no such broker is registered"));
         };
-        return refuse_assignment(format!(
-            "The manual partition assignment includes {problem}."
-        ));
+        if broker.is_cordoned() {
+            return refuse(format!(
+                "broker {id}, but all its log directories are cordoned"
+            ));
+        }
+        if previous == Some(id) {
+            return refuse(format!("the broker {id} more than once"));
+        }
+        previous = Some(id);
     }
+
     match replication_factor {
         Some(factor) if factor != replicas.len() => refuse_assignment(format!(
             "The manual partition assignment includes a partition with {} replica(s), but this is \
@@ -375,10 +399,17 @@ pub(super) fn new_partition(
         .copied()
         .filter(|id| image.active_broker(*id).is_some())
         .collect();
+    let directories = replicas
+        .iter()
+        .map(|id| placement::directory_for(image, *id))
+        .collect();
+
+    // The first of the least impaired replicas leads.
     let leader = isr
         .iter()
         .copied()
         .min_by_key(|id| states.impairment(image, *id, None));
+
     PartitionRecord {
         partition_id,
         topic_id,
@@ -386,10 +417,7 @@ pub(super) fn new_partition(
         isr,
         leader_epoch: 0,
         partition_epoch: 0,
-        directories: replicas
-            .iter()
-            .map(|id| placement::directory_for(image, *id))
-            .collect(),
+        directories,
         replicas,
         ..PartitionRecord::default()
     }
@@ -397,9 +425,13 @@ pub(super) fn new_partition(
 
 /// Adds the configs sorted by name, as Kafka writes them.
 fn push_configs(draft: &mut Draft, topic: &CreateTopic) -> Result<(), Problem> {
-    let configs: BTreeMap<&String, &Option<String>> =
-        topic.configs.iter().map(|(n, v)| (n, v)).collect();
-    let sets_min_isr = configs.keys().any(|name| *name == "min.insync.replicas");
+    let configs: BTreeMap<&String, &Option<String>> = topic
+        .configs
+        .iter()
+        .map(|(name, value)| (name, value))
+        .collect();
+    let sets_min_isr = configs.keys().any(|name| *name == MIN_ISR);
+
     for (name, value) in configs {
         draft.push(ConfigRecord {
             resource_type: ConfigKind::Topic.code(),
@@ -408,6 +440,7 @@ fn push_configs(draft: &mut Draft, topic: &CreateTopic) -> Result<(), Problem> {
             value: value.clone(),
         })?;
     }
+
     if sets_min_isr && draft.image.features.is_elr_enabled() {
         let topic_name = topic.name.clone();
         draft.push(ClearElrRecord { topic_name })?;
@@ -446,15 +479,17 @@ mod tests {
         let topics: Vec<CreateTopic> = (0..10_001)
             .map(|number| topic(&format!("c.{number}"), 0))
             .collect();
+
         let outcome =
             harness
                 .controller
                 .create_topics(&harness.image(), &topics, false, &mut unlimited);
+
         let refused = outcome
             .response
             .iter()
-            .filter_map(|(_, result)| result.as_ref().err());
-        let refused = refused.filter(|problem| problem.code == ErrorCode::PolicyViolation);
+            .filter_map(|(_, result)| result.as_ref().err())
+            .filter(|problem| problem.code == ErrorCode::PolicyViolation);
         assert_eq!(refused.count(), topics.len());
     }
 
@@ -470,6 +505,7 @@ mod tests {
                 ..RegisterBrokerRecord::default()
             });
         harness.write(brokers.map(Into::into).to_vec());
+
         assert_eq!(check_replicas(&harness.image(), &[2], None), Ok(()));
         let problem = check_replicas(&harness.image(), &[2, 3], None).unwrap_err();
         assert_eq!(problem.code, ErrorCode::InvalidReplicaAssignment);

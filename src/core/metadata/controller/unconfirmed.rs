@@ -8,7 +8,7 @@ use ottla_base::ids::is_ottla_incarnation;
 use ottla_config::balancer::{Directive, PREFIX, needs_confirmation};
 use ottla_config::{Settings as _, keys};
 
-use super::configs::config_record;
+use super::configs::directive_record;
 use super::{Controller, Outcome, maintenance};
 use crate::image::{ConfigResource, Image};
 
@@ -18,39 +18,38 @@ impl Controller {
     ///
     /// `predecessors` are the ids of all nodes that can have been the previous active controller.
     pub fn hold_unchecked_requests(&self, image: &Image, predecessors: &[i32]) -> Outcome<()> {
-        // A controller registers as soon as it is active, if the metadata version permits that.
-        let has_registrations = image
-            .features
-            .metadata_version()
-            .has_controller_registration();
-        let is_ottla = |id| {
-            (image.controllers.get(id)).map_or(has_registrations, |one| {
-                is_ottla_incarnation(one.incarnation_id)
-            })
-        };
-        if self.config.get(keys::AUTHORIZER_CLASS_NAME).is_empty()
-            || predecessors.iter().all(is_ottla)
-        {
+        // Without an authorizer, every principal may send these requests anyway.
+        let has_authorizer = !self.config.get(keys::AUTHORIZER_CLASS_NAME).is_empty();
+        if !has_authorizer || !predecessors.iter().any(|id| may_be_kafka(image, *id)) {
             return Outcome::nothing(());
         }
-        let defaults = ConfigResource::cluster_default();
-        let end = |id| config_record(&defaults, Directive::Maintenance(id).to_string(), None);
-        let mut records: Vec<_> = maintenance::nodes(image).map(end).collect();
-        let mut configs = image.configs.with_prefix(&defaults, PREFIX);
-        let is_new = configs.any(|(name, _)| needs_confirmation(name))
-            && !image.configs.has_directive(&Directive::Unconfirmed);
-        if is_new {
+
+        let mut records: Vec<_> = maintenance::nodes(image)
+            .map(|id| directive_record(&Directive::Maintenance(id), None))
+            .collect();
+
+        let has_requests = image
+            .configs
+            .with_prefix(&ConfigResource::cluster_default(), PREFIX)
+            .any(|(name, _)| needs_confirmation(name));
+        if has_requests && !image.configs.has_directive(&Directive::Unconfirmed) {
             let value = Some(Directive::VALUE.to_owned());
-            records.push(config_record(
-                &defaults,
-                Directive::Unconfirmed.to_string(),
-                value,
-            ));
+            records.push(directive_record(&Directive::Unconfirmed, value));
         }
-        Outcome {
-            records,
-            response: (),
-        }
+
+        Outcome::new(records, ())
+    }
+}
+
+/// Returns whether this node may have been the active controller while it ran Apache Kafka.
+fn may_be_kafka(image: &Image, controller_id: i32) -> bool {
+    match image.controllers.get(&controller_id) {
+        Some(controller) => !is_ottla_incarnation(controller.incarnation_id),
+        // A controller registers as soon as it is active, if the metadata version permits that.
+        None => !image
+            .features
+            .metadata_version()
+            .has_controller_registration(),
     }
 }
 
@@ -61,20 +60,22 @@ mod tests {
     use ottla_config::{BrokerConfig, Source};
 
     use super::*;
+    use crate::controller::configs::config_record;
     use crate::controller::tests::TestController;
     use crate::records::RegisterControllerRecord;
 
     /// Returns the keys after the activation. Controller 7 has never started, 8 is Apache Kafka,
     /// and 9 is Ottla.
     fn keys_after(authorizer: &str, predecessors: &[i32], names: &[&str]) -> Vec<String> {
-        let (mut harness, defaults) =
-            (TestController::started(), ConfigResource::cluster_default());
+        let mut harness = TestController::started();
+        let defaults = ConfigResource::cluster_default();
         let source = Source {
             file: None,
             overrides: &[("authorizer.class.name".into(), authorizer.into())],
             environment: &|_| None,
         };
         harness.controller = Controller::new(BrokerConfig::load(&source).unwrap().into(), 42);
+
         for (controller_id, incarnation_id) in [(8, Uuid::new_v4()), (9, ottla_incarnation())] {
             let registration = RegisterControllerRecord {
                 controller_id,
@@ -85,10 +86,12 @@ mod tests {
         }
         let set = |name| config_record(&defaults, format!("{PREFIX}{name}"), Some("1".to_owned()));
         harness.write(names.iter().map(set).collect());
+
         let outcome = harness
             .controller
             .hold_unchecked_requests(&harness.image(), predecessors);
         harness.done(outcome);
+
         let image = harness.image();
         let configs = image.configs.with_prefix(&defaults, PREFIX);
         configs
@@ -100,6 +103,7 @@ mod tests {
     fn requests_are_held_after_apache_kafka_in_a_cluster_with_an_authorizer() {
         const CLASS: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
         let stored = ["drain.1", "maintenance.1"];
+
         assert_eq!(
             keys_after(CLASS, &[8, 9], &stored),
             ["drain.1", "unconfirmed"]

@@ -72,9 +72,12 @@ impl From<&AccessControlEntryRecord> for Acl {
 const ANY: i8 = 1;
 /// Pattern type MATCH: all patterns that match a resource name.
 const MATCH: i8 = 2;
+/// Pattern type of an ACL for one resource name.
 const LITERAL: i8 = 3;
+/// Pattern type of an ACL for all resource names with a prefix.
 const PREFIXED: i8 = 4;
-const EVERY_NAME: &str = "*";
+/// Resource name of a literal ACL that applies to all resources.
+const WILDCARD: &str = "*";
 
 /// Filter for ACLs. A missing name, principal or host matches all. The codes are defined by
 /// [`Acl`], plus ANY.
@@ -100,39 +103,46 @@ impl AclFilter {
         ]
     }
 
-    /// The name that a matching ACL must have, if there is only one.
+    /// Returns the name that a matching ACL must have, if there is only one.
     pub fn exact_name(&self) -> Option<&str> {
-        self.resource_name
-            .as_deref()
-            .filter(|_| self.pattern_type != MATCH)
+        // MATCH also selects the wildcard and the prefixes of the name.
+        if self.pattern_type == MATCH {
+            return None;
+        }
+        self.resource_name.as_deref()
     }
 
     pub fn matches(&self, acl: &Acl) -> bool {
-        let is_code = |filter: i8, code: i8| filter == ANY || filter == code;
-        let is_text = |filter: &Option<String>, text: &str| {
-            filter.as_deref().is_none_or(|filter| filter == text)
-        };
-        is_code(self.resource_type, acl.resource_type)
-            && is_code(self.operation, acl.operation)
-            && is_code(self.permission_type, acl.permission_type)
-            && is_text(&self.principal, &acl.principal)
-            && is_text(&self.host, &acl.host)
+        matches_code(self.resource_type, acl.resource_type)
+            && matches_code(self.operation, acl.operation)
+            && matches_code(self.permission_type, acl.permission_type)
+            && matches_text(self.principal.as_deref(), &acl.principal)
+            && matches_text(self.host.as_deref(), &acl.host)
             && self.matches_pattern(acl)
     }
 
+    /// Compares the pattern type and the resource name.
     fn matches_pattern(&self, acl: &Acl) -> bool {
         let name = self.resource_name.as_deref();
         match (self.pattern_type, acl.pattern_type) {
             (MATCH, LITERAL) => {
-                name.is_none_or(|name| name == acl.resource_name || acl.resource_name == EVERY_NAME)
+                matches_text(name, &acl.resource_name) || acl.resource_name == WILDCARD
             }
             (MATCH, PREFIXED) => name.is_none_or(|name| name.starts_with(&acl.resource_name)),
-            (filter, found) => {
-                (filter == ANY || filter == found)
-                    && name.is_none_or(|name| name == acl.resource_name)
+            _ => {
+                matches_code(self.pattern_type, acl.pattern_type)
+                    && matches_text(name, &acl.resource_name)
             }
         }
     }
+}
+
+fn matches_code(filter: i8, code: i8) -> bool {
+    filter == ANY || filter == code
+}
+
+fn matches_text(filter: Option<&str>, text: &str) -> bool {
+    filter.is_none_or(|filter| filter == text)
 }
 
 #[cfg(test)]
@@ -171,6 +181,7 @@ mod tests {
                 .map(|acl| filter.matches(acl))
                 .collect::<Vec<bool>>()
         };
+
         assert_eq!(found(None, ANY), [true; 5]);
         assert_eq!(found(None, MATCH), [true; 5]);
         assert_eq!(

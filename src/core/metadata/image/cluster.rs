@@ -18,15 +18,19 @@ use crate::records::{
 #[derive(Clone, Debug, PartialEq)]
 pub struct Broker {
     pub id: i32,
+    /// Offset of the first registration record of this process.
     pub epoch: i64,
+    /// Random id for each start of the process.
     pub incarnation_id: Uuid,
     pub is_migrating_zk_broker: bool,
     pub endpoints: Vec<Endpoint>,
     pub features: Vec<FeatureRange>,
     pub rack: Option<String>,
+
     /// A fenced broker leads no partitions and is not included in metadata responses.
     pub fenced: bool,
     pub in_controlled_shutdown: bool,
+
     /// Ids of the online log directories, sorted.
     pub directories: Vec<Uuid>,
     /// Log directories that accept no new replicas; `None` until the broker has reported them.
@@ -54,11 +58,11 @@ impl ControllerRegistration {
 
 /// Returns the supported levels of a feature. A node that does not list the feature supports only
 /// level 0.
-fn feature_range(named: &[FeatureRange], feature: &str) -> RangeInclusive<i16> {
-    let named = named.iter().find(|range| range.name == feature);
-    named.map_or(0..=0, |range| {
-        range.min_supported_version..=range.max_supported_version
-    })
+fn feature_range(ranges: &[FeatureRange], feature: &str) -> RangeInclusive<i16> {
+    match ranges.iter().find(|range| range.name == feature) {
+        Some(range) => range.min_supported_version..=range.max_supported_version,
+        None => 0..=0,
+    }
 }
 
 /// A voter of the quorum, as in the control records of the log.
@@ -101,6 +105,7 @@ impl Broker {
         match directory {
             DIRECTORY_LOST => false,
             DIRECTORY_MIGRATING | DIRECTORY_UNASSIGNED => true,
+            // Registrations have no log directories before `metadata.version` 3.7-IV2.
             directory => self.directories.is_empty() || self.directories.contains(&directory),
         }
     }
@@ -125,15 +130,17 @@ impl Broker {
         feature_range(&self.features, feature)
     }
 
+    /// Applies the fields that the record sets.
     pub(super) fn change(&mut self, change: &BrokerRegistrationChangeRecord) {
         match change.fenced {
-            1 => self.fenced = true,
-            -1 => self.fenced = false,
+            BrokerRegistrationChangeRecord::FENCE => self.fenced = true,
+            BrokerRegistrationChangeRecord::UNFENCE => self.fenced = false,
             _ => {}
         }
-        if change.in_controlled_shutdown == 1 {
+        if change.in_controlled_shutdown == BrokerRegistrationChangeRecord::BEGIN_SHUTDOWN {
             self.in_controlled_shutdown = true;
         }
+
         if !change.log_dirs.is_empty() {
             self.directories = sorted(&change.log_dirs);
         }
@@ -143,6 +150,12 @@ impl Broker {
     }
 
     pub fn to_record(&self, version: MetadataVersion) -> RegisterBrokerRecord {
+        let cordoned_log_dirs = if version.has_cordoned_dirs() {
+            self.cordoned_directories.clone()
+        } else {
+            None
+        };
+
         RegisterBrokerRecord {
             broker_id: self.id,
             is_migrating_zk_broker: self.is_migrating_zk_broker,
@@ -154,10 +167,7 @@ impl Broker {
             fenced: self.fenced,
             in_controlled_shutdown: self.in_controlled_shutdown,
             log_dirs: self.directories.clone(),
-            cordoned_log_dirs: self
-                .cordoned_directories
-                .clone()
-                .filter(|_| version.has_cordoned_dirs()),
+            cordoned_log_dirs,
         }
     }
 }
@@ -218,8 +228,8 @@ impl Image {
     }
 
     pub(super) fn register_broker(&mut self, record: &RegisterBrokerRecord, delta: &mut Delta) {
-        self.brokers
-            .insert(record.broker_id, Arc::new(Broker::from(record)));
+        let broker = Arc::new(Broker::from(record));
+        self.brokers.insert(record.broker_id, broker);
         delta.brokers.insert(record.broker_id);
     }
 
@@ -229,16 +239,18 @@ impl Image {
         delta: &mut Delta,
     ) -> Result<(), ImageError> {
         let broker_id = record.broker_id;
-        self.brokers
-            .remove(&broker_id)
-            .ok_or(ImageError::UnknownBroker {
+        if self.brokers.remove(&broker_id).is_none() {
+            return Err(ImageError::UnknownBroker {
                 record: "UnregisterBrokerRecord",
                 broker_id,
-            })?;
+            });
+        }
+
         delta.brokers.insert(broker_id);
         Ok(())
     }
 
+    /// Modifies a registered broker. `record` is the name of the record type, for the error.
     pub(super) fn change_broker(
         &mut self,
         broker_id: i32,
@@ -250,6 +262,7 @@ impl Image {
             .brokers
             .get_mut(&broker_id)
             .ok_or(ImageError::UnknownBroker { record, broker_id })?;
+
         change(Arc::make_mut(broker));
         delta.brokers.insert(broker_id);
         Ok(())

@@ -71,16 +71,20 @@ impl ConfigResource {
 /// All dynamic configs.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Configs {
+    /// The configs that are in effect. A resource without configs has no entry.
     resources: OrdMap<ConfigResource, OrdMap<String, String>>,
+    /// See [`Self::removed`].
     removed: OrdMap<ConfigResource, OrdMap<String, String>>,
+    /// See [`Self::of_vendors`].
     of_vendors: OrdMap<ConfigResource, OrdMap<String, String>>,
-    none: OrdMap<String, String>,
+    /// Always empty, so that [`Self::get`] can return a reference for any resource.
+    empty: OrdMap<String, String>,
 }
 
 impl Configs {
     /// Returns the configs of the resource; empty if there are none.
     pub fn get(&self, resource: &ConfigResource) -> &OrdMap<String, String> {
-        self.resources.get(resource).unwrap_or(&self.none)
+        self.resources.get(resource).unwrap_or(&self.empty)
     }
 
     /// Returns one config value of a resource.
@@ -101,9 +105,10 @@ impl Configs {
         resource: &ConfigResource,
         prefix: &'a str,
     ) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
-        let from = self.get(resource).range(prefix.to_owned()..);
-        let pairs = from.map(|(name, value)| (name.as_str(), value.as_str()));
-        pairs.take_while(move |(name, _)| name.starts_with(prefix))
+        self.get(resource)
+            .range(prefix.to_owned()..)
+            .map(|(name, value)| (name.as_str(), value.as_str()))
+            .take_while(move |(name, _)| name.starts_with(prefix))
     }
 
     /// Returns all resources with configs, sorted.
@@ -116,8 +121,9 @@ impl Configs {
         &self,
         kind: ConfigKind,
     ) -> impl Iterator<Item = (&str, &OrdMap<String, String>)> {
-        let all = self.resources.range(ConfigResource::new(kind, "")..);
-        all.take_while(move |(resource, _)| resource.kind == kind)
+        self.resources
+            .range(ConfigResource::new(kind, "")..)
+            .take_while(move |(resource, _)| resource.kind == kind)
             .map(|(resource, values)| (resource.name.as_str(), values))
     }
 
@@ -136,47 +142,59 @@ impl Configs {
     pub(super) fn apply(&mut self, record: &ConfigRecord, delta: &mut Delta) {
         // Release 3 writes the types that it does not know as 0.
         let Some(kind) = ConfigKind::from_code(record.resource_type) else {
-            return tracing::warn!(
+            tracing::warn!(
                 resource = record.resource_name,
                 key = record.name,
                 "ignored a config with an unknown resource type"
             );
-        };
-        // The log may contain keys that later releases have removed, such as
-        // `message.format.version`. They would fail the validation of every change (KAFKA-19851).
-        // Listeners and plugins define further keys of brokers, so these are kept.
-        let resources = if kind == ConfigKind::Broker
-            || ottla_config::find(kind.scope(), &record.name).is_some()
-        {
-            &mut self.resources
-        } else if kind == ConfigKind::Topic && REMOVED_TOPIC_KEYS.contains(&record.name.as_str()) {
-            &mut self.removed
-        } else if kind == ConfigKind::Topic && vendors::is_key(&record.name) {
-            &mut self.of_vendors
-        } else {
             return;
         };
+        let Some(resources) = self.map_for(kind, &record.name) else {
+            return;
+        };
+
         let resource = ConfigResource::new(kind, record.resource_name.as_str());
         let values = resources.entry(resource.clone()).or_default();
         match &record.value {
-            Some(value) => {
-                values.insert(record.name.clone(), value.clone());
-            }
-            None => {
-                values.remove(&record.name);
-            }
-        }
+            Some(value) => values.insert(record.name.clone(), value.clone()),
+            None => values.remove(&record.name),
+        };
         if values.is_empty() {
             resources.remove(&resource);
         }
-        if kind != ConfigKind::Broker || !balancer::is_key(&record.name) {
+
+        // The keys of the balancer do not reconfigure a broker.
+        let is_balancer_key = kind == ConfigKind::Broker && balancer::is_key(&record.name);
+        if !is_balancer_key {
             delta.configs.insert(resource);
         }
     }
 
+    /// Returns the map in which this key is stored, or `None` if the key is dropped.
+    ///
+    /// The log may contain keys that later releases have removed, such as `message.format.version`.
+    /// Among the effective configs, they would fail the validation of every change (KAFKA-19851).
+    fn map_for(
+        &mut self,
+        kind: ConfigKind,
+        key: &str,
+    ) -> Option<&mut OrdMap<ConfigResource, OrdMap<String, String>>> {
+        // Listeners and plugins define further keys of brokers, so all of these are kept.
+        if kind == ConfigKind::Broker || ottla_config::find(kind.scope(), key).is_some() {
+            return Some(&mut self.resources);
+        }
+
+        match kind {
+            ConfigKind::Topic if REMOVED_TOPIC_KEYS.contains(&key) => Some(&mut self.removed),
+            ConfigKind::Topic if vendors::is_key(key) => Some(&mut self.of_vendors),
+            _ => None,
+        }
+    }
+
     pub(super) fn remove_topic(&mut self, name: &str) {
-        self.resources.remove(&ConfigResource::topic(name));
-        self.removed.remove(&ConfigResource::topic(name));
-        self.of_vendors.remove(&ConfigResource::topic(name));
+        let topic = ConfigResource::topic(name);
+        self.resources.remove(&topic);
+        self.removed.remove(&topic);
+        self.of_vendors.remove(&topic);
     }
 }

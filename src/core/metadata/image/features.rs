@@ -29,20 +29,22 @@ impl Features {
 
     /// Returns the metadata version; the minimum until the log contains one.
     pub fn metadata_version(&self) -> MetadataVersion {
-        self.levels
-            .get(METADATA_VERSION)
-            .map_or(MetadataVersion::MIN, |level| MetadataVersion(*level))
+        match self.levels.get(METADATA_VERSION) {
+            Some(level) => MetadataVersion(*level),
+            None => MetadataVersion::MIN,
+        }
     }
 
     /// Returns the oldest release of Apache Kafka that supports all levels in production, such as
     /// `3.9`.
     pub fn oldest_release(&self) -> String {
-        let versions = features::SUPPORTED
-            .iter()
-            .filter_map(|feature| feature.supported_since(self.level(feature.name)));
-        versions
-            .fold(self.metadata_version(), MetadataVersion::max)
-            .release()
+        let mut required = self.metadata_version();
+        for feature in features::SUPPORTED {
+            if let Some(since) = feature.supported_since(self.level(feature.name)) {
+                required = required.max(since);
+            }
+        }
+        required.release()
     }
 
     /// Returns whether all nodes know the configs of this type. Older releases damage them in their
@@ -52,10 +54,10 @@ impl Features {
             ConfigKind::Topic | ConfigKind::Broker => true,
             ConfigKind::ClientMetrics => self.metadata_version().has_client_metrics(),
             ConfigKind::Group => {
+                let group_features = [GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION];
+                let is_enabled = |name: &str| self.level(name) > 0;
                 !self.metadata_version().is_of_release_3()
-                    || [GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION]
-                        .iter()
-                        .any(|name| self.level(name) > 0)
+                    || group_features.into_iter().any(is_enabled)
             }
         }
     }
@@ -76,6 +78,7 @@ impl Features {
         self.levels.is_empty()
     }
 
+    /// Sets or removes a level. Fails if this build does not support it.
     pub(super) fn apply(
         &mut self,
         record: &FeatureLevelRecord,
@@ -86,21 +89,25 @@ impl Features {
             // write it (KAFKA-18979), but the valid level is in a control record.
             return Ok(());
         }
+
         let level = record.feature_level;
         delta.features = true;
         if level == 0 {
             self.levels.remove(&record.name);
             return Ok(());
         }
+
         if record.name == METADATA_VERSION && level < MetadataVersion::MIN.0 {
             return Err(ImageError::BeforeRelease33);
         }
-        let supported =
-            features::find(&record.name).is_some_and(|f| (f.min..=f.max).contains(&level));
-        if !supported {
+        let feature = features::find(&record.name);
+        let is_supported =
+            feature.is_some_and(|feature| (feature.min..=feature.max).contains(&level));
+        if !is_supported {
             let name = record.name.clone();
             return Err(ImageError::UnsupportedFeature { name, level });
         }
+
         self.levels.insert(record.name.clone(), level);
         Ok(())
     }

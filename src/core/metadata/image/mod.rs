@@ -29,7 +29,7 @@ pub use scram::{Scram, ScramCredential, ScramMechanism};
 pub use topics::{Partition, Topic, Topics};
 
 use crate::delta::Delta;
-use crate::records::{DelegationTokenRecord, Record};
+use crate::records::{DelegationTokenRecord, Record, ZkMigrationStateRecord};
 
 /// Error for a record that cannot be applied. The log is inconsistent, and the node must not serve
 /// metadata from it.
@@ -99,19 +99,23 @@ pub struct Image {
     pub offset: i64,
     /// Leader epoch of that record.
     pub epoch: i32,
+
     pub features: Features,
     pub brokers: OrdMap<i32, Arc<Broker>>,
     pub controllers: OrdMap<i32, Arc<ControllerRegistration>>,
+
     pub topics: Topics,
     pub configs: Configs,
     pub client_quotas: ClientQuotas,
     /// First producer id that is not allocated yet; `None` before the first block.
     pub next_producer_id: Option<i64>,
-    /// See [`ZkMigrationStateRecord`](crate::records::ZkMigrationStateRecord).
+    /// See [`ZkMigrationStateRecord`].
     pub zk_migration_state: i8,
+
     pub acls: Acls,
     pub scram: Scram,
     pub delegation_tokens: OrdMap<String, Arc<DelegationTokenRecord>>,
+
     /// The voters of the quorum, if they are stored in the log (`kraft.version` 1). They come from
     /// control records.
     pub voters: Arc<Vec<Voter>>,
@@ -138,45 +142,37 @@ impl Image {
         if self.features.is_empty() && !self.brokers.is_empty() {
             return Err(ImageError::BeforeRelease33);
         }
-        if matches!(self.zk_migration_state, 1 | 2)
-            && self.features.metadata_version().is_of_release_3()
-        {
+
+        let is_migrating = matches!(
+            self.zk_migration_state,
+            ZkMigrationStateRecord::IN_PROGRESS | ZkMigrationStateRecord::AWAITING_BROKERS
+        );
+        if is_migrating && self.features.metadata_version().is_of_release_3() {
             return Err(ImageError::MigrationInProgress);
         }
+
         self.check_vendor_settings()
     }
 
     /// Fails if a topic or a broker has a setting of another distribution that holds data or
     /// enforces a rule.
     pub fn check_vendor_settings(&self) -> Result<(), ImageError> {
-        // The settings of a removed broker stay in the metadata.
-        let is_current = |name: &str| {
-            name.parse()
-                .map_or(true, |id: i32| self.brokers.contains_key(&id))
-        };
-        let brokers = self.configs.of_kind(ConfigKind::Broker);
-        let brokers = brokers
-            .filter(|(name, _)| is_current(name))
-            .map(|(name, values)| {
-                (
-                    "broker",
-                    if name.is_empty() { "default" } else { name },
-                    values,
-                )
-            });
-        let topics = self.configs.of_vendors();
-        let topics = topics.map(|(topic, values)| ("topic", topic.name.as_str(), values));
+        for (name, values) in self.configs.of_kind(ConfigKind::Broker) {
+            // The settings of a removed broker stay in the metadata.
+            if let Ok(id) = name.parse::<i32>()
+                && !self.brokers.contains_key(&id)
+            {
+                continue;
+            }
 
-        let refused = brokers.chain(topics).find_map(|(kind, name, values)| {
-            values.iter().find_map(|(key, value)| {
-                Some(ImageError::VendorSetting {
-                    why: vendors::refusal(key, value)?,
-                    resource: format!("{kind}/{name}"),
-                    key: key.clone(),
-                })
-            })
-        });
-        refused.map_or(Ok(()), Err)
+            let name = if name.is_empty() { "default" } else { name };
+            check_vendor_values("broker", name, values)?;
+        }
+
+        for (topic, values) in self.configs.of_vendors() {
+            check_vendor_values("topic", &topic.name, values)?;
+        }
+        Ok(())
     }
 
     /// Returns the state of a partition by topic name.
@@ -194,6 +190,7 @@ impl Image {
     ) -> Result<(), ImageError> {
         match record {
             Record::FeatureLevel(r) => self.features.apply(r, delta)?,
+
             Record::RegisterBroker(r) => self.register_broker(r, delta),
             Record::UnregisterBroker(r) => self.unregister_broker(r, delta)?,
             Record::FenceBroker(r) => {
@@ -211,9 +208,11 @@ impl Image {
                     .insert(r.controller_id, Arc::new(controller));
             }
             Record::UnregisterController(r) => {
-                let removed = self.controllers.remove(&r.controller_id);
-                removed.ok_or(ImageError::UnknownController(r.controller_id))?;
+                if self.controllers.remove(&r.controller_id).is_none() {
+                    return Err(ImageError::UnknownController(r.controller_id));
+                }
             }
+
             Record::Topic(r) => self.topics.create(r, delta)?,
             Record::RemoveTopic(r) => {
                 let name = self.topics.remove(r, delta)?;
@@ -222,11 +221,18 @@ impl Image {
             Record::Partition(r) => self.topics.put_partition(r, delta)?,
             Record::PartitionChange(r) => self.topics.change_partition(r, delta)?,
             Record::ClearElr(r) => self.topics.clear_elr(r, delta)?,
+
             Record::Config(r) => self.configs.apply(r, delta),
             Record::ClientQuota(r) => self.client_quotas.apply(r, delta),
             Record::ProducerIds(r) => self.next_producer_id = Some(r.next_producer_id),
-            Record::AccessControlEntry(_) | Record::RemoveAccessControlEntry(_) => {
-                self.apply_acl(record, delta)
+
+            Record::AccessControlEntry(r) => {
+                self.acls.insert(r.id, Arc::new(Acl::from(r)));
+                delta.acls = true;
+            }
+            Record::RemoveAccessControlEntry(r) => {
+                self.acls.remove(&r.id);
+                delta.acls = true;
             }
             Record::UserScramCredential(r) => self.scram.put(r, delta)?,
             Record::RemoveUserScramCredential(r) => self.scram.remove(r, delta)?,
@@ -239,27 +245,37 @@ impl Image {
                 self.delegation_tokens.remove(&r.token_id);
                 delta.delegation_tokens = true;
             }
+
             Record::ZkMigrationState(r) => self.zk_migration_state = r.zk_migration_state,
             Record::NoOp(_) => {}
+
+            // `Replay` handles the valid transaction markers, and passes on only those that are out
+            // of place.
             Record::BeginTransaction(_) => return Err(ImageError::TransactionAlreadyOpen),
             Record::EndTransaction(_) | Record::AbortTransaction(_) => {
                 return Err(ImageError::NoOpenTransaction(record.name()));
             }
         }
+
         self.offset = offset;
         Ok(())
     }
+}
 
-    fn apply_acl(&mut self, record: &Record, delta: &mut Delta) {
-        match record {
-            Record::AccessControlEntry(r) => {
-                self.acls.insert(r.id, Arc::new(Acl::from(r)));
-            }
-            Record::RemoveAccessControlEntry(r) => {
-                self.acls.remove(&r.id);
-            }
-            _ => return,
+/// Fails if one of the configs of this resource is a vendor setting that Ottla cannot honor.
+fn check_vendor_values(
+    kind: &str,
+    name: &str,
+    values: &OrdMap<String, String>,
+) -> Result<(), ImageError> {
+    for (key, value) in values {
+        if let Some(why) = vendors::refusal(key, value) {
+            return Err(ImageError::VendorSetting {
+                resource: format!("{kind}/{name}"),
+                key: key.clone(),
+                why,
+            });
         }
-        delta.acls = true;
     }
+    Ok(())
 }

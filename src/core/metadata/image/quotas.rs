@@ -20,16 +20,19 @@ impl QuotaEntity {
         &self.0
     }
 
+    /// Returns the record that sets a quota of this entity, or removes it if `value` is `None`.
     pub fn to_record(&self, key: &str, value: Option<f64>) -> ClientQuotaRecord {
+        let entity = self
+            .parts()
+            .iter()
+            .map(|(entity_type, entity_name)| QuotaEntityRecord {
+                entity_type: entity_type.clone(),
+                entity_name: entity_name.clone(),
+            })
+            .collect();
+
         ClientQuotaRecord {
-            entity: self
-                .0
-                .iter()
-                .map(|(entity_type, entity_name)| QuotaEntityRecord {
-                    entity_type: entity_type.clone(),
-                    entity_name: entity_name.clone(),
-                })
-                .collect(),
+            entity,
             key: key.to_owned(),
             value: value.unwrap_or(0.0),
             remove: value.is_none(),
@@ -37,7 +40,7 @@ impl QuotaEntity {
     }
 }
 
-/// All client quotas.
+/// All client quotas, by entity and key. An entity without quotas has no entry.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClientQuotas(OrdMap<QuotaEntity, OrdMap<String, f64>>);
 
@@ -56,6 +59,7 @@ impl ClientQuotas {
             .iter()
             .map(|part| (part.entity_type.clone(), part.entity_name.clone()));
         let entity = QuotaEntity::new(parts.collect());
+
         let quotas = self.0.entry(entity.clone()).or_default();
         if record.remove {
             quotas.remove(&record.key);
@@ -65,6 +69,7 @@ impl ClientQuotas {
         if quotas.is_empty() {
             self.0.remove(&entity);
         }
+
         delta.client_quotas = true;
     }
 }

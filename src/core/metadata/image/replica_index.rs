@@ -16,18 +16,20 @@ struct Replica {
     broker_id: i32,
 }
 
-/// Sorted and without duplicates. Images share the entries until an assignment changes.
+/// The replicas of one topic.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct ReplicaIndex(Arc<Vec<Replica>>);
+pub(super) struct ReplicaIndex {
+    /// Sorted and without duplicates. Images share the entries until an assignment changes.
+    entries: Arc<Vec<Replica>>,
+}
 
 impl ReplicaIndex {
     /// Returns the partitions of a broker in ascending order.
     pub fn partitions_on(&self, broker_id: i32) -> impl Iterator<Item = i32> {
-        let replicas = self
-            .0
+        self.entries
             .iter()
-            .filter(move |replica| replica.broker_id == broker_id);
-        replicas.map(|replica| replica.partition)
+            .filter(move |replica| replica.broker_id == broker_id)
+            .map(|replica| replica.partition)
     }
 
     /// Replaces the entries of a partition. A change of their number moves the later entries: up to
@@ -41,43 +43,46 @@ impl ReplicaIndex {
         }));
         new.sort_unstable();
         new.dedup();
-        let start = self
-            .0
-            .partition_point(|replica| replica.partition < partition);
-        let end = self
-            .0
-            .partition_point(|replica| replica.partition <= partition);
-        let old = self.0.get(start..end).unwrap_or_default();
-        if old != new {
-            counts.add(old, -1);
-            counts.add(&new, 1);
-            Arc::make_mut(&mut self.0).splice(start..end, new);
+
+        let entries = &self.entries;
+        let start = entries.partition_point(|replica| replica.partition < partition);
+        let end = entries.partition_point(|replica| replica.partition <= partition);
+        let old = entries.get(start..end).unwrap_or_default();
+        if old == new {
+            return;
         }
+
+        counts.add(old, -1);
+        counts.add(&new, 1);
+        Arc::make_mut(&mut self.entries).splice(start..end, new);
     }
 }
 
 /// Number of replicas of all topics, for each broker that has any.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct ReplicaCounts(OrdMap<i32, usize>);
+pub(super) struct ReplicaCounts {
+    by_broker: OrdMap<i32, usize>,
+}
 
 impl ReplicaCounts {
     pub fn get(&self, broker_id: i32) -> usize {
-        self.0.get(&broker_id).copied().unwrap_or(0)
+        self.by_broker.get(&broker_id).copied().unwrap_or(0)
     }
 
     pub fn broker_count(&self) -> usize {
-        self.0.len()
+        self.by_broker.len()
     }
 
     pub fn remove_topic(&mut self, topic: &ReplicaIndex) {
-        self.add(&topic.0, -1);
+        self.add(&topic.entries, -1);
     }
 
+    /// Adds `change` to the count of the broker of each replica.
     fn add(&mut self, replicas: &[Replica], change: isize) {
         for Replica { broker_id, .. } in replicas {
             match self.get(*broker_id).saturating_add_signed(change) {
-                0 => self.0.remove(broker_id),
-                count => self.0.insert(*broker_id, count),
+                0 => self.by_broker.remove(broker_id),
+                count => self.by_broker.insert(*broker_id, count),
             };
         }
     }
@@ -98,10 +103,16 @@ mod tests {
     fn random_record(random: &mut Random, step: usize) -> Record {
         let mut ids = BROKERS;
         random.shuffle(&mut ids);
-        let (topic, partition_id) = (ids[0].unsigned_abs() % 2, ids[1]);
-        let (name, topic_id) = (topic.to_string(), Uuid::from_u128(topic.into()));
+        let topic = ids[0].unsigned_abs() % 2;
+        let partition_id = ids[1];
+        let name = topic.to_string();
+        let topic_id = Uuid::from_u128(topic.into());
+
         random.shuffle(&mut ids);
-        let (replicas, isr, elr) = (ids[..3].to_vec(), ids[2..4].to_vec(), ids[5..].to_vec());
+        let replicas = ids[..3].to_vec();
+        let isr = ids[2..4].to_vec();
+        let elr = ids[5..].to_vec();
+
         match step % 50 {
             0 => RemoveTopicRecord { topic_id }.into(),
             1..4 => TopicRecord { name, topic_id }.into(),
@@ -127,10 +138,14 @@ mod tests {
 
     #[test]
     fn the_index_and_the_counts_agree_with_a_scan() {
-        let (mut image, mut random, mut applied) = (Image::empty(), Random::new(1), 0);
+        let mut image = Image::empty();
+        let mut random = Random::new(1);
+        let mut applied = 0;
+
         for step in 0..1000 {
             let record = random_record(&mut random, step);
             applied += usize::from(image.apply(&record, 1, &mut Delta::default()).is_ok());
+
             for id in BROKERS {
                 let mut count = 0;
                 for topic in image.topics.iter() {
@@ -150,6 +165,7 @@ mod tests {
                 assert_eq!(image.topics.replica_count(id), count, "{record:?}");
             }
         }
+
         assert!(applied > 500, "{applied}");
     }
 }

@@ -32,6 +32,7 @@ impl ScramMechanism {
     }
 }
 
+/// The data with which a server verifies the password of a user (RFC 5802).
 #[derive(Clone, PartialEq, Eq)]
 pub struct ScramCredential {
     pub salt: Bytes,
@@ -75,7 +76,8 @@ impl Scram {
             server_key: record.server_key.clone(),
             iterations: record.iterations,
         };
-        let key = (mechanism(record.mechanism)?, record.name.clone());
+
+        let key = (parse_mechanism(record.mechanism)?, record.name.clone());
         self.0.insert(key, Arc::new(credential));
         delta.scram = true;
         Ok(())
@@ -86,13 +88,13 @@ impl Scram {
         record: &RemoveUserScramCredentialRecord,
         delta: &mut Delta,
     ) -> Result<(), ImageError> {
-        self.0
-            .remove(&(mechanism(record.mechanism)?, record.name.clone()));
+        let key = (parse_mechanism(record.mechanism)?, record.name.clone());
+        self.0.remove(&key);
         delta.scram = true;
         Ok(())
     }
 }
 
-fn mechanism(code: i8) -> Result<ScramMechanism, ImageError> {
+fn parse_mechanism(code: i8) -> Result<ScramMechanism, ImageError> {
     ScramMechanism::from_code(code).ok_or(ImageError::UnknownScramMechanism(code))
 }

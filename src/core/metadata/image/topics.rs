@@ -1,6 +1,10 @@
 //! Topics and their partition states.
+//!
+//! [`Topics`] also maintains indexes, so that the controller finds colliding names, offline
+//! partitions and the replicas of a broker without reading every partition.
 
 use std::cmp::Ordering;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
@@ -23,12 +27,15 @@ pub const NO_LEADER_CHANGE: i32 = -2;
 pub const RECOVERED: i8 = 0;
 /// The leader was elected uncleanly and has not reported its recovery yet.
 pub const RECOVERING: i8 = 1;
+/// Value of `leader_recovery_state` in a change record that keeps the state.
+const NO_RECOVERY_CHANGE: i8 = -1;
 
 /// All topics, by id and by name.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Topics {
     by_id: OrdMap<Uuid, Arc<Topic>>,
     ids: OrdMap<Arc<str>, Uuid>,
+
     /// Topic names that contain `.` or `_`, sorted by metric name.
     metric_names: OrdSet<MetricName>,
     /// Number of partitions that are offline or being reassigned, for each topic that has any.
@@ -41,6 +48,7 @@ pub struct Topics {
 struct MetricName(Arc<str>);
 
 impl MetricName {
+    /// Returns the bytes of the name, with `_` in place of `.`.
     fn unified(&self) -> impl Iterator<Item = u8> {
         self.0
             .bytes()
@@ -63,6 +71,7 @@ impl PartialOrd for MetricName {
     }
 }
 
+/// A topic and its partitions, by index.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Topic {
     pub name: Arc<str>,
@@ -87,20 +96,28 @@ pub struct Partition {
     pub replicas: Vec<i32>,
     /// The log directory of each replica, in the order of `replicas`.
     pub directories: Vec<Uuid>,
+
     pub isr: Vec<i32>,
+    /// Replicas that the current reassignment removes. They are still in `replicas`.
     pub removing: Vec<i32>,
+    /// Replicas that the current reassignment adds. They are already in `replicas`.
     pub adding: Vec<i32>,
     /// Replicas outside the ISR that have all committed records (KIP-966).
     pub elr: Vec<i32>,
     /// Last members of the ELR, used if the ISR and the ELR are empty.
     pub last_known_elr: Vec<i32>,
+
+    /// Broker id, or [`NO_LEADER`].
     pub leader: i32,
+    /// [`RECOVERED`] or [`RECOVERING`].
     pub leader_recovery: i8,
     pub leader_epoch: i32,
+    /// Increases with every change of this state.
     pub partition_epoch: i32,
 }
 
 impl Topics {
+    /// Returns the number of brokers that have replicas.
     pub(super) fn broker_count(&self) -> usize {
         self.replica_counts.broker_count()
     }
@@ -118,8 +135,10 @@ impl Topics {
         // Start the search at the name without `_`, which is sorted first among all topic names
         // with the same metric name.
         let first = MetricName(name.replace('_', ".").into());
-        let found = self.metric_names.range(first.clone()..).next()?;
-        found.unified().eq(first.unified()).then_some(&*found.0)
+        let next = self.metric_names.range(first.clone()..).next()?;
+
+        let collides = next.unified().eq(first.unified());
+        collides.then_some(&*next.0)
     }
 
     /// Returns all topics, sorted by name.
@@ -129,7 +148,7 @@ impl Topics {
 
     /// Returns the topics from this name on, sorted by name.
     pub fn from(&self, name: &str) -> impl Iterator<Item = &Arc<Topic>> {
-        let range = (std::ops::Bound::Included(name), std::ops::Bound::Unbounded);
+        let range = (Bound::Included(name), Bound::Unbounded);
         self.ids
             .range::<_, str>(range)
             .filter_map(|(_, id)| self.by_id.get(id))
@@ -145,11 +164,10 @@ impl Topics {
 
     /// Like [`Topic::partitions_on`], for all topics and in no particular order.
     pub fn partitions_on(&self, broker_id: i32) -> impl Iterator<Item = &Arc<Partition>> {
-        let partitions = self
-            .by_id
+        self.by_id
             .values()
-            .flat_map(move |topic| topic.partitions_on(broker_id));
-        partitions.map(|(_, partition)| partition)
+            .flat_map(move |topic| topic.partitions_on(broker_id))
+            .map(|(_, partition)| partition)
     }
 
     /// Returns the number of replicas on a broker.
@@ -170,10 +188,11 @@ impl Topics {
         record: &TopicRecord,
         delta: &mut Delta,
     ) -> Result<(), ImageError> {
-        if self.ids.contains_key(record.name.as_str()) || self.by_id.contains_key(&record.topic_id)
-        {
+        let has_name = self.ids.contains_key(record.name.as_str());
+        if has_name || self.by_id.contains_key(&record.topic_id) {
             return Err(ImageError::DuplicateTopic(record.name.clone()));
         }
+
         let name: Arc<str> = record.name.as_str().into();
         let topic = Topic {
             name: Arc::clone(&name),
@@ -181,11 +200,14 @@ impl Topics {
             partitions: OrdMap::new(),
             replicas: ReplicaIndex::default(),
         };
+
         if name.contains(['.', '_']) {
             self.metric_names.insert(MetricName(Arc::clone(&name)));
         }
         self.ids.insert(name, record.topic_id);
         self.by_id.insert(record.topic_id, Arc::new(topic));
+        debug_assert_eq!(self.ids.len(), self.by_id.len());
+
         delta.topic_created(record.topic_id);
         Ok(())
     }
@@ -196,38 +218,41 @@ impl Topics {
         record: &RemoveTopicRecord,
         delta: &mut Delta,
     ) -> Result<Arc<str>, ImageError> {
-        let topic = self
-            .by_id
-            .remove(&record.topic_id)
-            .ok_or(ImageError::UnknownTopic {
+        let Some(topic) = self.by_id.remove(&record.topic_id) else {
+            return Err(ImageError::UnknownTopic {
                 record: "RemoveTopicRecord",
                 topic_id: record.topic_id,
-            })?;
-        self.ids.remove(&topic.name);
-        self.replica_counts.remove_topic(&topic.replicas);
-        self.offline_or_reassigning.remove(&topic.name);
+            });
+        };
+
         let name = Arc::clone(&topic.name);
+        self.ids.remove(&name);
+        self.replica_counts.remove_topic(&topic.replicas);
+        self.offline_or_reassigning.remove(&name);
         self.metric_names.remove(&MetricName(Arc::clone(&name)));
+        debug_assert_eq!(self.ids.len(), self.by_id.len());
+
         delta.topic_deleted(topic);
         Ok(name)
     }
 
+    /// Adds a partition, or replaces its whole state.
     pub(super) fn put_partition(
         &mut self,
         record: &PartitionRecord,
         delta: &mut Delta,
     ) -> Result<(), ImageError> {
         let topic = topic_mut(&mut self.by_id, record.topic_id, "PartitionRecord")?;
+        let name = Arc::clone(&topic.name);
         let partition = Arc::new(Partition::from(record));
-        let (name, is_counted) = (
-            Arc::clone(&topic.name),
-            partition.is_offline_or_reassigning(),
-        );
+        let is_counted = partition.is_offline_or_reassigning();
+
         topic
             .replicas
             .update(record.partition_id, &partition, &mut self.replica_counts);
         let replaced = topic.partitions.insert(record.partition_id, partition);
         let was_counted = replaced.is_some_and(|replaced| replaced.is_offline_or_reassigning());
+
         self.count_offline_or_reassigning(&name, was_counted, is_counted);
         delta.partition_changed(record.topic_id, record.partition_id);
         Ok(())
@@ -248,17 +273,20 @@ impl Topics {
                 topic: name.to_string(),
                 partition: record.partition_id,
             })?;
+
         let was_counted = partition.is_offline_or_reassigning();
         Arc::make_mut(partition).change(record);
         topic
             .replicas
             .update(record.partition_id, partition, &mut self.replica_counts);
         let is_counted = partition.is_offline_or_reassigning();
+
         self.count_offline_or_reassigning(&name, was_counted, is_counted);
         delta.partition_changed(record.topic_id, record.partition_id);
         Ok(())
     }
 
+    /// Updates the count of a topic after one of its partitions has changed.
     fn count_offline_or_reassigning(
         &mut self,
         topic: &Arc<str>,
@@ -268,16 +296,23 @@ impl Topics {
         if was_counted == is_counted {
             return;
         }
+
         let count = self
             .offline_or_reassigning
             .entry(Arc::clone(topic))
             .or_default();
-        *count = if is_counted { *count + 1 } else { *count - 1 };
+        if is_counted {
+            *count += 1;
+        } else {
+            debug_assert!(*count > 0, "the partition must have been counted");
+            *count -= 1;
+        }
         if *count == 0 {
             self.offline_or_reassigning.remove(topic);
         }
     }
 
+    /// Clears the ELRs and last known leaders of one topic, or of all if the record names none.
     pub(super) fn clear_elr(
         &mut self,
         record: &ClearElrRecord,
@@ -290,6 +325,7 @@ impl Topics {
             }
             return Ok(());
         }
+
         match self.ids.get(record.topic_name.as_str()) {
             Some(id) => self.clear_elr_of(*id, delta),
             // The topic may already be deleted, because ClearElrRecord and RemoveTopicRecord can be
@@ -303,18 +339,19 @@ impl Topics {
         let with_elr: Vec<i32> = topic
             .partitions
             .iter()
-            .filter(|(_, p)| !p.elr.is_empty() || !p.last_known_elr.is_empty())
+            .filter(|(_, state)| !state.elr.is_empty() || !state.last_known_elr.is_empty())
             .map(|(index, _)| *index)
             .collect();
+
+        // Apply it as a regular change: Apache Kafka also increases the partition epoch here.
+        let change = PartitionChangeRecord {
+            eligible_leader_replicas: Some(Vec::new()),
+            last_known_elr: Some(Vec::new()),
+            ..PartitionChangeRecord::default()
+        };
         for index in with_elr {
             if let Some(partition) = topic.partitions.get_mut(&index) {
-                // Apply it as a regular change: Apache Kafka also increases the partition epoch
-                // here.
-                Arc::make_mut(partition).change(&PartitionChangeRecord {
-                    eligible_leader_replicas: Some(Vec::new()),
-                    last_known_elr: Some(Vec::new()),
-                    ..PartitionChangeRecord::default()
-                });
+                Arc::make_mut(partition).change(&change);
                 topic
                     .replicas
                     .update(index, partition, &mut self.replica_counts);
@@ -325,6 +362,8 @@ impl Topics {
     }
 }
 
+/// Returns a topic for modification, and copies it first if another image shares it. `record` is
+/// the name of the record type, for the error.
 fn topic_mut<'a>(
     topics: &'a mut OrdMap<Uuid, Arc<Topic>>,
     topic_id: Uuid,
@@ -359,30 +398,33 @@ impl Partition {
 
     /// Returns the log directory of the broker's replica.
     pub fn directory_of(&self, broker_id: i32) -> Option<Uuid> {
-        let at = self.replicas.iter().position(|id| *id == broker_id)?;
-        self.directories.get(at).copied()
+        let position = self.replicas.iter().position(|id| *id == broker_id)?;
+        self.directories.get(position).copied()
     }
 
     /// Applies a change. Every change starts a new partition epoch; a change with a leader also
     /// starts a new leader epoch.
     pub fn change(&mut self, record: &PartitionChangeRecord) {
-        let keep = |to: &mut Vec<i32>, from: &Option<Vec<i32>>| {
-            if let Some(from) = from {
-                to.clone_from(from);
+        let update = |field: &mut Vec<i32>, value: &Option<Vec<i32>>| {
+            if let Some(value) = value {
+                field.clone_from(value);
             }
         };
-        keep(&mut self.isr, &record.isr);
-        keep(&mut self.replicas, &record.replicas);
-        keep(&mut self.removing, &record.removing_replicas);
-        keep(&mut self.adding, &record.adding_replicas);
-        keep(&mut self.elr, &record.eligible_leader_replicas);
-        keep(&mut self.last_known_elr, &record.last_known_elr);
+        update(&mut self.isr, &record.isr);
+        update(&mut self.replicas, &record.replicas);
+        update(&mut self.removing, &record.removing_replicas);
+        update(&mut self.adding, &record.adding_replicas);
+        update(&mut self.elr, &record.eligible_leader_replicas);
+        update(&mut self.last_known_elr, &record.last_known_elr);
+
+        // Version 0 of the record has no directories, but each replica needs an entry.
         if let Some(directories) = &record.directories {
             self.directories.clone_from(directories);
         }
         self.directories
             .resize(self.replicas.len(), DIRECTORY_MIGRATING);
-        if record.leader_recovery_state != -1 {
+
+        if record.leader_recovery_state != NO_RECOVERY_CHANGE {
             self.leader_recovery = record.leader_recovery_state;
         }
         if record.leader != NO_LEADER_CHANGE {
@@ -398,7 +440,9 @@ impl Partition {
         partition_id: i32,
         version: MetadataVersion,
     ) -> PartitionRecord {
+        // An empty list is written as null, which omits the tagged field.
         let elr = |ids: &[i32]| (version.has_elr() && !ids.is_empty()).then(|| ids.to_vec());
+
         PartitionRecord {
             partition_id,
             topic_id,
@@ -419,8 +463,10 @@ impl Partition {
 
 impl From<&PartitionRecord> for Partition {
     fn from(record: &PartitionRecord) -> Self {
+        // Version 0 of the record has no directories, but each replica needs an entry.
         let mut directories = record.directories.clone();
         directories.resize(record.replicas.len(), DIRECTORY_MIGRATING);
+
         Self {
             replicas: record.replicas.clone(),
             directories,
@@ -461,10 +507,12 @@ mod tests {
         let names = (0..10_000).map(|number| format!("a.{number}_b.{}", number % 7));
         let names: Vec<String> = names.chain(["plain".to_owned()]).collect();
         for (number, name) in names.iter().enumerate() {
-            let (name, topic_id) = (name.clone(), id(number));
+            let name = name.clone();
+            let topic_id = id(number);
             let record = TopicRecord { name, topic_id }.into();
             image.apply(&record, 1, &mut Delta::default()).unwrap();
         }
+
         COMPARISONS.set(0);
         assert_eq!(image.topics.colliding("a_9999.b_3"), Some("a.9999_b.3"));
         assert_eq!(image.topics.colliding("a_9999.b_4"), None);
@@ -490,15 +538,15 @@ mod tests {
             .into()
         };
         let change = |partition_id, isr: &[i32], adding: &[i32]| {
-            let (isr, adding_replicas) = (Some(isr.to_vec()), Some(adding.to_vec()));
             PartitionChangeRecord {
                 partition_id,
-                isr,
-                adding_replicas,
+                isr: Some(isr.to_vec()),
+                adding_replicas: Some(adding.to_vec()),
                 ..PartitionChangeRecord::default()
             }
             .into()
         };
+
         let steps: [(Record, usize); 10] = [
             (TopicRecord::default().into(), 0),
             (put(0, 1), 0),
@@ -511,6 +559,7 @@ mod tests {
             (RemoveTopicRecord::default().into(), 0),
             (TopicRecord::default().into(), 0),
         ];
+
         for (record, listed) in steps {
             image.apply(&record, 1, &mut Delta::default()).unwrap();
             assert_eq!(
@@ -546,9 +595,11 @@ mod tests {
             partition(1, &[]).into(),
             clear.into(),
         ];
+
         for (offset, record) in (0..).zip(&records) {
             replay.apply(record, offset, 1).unwrap();
         }
+
         let epoch_of = |partition| {
             replay
                 .image()

@@ -1,9 +1,11 @@
 //! Leader side of replication: tracks the progress of the replicas, the high watermark, and whether
 //! a majority still fetches.
 
+use std::cmp::Ordering;
+
 use ottla_base::ErrorCode;
 
-use super::leading::{Leading, Progress};
+use super::leading::Progress;
 use super::states::State;
 use super::{Action, Now, Quorum, ReplicaKey};
 
@@ -20,10 +22,10 @@ impl Quorum {
     /// Checks whether this node is the leader of `epoch` and may handle the request.
     pub fn check_leader(&self, epoch: i32) -> Result<(), ErrorCode> {
         match epoch.cmp(&self.term.epoch) {
-            std::cmp::Ordering::Less => Err(ErrorCode::FencedLeaderEpoch),
-            std::cmp::Ordering::Greater => Err(ErrorCode::UnknownLeaderEpoch),
-            std::cmp::Ordering::Equal if !self.is_leader() => Err(ErrorCode::NotLeaderOrFollower),
-            std::cmp::Ordering::Equal => Ok(()),
+            Ordering::Less => Err(ErrorCode::FencedLeaderEpoch),
+            Ordering::Greater => Err(ErrorCode::UnknownLeaderEpoch),
+            Ordering::Equal if !self.is_leader() => Err(ErrorCode::NotLeaderOrFollower),
+            Ordering::Equal => Ok(()),
         }
     }
 
@@ -41,17 +43,18 @@ impl Quorum {
     pub fn follower_fetched(&mut self, now: Now, key: ReplicaKey, offset: i64) -> Vec<Action> {
         self.set_now(now);
         let voter = self.voter_key(&key);
-        if let State::Leader(leading) = &mut self.state
-            && key.id >= 0
-            && key.id != self.me.id
-        {
+
+        let is_other_replica = key.id >= 0 && key.id != self.me.id;
+        if is_other_replica && let State::Leader(leading) = &mut self.state {
             if leading.is_full() {
                 leading.remove_inactive(&self.history, self.now.ms);
             }
+
             // Limit the offset, because a replica cannot have more records than the leader.
             let offset = offset.min(now.end_offset);
             leading.record_fetch(voter.unwrap_or(key), voter.is_some(), offset, &self.now);
         }
+
         self.record_voter(voter);
         self.raise_high_watermark();
         self.report()
@@ -70,6 +73,7 @@ impl Quorum {
         if let State::Leader(leading) = &mut self.state {
             leading.durable_end = leading.durable_end.max(Some(durable_end));
         }
+
         self.raise_high_watermark();
         self.finish()
     }
@@ -90,51 +94,59 @@ impl Quorum {
             return Vec::new();
         };
         leading.remove_inactive(&self.history, self.now.ms);
-        let progress = |key: &ReplicaKey| leading.followers.get(key).copied();
-        let replica = |key, is_voter| Replica {
-            key,
-            is_voter,
-            progress: progress(&key),
-        };
+
         let voters: Vec<ReplicaKey> = self.history.keys().collect();
-        let others = leading.followers.keys().filter(|key| !voters.contains(key));
-        let others = others.map(|key| replica(*key, false));
-        voters
-            .iter()
-            .map(|key| replica(*key, true))
-            .chain(others)
-            .collect()
+        let observers = leading.followers.keys().filter(|key| !voters.contains(key));
+        let describe = |key: &ReplicaKey, is_voter| Replica {
+            key: *key,
+            is_voter,
+            progress: leading.followers.get(key).copied(),
+        };
+
+        let mut replicas: Vec<Replica> = voters.iter().map(|key| describe(key, true)).collect();
+        replicas.extend(observers.map(|key| describe(key, false)));
+        replicas
     }
 
+    /// Commits the records that a majority of the voters has synced. Does nothing unless this node
+    /// is the leader.
     pub(super) fn raise_high_watermark(&mut self) {
-        if let State::Leader(leading) = &mut self.state
-            && leading.raise_high_watermark(&self.history, &self.me)
-            && let Some(high_watermark) = leading.high_watermark
-        {
-            debug_assert!(
-                high_watermark <= self.now.end_offset,
-                "the leader's high watermark must not exceed its log end offset"
-            );
-            self.commit(high_watermark);
-        }
+        let State::Leader(leading) = &mut self.state else {
+            return;
+        };
+        let Some(high_watermark) = leading.raise_high_watermark(&self.history, &self.me) else {
+            return;
+        };
+
+        debug_assert!(
+            high_watermark <= self.now.end_offset,
+            "the leader's high watermark must not exceed its log end offset"
+        );
+        self.commit(high_watermark);
     }
 
-    /// Returns the voters that have not fetched recently, if BeginQuorumEpoch is due.
-    pub(super) fn unaware_voters(&mut self) -> Vec<ReplicaKey> {
-        let interval_ms = (self.settings.fetch_timeout_ms / 2).max(1);
+    /// Returns the voters that have not fetched recently, if BeginQuorumEpoch is due, and schedules
+    /// the next round.
+    pub(super) fn begin_epoch_recipients(&mut self) -> Vec<ReplicaKey> {
         let now_ms = self.now.ms;
-        let is_silent = |leading: &Leading, voter: &ReplicaKey| {
+        let State::Leader(leading) = &mut self.state else {
+            return Vec::new();
+        };
+        if now_ms < leading.begin_epoch_due_ms {
+            return Vec::new();
+        }
+
+        let interval_ms = (self.settings.fetch_timeout_ms / 2).max(1);
+        leading.begin_epoch_due_ms = now_ms.saturating_add(interval_ms);
+
+        let is_silent = |voter: &ReplicaKey| {
             let progress = leading.followers.get(voter);
             progress.is_none_or(|progress| now_ms - progress.last_fetch_ms >= interval_ms)
         };
-        match &mut self.state {
-            State::Leader(leading) if leading.begin_epoch_due_ms <= now_ms => {
-                leading.begin_epoch_due_ms = now_ms.saturating_add(interval_ms);
-                let others = self.history.keys().filter(|voter| !voter.matches(&self.me));
-                others.filter(|voter| is_silent(leading, voter)).collect()
-            }
-            _ => Vec::new(),
-        }
+        self.history
+            .other_voters(&self.me)
+            .filter(is_silent)
+            .collect()
     }
 
     /// Starts the timeout for fetches from a majority. A leader that was the only voter had no such

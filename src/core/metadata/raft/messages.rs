@@ -38,8 +38,9 @@ impl ReplicaKey {
     /// Returns whether this key matches `other`. A key without a directory id matches all
     /// directories.
     pub fn matches(&self, other: &Self) -> bool {
-        self.id == other.id
-            && (self.directory_id.is_nil() || self.directory_id == other.directory_id)
+        let matches_directory =
+            self.directory_id.is_nil() || self.directory_id == other.directory_id;
+        self.id == other.id && matches_directory
     }
 }
 
@@ -83,23 +84,27 @@ pub struct LogPosition {
     pub end_offset: i64,
 }
 
+/// Configuration of a [`Quorum`](super::Quorum), and the condition of its log at the start.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// This node's entry among the voters.
     pub me: Voter,
     /// The listener for connections between controllers.
     pub listener: String,
+
     pub election_timeout_ms: i64,
     pub election_backoff_max_ms: i64,
     pub fetch_timeout_ms: i64,
     /// Time after which a request without a response is sent again.
     pub request_timeout_ms: i64,
     pub retry_backoff_ms: i64,
+
     /// `controller.quorum.auto.join.enable`: the node requests to become a voter.
     pub auto_join: bool,
     /// `ottla.first.election.requires.all.voters`: see
     /// [`Quorum::needs_all_voters`](super::Quorum::needs_all_voters).
     pub first_election_requires_all: bool,
+
     /// Whether the log comes from a backup: see
     /// [`Quorum::is_restoring`](super::Quorum::is_restoring).
     pub is_restored: bool,
@@ -109,6 +114,8 @@ pub struct Settings {
     /// Whether the node gives up the lost records that no voter has, because all logs may come from
     /// backups.
     pub may_give_up_lost: bool,
+
+    /// Seed for the random election timeouts.
     pub seed: u64,
 }
 
@@ -165,6 +172,7 @@ pub struct Call {
     pub request: Request,
 }
 
+/// A request of the quorum protocol that this node sends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     Vote {

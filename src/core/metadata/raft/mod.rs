@@ -8,13 +8,14 @@
 //! fetch offset.
 //!
 //! ```text
-//!           election timeout               pre-vote won                   election won
-//! Unattached ---------------> Prospective ------------------> Candidate ----------------> Leader
-//!     ^  \                     |       ^    (epoch + 1, votes     |                          |
-//!     |   \ finds a leader     |       |     for itself)          | election lost            | no majority fetches,
-//!     |    v                   v       |                          v                          v or shutdown
-//!     |   Follower <----- previous leader                    Prospective                  Resigned
-//!     +----------------------- any higher epoch, from every state ----------------------- (epoch + 1)
+//!          election timeout              pre-vote won             election won
+//! Unattached -----------> Prospective ---------------> Candidate -------------> Leader
+//!     ^  \                  |     ^    (epoch + 1, votes   |                      |
+//!     |   \ finds a leader  |     |     for itself)        | election             | no majority
+//!     |    \                |     |                        | lost                 | fetches, or
+//!     |     v               v     |                        v                      v shutdown
+//!     |   Follower <--- previous leader               Prospective              Resigned
+//!     +----------------- any higher epoch, from every state ----------------- (epoch + 1)
 //! ```
 //!
 //! Safety rules and where they are enforced:
@@ -76,12 +77,17 @@ use crate::image::Voter;
 use states::State;
 
 /// Quorum state machine of one replica.
+///
+/// A method that handles an input first stores the time and the log end, then changes the state,
+/// and ends with `finish` or `report`, which derive the actions from the new state.
 #[derive(Clone, Debug)]
 pub struct Quorum {
     settings: Settings,
     me: ReplicaKey,
     random: Random,
+
     history: QuorumHistory,
+    /// Time and log end of the latest input.
     now: Now,
     term: Term,
     state: State,
@@ -93,6 +99,8 @@ pub struct Quorum {
     /// Log ends in the vote requests of the other voters, and when they expire. Used while this
     /// node lacks records that it may give up.
     log_ends: BTreeMap<ReplicaKey, (LogPosition, i64)>,
+
+    /// Requests to send, which have not been returned to the caller yet.
     calls: Vec<Call>,
     reported: ReportedState,
 }
@@ -113,6 +121,7 @@ struct Term {
     has_ended: bool,
 }
 
+/// The leader of an epoch, which may be this node.
 #[derive(Clone, Debug)]
 struct Leader {
     id: i32,
@@ -155,6 +164,7 @@ impl Quorum {
                 ..ReportedState::default()
             },
         };
+
         quorum.set_now(now);
         quorum.resume(saved);
         let actions = quorum.finish();
@@ -174,10 +184,16 @@ impl Quorum {
 
     /// Returns the epoch and its leader, if known.
     pub fn leader(&self) -> (i32, Option<i32>) {
-        (
-            self.term.epoch,
-            self.term.leader.as_ref().map(|leader| leader.id),
-        )
+        (self.term.epoch, self.leader_id())
+    }
+
+    fn leader_id(&self) -> Option<i32> {
+        self.term.leader.as_ref().map(|leader| leader.id)
+    }
+
+    /// Returns the address of the leader, if both are known.
+    fn leader_address(&self) -> Option<&Address> {
+        self.term.leader.as_ref()?.address.as_ref()
     }
 
     pub fn is_leader(&self) -> bool {
@@ -215,7 +231,9 @@ impl Quorum {
     pub fn needs_all_voters(&self) -> bool {
         let starts_log = self.settings.first_election_requires_all && self.now.end_offset == 0;
         // If all voters grant their pre-votes, none of them has the lost records.
-        (starts_log || self.is_restoring() || self.lost_end().is_some()) && self.is_voter()
+        let may_lack_records = self.is_restoring() || self.lost_end().is_some();
+
+        self.is_voter() && (starts_log || may_lack_records)
     }
 
     /// Returns whether the log comes from a backup, and no leader has committed a record since.
@@ -254,18 +272,16 @@ impl Quorum {
 
     /// Returns where to fetch the log from.
     pub fn fetch_from(&self) -> FetchFrom {
-        match (&self.state, &self.term.leader) {
-            (
-                State::Follower { .. },
-                Some(Leader {
-                    id,
-                    address: Some(address),
-                }),
-            ) => FetchFrom::Leader {
-                id: *id,
-                address: address.clone(),
-            },
-            (State::Follower { .. } | State::Unattached { .. }, _) => FetchFrom::AnyVoter,
+        if matches!(self.state, State::Follower { .. })
+            && let Some(id) = self.leader_id()
+            && let Some(address) = self.leader_address()
+        {
+            let address = address.clone();
+            return FetchFrom::Leader { id, address };
+        }
+
+        match self.state {
+            State::Follower { .. } | State::Unattached { .. } => FetchFrom::AnyVoter,
             _ => FetchFrom::Nowhere,
         }
     }
@@ -273,11 +289,14 @@ impl Quorum {
     /// Handles an appended KRaftVoters record. It takes effect immediately, before it is committed.
     pub fn voters_appended(&mut self, now: Now, offset: i64, voters: Vec<Voter>) -> Vec<Action> {
         self.set_now(now);
+
         let was_only_voter = !self.has_other_voters();
         self.history.add_voters(offset, voters);
         if was_only_voter {
             self.wait_for_majority();
         }
+
+        // The new voters may have a majority for a higher offset.
         self.raise_high_watermark();
         self.finish()
     }
@@ -303,14 +322,20 @@ impl Quorum {
         self.finish()
     }
 
+    /// Stores the time and the log end of an input. The time never goes backwards.
     fn set_now(&mut self, now: Now) {
         self.now = Now {
             ms: now.ms.max(self.now.ms),
             ..now
         };
-        self.settings.lost_end.take_if(|end| *end <= now.log_end());
+
+        let has_recovered = self.lost_end().is_some_and(|end| end <= now.log_end());
+        if has_recovered {
+            self.settings.lost_end = None;
+        }
     }
 
+    /// Raises the known high watermark. A lower value is ignored.
     fn commit(&mut self, high_watermark: i64) {
         if self.high_watermark < Some(high_watermark) {
             self.high_watermark = Some(high_watermark);
@@ -333,55 +358,74 @@ impl Quorum {
         }
         self.send_voter_requests();
         self.send_update();
+
+        // The state is saved first, because the other actions and the response rely on it.
         let mut actions = Vec::new();
-        let saved = self.to_save();
+        let saved = self.persisted_state();
         if self.reported.saved.as_ref() != Some(&saved) {
             actions.push(Action::Save(saved.clone()));
             self.reported.saved = Some(saved);
         }
+
         let leadership = self.leadership();
         if self.reported.leadership.as_ref() != Some(&leadership) {
             actions.push(leadership.clone());
             self.reported.leadership = Some(leadership);
         }
+
         if let Some(high_watermark) = self.high_watermark
             && self.reported.high_watermark != self.high_watermark
         {
+            debug_assert!(
+                self.reported.high_watermark < self.high_watermark,
+                "the high watermark must not decrease"
+            );
             actions.push(Action::HighWatermark(high_watermark));
             self.reported.high_watermark = self.high_watermark;
         }
+
         actions.extend(self.calls.drain(..).map(Action::Send));
         actions
     }
 
-    fn to_save(&self) -> PersistedState {
+    fn persisted_state(&self) -> PersistedState {
         let (epoch, leader_id) = self.leader();
+
+        // Do not save a leader's vote for itself, because the leader id already implies it.
+        let voted = if leader_id == Some(self.me.id) {
+            None
+        } else {
+            self.term.voted
+        };
         PersistedState {
             epoch,
             leader_id,
-            // Do not save a leader's vote for itself, because the leader id already implies it.
-            voted: self.term.voted.filter(|_| leader_id != Some(self.me.id)),
+            voted,
         }
     }
 
+    /// Returns the action that describes the current leader to the caller.
     fn leadership(&self) -> Action {
-        let epoch = self.term.epoch;
-        match (&self.state, &self.term.leader) {
-            (State::Leader(leading), _) => Action::Lead(leading.start.clone()),
-            // The previous leader may still be alive until this node has won its pre-vote, so keep
-            // following it.
-            (
-                State::Follower { .. } | State::Prospective { .. },
-                Some(Leader {
-                    id,
-                    address: Some(address),
-                }),
-            ) => Action::Follow {
-                epoch,
-                leader_id: *id,
-                address: address.clone(),
-            },
-            _ => Action::NoLeader { epoch },
+        if let State::Leader(leading) = &self.state {
+            return Action::Lead(leading.start.clone());
         }
+
+        // The previous leader may still be alive until this node has won its pre-vote, so keep
+        // following it.
+        let epoch = self.term.epoch;
+        if matches!(
+            self.state,
+            State::Follower { .. } | State::Prospective { .. }
+        ) && let Some(leader_id) = self.leader_id()
+            && let Some(address) = self.leader_address()
+        {
+            return Action::Follow {
+                epoch,
+                leader_id,
+                address: address.clone(),
+            };
+        }
+
+        Action::NoLeader { epoch }
     }
 }

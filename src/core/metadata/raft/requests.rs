@@ -13,7 +13,8 @@ impl Quorum {
     /// Handles Vote (52).
     pub fn vote(&mut self, now: Now, request: &VoteRequest) -> (PartitionResponse, Vec<Action>) {
         self.set_now(now);
-        let (error, vote_granted) = match self.check_vote(request) {
+
+        let (error, vote_granted) = match self.handle_vote(request) {
             Ok(granted) => (ErrorCode::None, granted),
             Err(error) => (error, false),
         };
@@ -21,6 +22,7 @@ impl Quorum {
             vote_granted,
             ..self.partition_response_to(request.candidate.id, error)
         };
+
         (response, self.finish())
     }
 
@@ -31,9 +33,11 @@ impl Quorum {
         claim: &LeaderAnnouncement,
     ) -> (PartitionResponse, Vec<Action>) {
         self.set_now(now);
+
         let result = self.handle_announcement(claim);
-        let response =
-            self.partition_response_to(claim.leader_id, result.err().unwrap_or(ErrorCode::None));
+        let error = result.err().unwrap_or(ErrorCode::None);
+        let response = self.partition_response_to(claim.leader_id, error);
+
         (response, self.finish())
     }
 
@@ -46,30 +50,48 @@ impl Quorum {
         preferred: &[ReplicaKey],
     ) -> (PartitionResponse, Vec<Action>) {
         self.set_now(now);
+
         let result = self.handle_announcement(claim);
-        let response =
-            self.partition_response_to(claim.leader_id, result.err().unwrap_or(ErrorCode::None));
-        let follows = self.follows(Some(claim.leader_id));
-        if result.is_ok() && follows {
-            (self.term.is_offered, self.term.has_ended) = (preferred.is_empty(), true);
-            let position = preferred.iter().position(|key| key.matches(&self.me));
-            let wait_ms = match position {
-                _ if preferred.is_empty() => 0,
-                Some(position) => self.wait_ms(position, preferred.len()),
-                None => self.settings.election_backoff_max_ms,
-            };
-            if let State::Follower {
-                fetch_by_ms,
-                has_fetched,
-                ..
-            } = &mut self.state
-            {
-                *fetch_by_ms = self.now.ms.saturating_add(wait_ms);
-                // Allows this node to grant pre-votes to the preferred successors that precede it.
-                *has_fetched = false;
+        let error = result.err().unwrap_or(ErrorCode::None);
+        let response = self.partition_response_to(claim.leader_id, error);
+        if result.is_ok() && self.follows(Some(claim.leader_id)) {
+            self.schedule_succession(preferred);
+        }
+
+        (response, self.finish())
+    }
+
+    /// Replaces the fetch timeout of a follower whose leader has ended its epoch with the delay for
+    /// its position in `preferred`.
+    fn schedule_succession(&mut self, preferred: &[ReplicaKey]) {
+        self.term.is_offered = preferred.is_empty();
+        self.term.has_ended = true;
+
+        let delay_ms = self.succession_delay_ms(preferred);
+        if let State::Follower(following) = &mut self.state {
+            following.fetch_by_ms = self.now.ms.saturating_add(delay_ms);
+            // Allows this node to grant pre-votes to the preferred successors that precede it.
+            following.has_fetched = false;
+        }
+    }
+
+    /// Returns the election delay by position among the preferred successors. The first starts
+    /// immediately. The delay doubles with each position, up to half of `election_backoff_max_ms`
+    /// for the last. Without preferred successors, all voters start immediately.
+    fn succession_delay_ms(&self, preferred: &[ReplicaKey]) -> i64 {
+        if preferred.is_empty() {
+            return 0;
+        }
+
+        let backoff_max_ms = self.settings.election_backoff_max_ms;
+        match preferred.iter().position(|key| key.matches(&self.me)) {
+            None => backoff_max_ms,
+            Some(0) => 0,
+            Some(position) => {
+                let halvings = u32::try_from(preferred.len() - position).unwrap_or(u32::MAX);
+                backoff_max_ms.checked_shr(halvings).unwrap_or(0)
             }
         }
-        (response, self.finish())
     }
 
     /// Returns a response for the metadata partition with the leader and its address.
@@ -77,6 +99,7 @@ impl Quorum {
         // Apache Kafka's nodes terminate if they receive a leader without an address.
         let leader = self.term.leader.as_ref();
         let leader = leader.filter(|leader| leader.address.is_some());
+
         PartitionResponse {
             error,
             epoch: self.term.epoch,
@@ -90,18 +113,16 @@ impl Quorum {
     /// the receiver as the leader: it may have resigned after it sent the request, or have a new
     /// disk, and Apache Kafka's nodes terminate in that case.
     pub fn partition_response_to(&self, sender_id: i32, error: ErrorCode) -> PartitionResponse {
-        let response = self.partition_response(error);
-        match response.leader_id {
-            Some(id) if id == sender_id && error != ErrorCode::None => PartitionResponse {
-                leader_id: None,
-                address: None,
-                ..response
-            },
-            _ => response,
+        let mut response = self.partition_response(error);
+        if error != ErrorCode::None && response.leader_id == Some(sender_id) {
+            response.leader_id = None;
+            response.address = None;
         }
+        response
     }
 
-    fn check_vote(&mut self, request: &VoteRequest) -> Result<bool, ErrorCode> {
+    /// Adopts the epoch of a vote or pre-vote request, and returns whether this node grants it.
+    fn handle_vote(&mut self, request: &VoteRequest) -> Result<bool, ErrorCode> {
         // A candidate starts a new epoch, so its log cannot contain records of it. A pre-vote still
         // has the epoch of the last records.
         let last_epoch_max = if request.pre_vote {
@@ -109,27 +130,32 @@ impl Quorum {
         } else {
             request.epoch.saturating_sub(1)
         };
-        let is_sane = (0..=last_epoch_max).contains(&request.last_epoch) && request.end_offset >= 0;
-        if !is_sane {
+        let has_valid_log_end =
+            (0..=last_epoch_max).contains(&request.last_epoch) && request.end_offset >= 0;
+        if !has_valid_log_end {
             return Err(ErrorCode::InvalidRequest);
         }
         self.check_voter_request(request.epoch, request.candidate.id)?;
+
         if request.epoch > self.term.epoch {
             self.enter_epoch(request.epoch);
             self.become_unattached();
         }
-        self.check_is_meant(request.voter)?;
+        self.check_recipient(request.voter)?;
+
         self.limit_lost_end(request);
         let is_granted = self.would_grant(request);
         if request.pre_vote {
             self.resolve_competing_pre_votes(&request.candidate, is_granted);
         }
+
         if is_granted && !request.pre_vote && self.term.voted.is_none() {
             self.term.voted = Some(request.candidate);
             // Restart the election timeout to give the candidate time to win.
             let election_ms = self.random_election_ms();
             self.state = State::Unattached { election_ms };
         }
+
         debug_assert!(
             !is_granted || request.pre_vote || self.voted_id() == Some(request.candidate.id),
             "a voter must grant only one vote per epoch"
@@ -140,38 +166,47 @@ impl Quorum {
     /// Records the log end of a candidate. Once all other voters have sent theirs, this node stops
     /// waiting for the records that none of them has (decision 27).
     fn limit_lost_end(&mut self, request: &VoteRequest) {
-        let Some(lost_end) = self.lost_end().filter(|_| self.settings.may_give_up_lost) else {
+        let Some(lost_end) = self.lost_end() else {
             return;
         };
-        let others: Vec<_> = self
-            .history
-            .keys()
-            .filter(|voter| !voter.matches(&self.me))
-            .collect();
+        if !self.settings.may_give_up_lost {
+            return;
+        }
+        let others: Vec<_> = self.history.other_voters(&self.me).collect();
         let Some(sender) = others
             .iter()
             .find(|voter| voter.matches(&request.candidate))
         else {
             return;
         };
+
         let log_end = LogPosition {
             epoch: request.last_epoch,
             end_offset: request.end_offset,
         };
-        let now_ms = self.now.ms;
         let expires_ms = self.after_ms(self.log_end_lifetime_ms());
         self.log_ends.insert(*sender, (log_end, expires_ms));
+
         // A voter that has stopped sending requests may follow a leader, and have a longer log by
         // now.
+        let now_ms = self.now.ms;
         self.log_ends.retain(|_, (_, until_ms)| now_ms <= *until_ms);
 
-        let own = self.now.log_end();
-        let longest = others.iter().try_fold(own, |longest, voter| {
-            self.log_ends.get(voter).map(|(end, _)| longest.max(*end))
-        });
-        if let Some(longest) = longest {
-            self.settings.lost_end = (longest > own).then_some(longest.min(lost_end));
+        let local_end = self.now.log_end();
+        let mut longest = local_end;
+        for voter in &others {
+            let Some((end, _)) = self.log_ends.get(voter) else {
+                return;
+            };
+            longest = longest.max(*end);
         }
+
+        // If no voter has a longer log, none of the lost records can be recovered.
+        self.settings.lost_end = if longest > local_end {
+            Some(longest.min(lost_end))
+        } else {
+            None
+        };
     }
 
     /// Returns a time above the longest interval between the vote requests of a voter without a
@@ -187,47 +222,70 @@ impl Quorum {
     /// A candidate gets a vote only if its log is at least as complete as this node's, whose
     /// records may be committed.
     fn would_grant(&self, request: &VoteRequest) -> bool {
-        let own = self.lost_end().unwrap_or(self.now.log_end());
-        let has_all = (request.last_epoch, request.end_offset) >= (own.epoch, own.end_offset);
-        let is_free = match (&self.state, self.term.voted) {
-            (State::Leader(_), _) => false,
+        let local = self.lost_end().unwrap_or(self.now.log_end());
+        let has_complete_log =
+            (request.last_epoch, request.end_offset) >= (local.epoch, local.end_offset);
+
+        let is_free = if request.pre_vote {
+            self.may_grant_pre_vote()
+        } else {
+            self.may_vote_for(&request.candidate)
+        };
+        has_complete_log && is_free
+    }
+
+    /// A node grants pre-votes unless it knows that the leader is alive.
+    fn may_grant_pre_vote(&self) -> bool {
+        match &self.state {
+            State::Leader(_) => false,
             // An observer keeps following an unresponsive leader, but may be a voter in the
             // candidate's log, so it can grant pre-votes.
-            (
-                State::Follower {
-                    has_fetched,
-                    fetch_by_ms,
-                    ..
-                },
-                _,
-            ) => request.pre_vote && !(*has_fetched && self.now.ms < *fetch_by_ms),
-            _ if request.pre_vote => true,
-            (State::Candidate { .. } | State::Resigned { .. }, _) => false,
-            (_, Some(voted)) => voted.matches(&request.candidate),
-            (_, None) => self.term.leader.is_none() && request.candidate.id != self.me.id,
-        };
-        has_all && is_free
+            State::Follower(following) => {
+                let is_leader_alive = following.has_fetched && self.now.ms < following.fetch_by_ms;
+                !is_leader_alive
+            }
+            _ => true,
+        }
+    }
+
+    /// A node votes for one candidate per epoch, and for none if it already knows the leader.
+    fn may_vote_for(&self, candidate: &ReplicaKey) -> bool {
+        if !matches!(
+            self.state,
+            State::Unattached { .. } | State::Prospective { .. }
+        ) {
+            return false;
+        }
+
+        match self.term.voted {
+            Some(voted) => voted.matches(candidate),
+            None => self.term.leader.is_none() && candidate.id != self.me.id,
+        }
     }
 
     /// Handles the sender's claim that it is or was the leader.
     fn handle_announcement(&mut self, claim: &LeaderAnnouncement) -> Result<(), ErrorCode> {
-        self.check_voter_request(claim.epoch, claim.leader_id)?;
-        let is_possible = self.learn(claim.epoch, Some(claim.leader_id), claim.address.as_ref());
+        let id = claim.leader_id;
+        let announced = claim.address.as_ref();
+        self.check_voter_request(claim.epoch, id)?;
+
+        let is_consistent = self.observe_leader(claim.epoch, Some(id), announced);
+
         // After a restart, the address of the leader comes from the voters in the log, which may be
         // outdated.
-        let (id, announced) = (claim.leader_id, claim.address.as_ref());
         let address = self.address_to_follow(id, announced);
         if self.follows(Some(id)) && address != self.address_of(id) {
-            self.meet_leader(Leader { id, address });
+            self.set_leader(Leader { id, address });
         }
-        self.check_is_meant(claim.voter)?;
-        if is_possible {
-            Ok(())
-        } else {
-            Err(ErrorCode::InconsistentVoterSet)
+
+        self.check_recipient(claim.voter)?;
+        if !is_consistent {
+            return Err(ErrorCode::InconsistentVoterSet);
         }
+        Ok(())
     }
 
+    /// Rejects a request from an earlier epoch or with an invalid sender id.
     fn check_voter_request(&self, epoch: i32, id: i32) -> Result<(), ErrorCode> {
         if epoch < self.term.epoch {
             Err(ErrorCode::FencedLeaderEpoch)
@@ -240,7 +298,7 @@ impl Quorum {
 
     /// Rejects a request that is addressed to another voter. A node with a new disk is not the same
     /// voter.
-    fn check_is_meant(&self, voter: Option<ReplicaKey>) -> Result<(), ErrorCode> {
+    fn check_recipient(&self, voter: Option<ReplicaKey>) -> Result<(), ErrorCode> {
         match voter {
             Some(voter) if !voter.matches(&self.me) => Err(ErrorCode::InvalidVoterKey),
             _ => Ok(()),
@@ -249,33 +307,32 @@ impl Quorum {
 
     /// Updates the leader of the current or a newer epoch. Returns false if that contradicts the
     /// known leader, because an epoch has only one leader.
-    pub(super) fn learn(
+    pub(super) fn observe_leader(
         &mut self,
         epoch: i32,
         leader_id: Option<i32>,
         address: Option<&Address>,
     ) -> bool {
-        let is_new = epoch > self.term.epoch;
-        if is_new {
+        let is_new_epoch = epoch > self.term.epoch;
+        if is_new_epoch {
             self.enter_epoch(epoch);
         }
+
         let Some(id) = leader_id else {
-            if is_new {
+            if is_new_epoch {
                 self.become_unattached();
             }
             return true;
         };
-        let current = self.term.leader.as_ref().map(|leader| leader.id);
+        if self.leader_id().is_some_and(|current_id| current_id != id) {
+            return false;
+        }
+
+        // A known leader is set again only to add its missing address.
         let address = self.address_to_follow(id, address);
-        let is_lost = self
-            .term
-            .leader
-            .as_ref()
-            .is_none_or(|leader| leader.address.is_none());
-        match current {
-            Some(current) if current != id => return false,
-            Some(_) if !is_lost || address.is_none() => {}
-            _ => self.meet_leader(Leader { id, address }),
+        let adds_address = self.leader_address().is_none() && address.is_some();
+        if self.term.leader.is_none() || adds_address {
+            self.set_leader(Leader { id, address });
         }
         true
     }
@@ -288,41 +345,30 @@ impl Quorum {
             // itself.
             return None;
         }
-        let configured = self.address_of_voter(leader_id);
-        configured
-            .filter(|_| self.kraft_version() == 0)
-            .or_else(|| announced.cloned())
-            .or_else(|| self.address_of(leader_id))
-    }
 
-    pub(super) fn follows(&self, leader_id: Option<i32>) -> bool {
-        matches!(self.state, State::Follower { .. })
-            && leader_id.is_some()
-            && self.leader().1 == leader_id
-    }
-
-    /// Returns the election delay by position among the preferred successors. The first starts
-    /// immediately. The delay doubles with each position, up to half of `election_backoff_max_ms`
-    /// for the last.
-    fn wait_ms(&self, position: usize, voters: usize) -> i64 {
-        let halvings = u32::try_from(voters.saturating_sub(position)).unwrap_or(u32::MAX);
-        match position {
-            0 => 0,
-            _ => self
-                .settings
-                .election_backoff_max_ms
-                .checked_shr(halvings)
-                .unwrap_or(0),
+        let has_static_voters = self.kraft_version() == 0;
+        if has_static_voters && let Some(configured) = self.address_of_voter(leader_id) {
+            return Some(configured);
         }
+        announced.cloned().or_else(|| self.address_of(leader_id))
+    }
+
+    /// Returns whether this node is a follower of that leader.
+    pub(super) fn follows(&self, leader_id: Option<i32>) -> bool {
+        matches!(self.state, State::Follower(_))
+            && leader_id.is_some()
+            && self.leader_id() == leader_id
     }
 
     /// Returns the address of a node. The leader's address is the one that it announced; others
     /// come from the voters in the log or from the settings.
     pub fn address_of(&self, id: i32) -> Option<Address> {
-        let leader = self.term.leader.as_ref().filter(|leader| leader.id == id);
-        leader
-            .and_then(|leader| leader.address.clone())
-            .or_else(|| self.address_of_voter(id))
+        if self.leader_id() == Some(id)
+            && let Some(address) = self.leader_address()
+        {
+            return Some(address.clone());
+        }
+        self.address_of_voter(id)
     }
 
     fn address_of_voter(&self, id: i32) -> Option<Address> {

@@ -9,21 +9,23 @@ impl Quorum {
     /// Handles the response to an [`Action::Send`]. Responses may arrive late, twice or never.
     pub fn call_completed(&mut self, now: Now, call: &Call, response: Response) -> Vec<Action> {
         self.set_now(now);
+
         match response {
             Response::Partition(response) => self.handle_response(call, &response),
-            // The voter does not support pre-votes, so start a regular election. A node that was
-            // removed from the voters must not do this: it may have been absent for long, and
-            // voters that adopt its new epoch could not follow the leader of the old one.
-            Response::Unsupported
-                if self.is_pending(call)
-                    && self.is_voter()
-                    && matches!(self.state, State::Prospective { .. }) =>
-            {
-                self.become_candidate();
-            }
+            Response::Unsupported if self.may_skip_pre_vote(call) => self.become_candidate(),
             Response::Unsupported | Response::Failed => self.retry(call),
         }
+
         self.finish()
+    }
+
+    /// Returns whether this node starts a regular election, because the receiver of `call` does not
+    /// support pre-votes.
+    ///
+    /// A node that was removed from the voters must not do this: it may have been absent for long,
+    /// and voters that adopt its new epoch could not follow the leader of the old one.
+    fn may_skip_pre_vote(&self, call: &Call) -> bool {
+        self.is_pending(call) && self.is_voter() && matches!(self.state, State::Prospective { .. })
     }
 
     /// Updates the leader from any response to Fetch, FetchSnapshot or similar requests. Returns
@@ -31,16 +33,16 @@ impl Quorum {
     /// this node follows.
     pub fn update_leader(&mut self, now: Now, response: &PartitionResponse) -> (bool, Vec<Action>) {
         self.set_now(now);
-        let counts = self.listen(response);
+
+        let is_current = self.observe_response(response);
         let is_from_leader =
-            counts && response.leader_id.is_some() && response.leader_id == self.leader().1;
+            is_current && response.leader_id.is_some() && response.leader_id == self.leader_id();
         if is_from_leader {
             self.confirm_leader();
         }
-        (
-            is_from_leader && self.follows(response.leader_id),
-            self.finish(),
-        )
+
+        let is_valid = is_from_leader && self.follows(response.leader_id);
+        (is_valid, self.finish())
     }
 
     /// Handles a successful fetch from the leader: records were appended and synced, or the log was
@@ -48,26 +50,25 @@ impl Quorum {
     pub fn fetched(&mut self, now: Now, high_watermark: Option<i64>) -> Vec<Action> {
         self.set_now(now);
         let next_ms = self.after_ms(self.settings.fetch_timeout_ms);
-        if let State::Follower {
-            fetch_by_ms,
-            has_fetched,
-            ..
-        } = &mut self.state
-        {
-            *fetch_by_ms = next_ms;
-            *has_fetched = true;
-            (
-                self.term.refusals,
-                self.term.is_offered,
-                self.term.has_ended,
-            ) = (0, false, false);
-            if let Some(high_watermark) = high_watermark {
-                self.commit(high_watermark.min(now.end_offset));
-                if high_watermark <= now.end_offset {
-                    self.record_membership();
-                }
+        let State::Follower(following) = &mut self.state else {
+            return self.finish();
+        };
+
+        // The leader is alive, so earlier signs of its failure or resignation no longer count.
+        following.fetch_by_ms = next_ms;
+        following.has_fetched = true;
+        self.term.refusals = 0;
+        self.term.is_offered = false;
+        self.term.has_ended = false;
+
+        if let Some(high_watermark) = high_watermark {
+            // The leader's high watermark may be beyond the records that this node has fetched.
+            self.commit(high_watermark.min(now.end_offset));
+            if high_watermark <= now.end_offset {
+                self.record_membership();
             }
         }
+
         self.finish()
     }
 
@@ -76,12 +77,14 @@ impl Quorum {
     /// follows one.
     pub fn fetch_progressed(&mut self, now: Now) -> Vec<Action> {
         self.set_now(now);
+
         let next_ms = self.after_ms(self.settings.fetch_timeout_ms);
-        if let State::Follower { fetch_by_ms, .. } = &mut self.state
+        if let State::Follower(following) = &mut self.state
             && !self.term.has_ended
         {
-            *fetch_by_ms = next_ms;
+            following.fetch_by_ms = next_ms;
         }
+
         self.finish()
     }
 
@@ -91,75 +94,82 @@ impl Quorum {
         let next_ms = self.after_ms(self.settings.fetch_timeout_ms);
         match &mut self.state {
             State::Prospective { .. } => self.become_follower(),
-            State::Follower { fetch_by_ms, .. } => *fetch_by_ms = next_ms,
+            State::Follower(following) => following.fetch_by_ms = next_ms,
             _ => {}
         }
     }
 
+    /// Handles a response that contains the partition: counts the vote or the acknowledgement, or
+    /// schedules a retry.
     fn handle_response(&mut self, call: &Call, response: &PartitionResponse) {
+        let is_current = self.observe_response(response);
+
         if let Request::UpdateRaftVoter { epoch, .. } = &call.request {
-            self.listen(response);
-            return self.handle_update_response(*epoch, response);
+            self.handle_update_response(*epoch, response);
+            return;
         }
-        if !self.listen(response) || !self.is_pending(call) {
-            return self.retry(call);
+        if !is_current || !self.is_pending(call) {
+            self.retry(call);
+            return;
         }
+
         match &mut self.state {
-            State::Prospective { poll, .. } | State::Candidate { poll, .. } => {
-                poll.record(&call.to, response.vote_granted);
+            State::Prospective { votes, .. } | State::Candidate { votes, .. } => {
+                votes.record(&call.to, response.vote_granted);
                 self.count_votes();
             }
-            State::Resigned { unaware, .. } => unaware.record(&call.to, true),
+            State::Resigned { notifications, .. } => notifications.record(&call.to, true),
             _ => {}
         }
     }
 
     /// Updates the epoch and the leader from a response. Returns whether the response belongs to
     /// the current epoch and has no error.
-    fn listen(&mut self, response: &PartitionResponse) -> bool {
+    fn observe_response(&mut self, response: &PartitionResponse) -> bool {
         if response.epoch < self.term.epoch || response.error == ErrorCode::UnknownLeaderEpoch {
             return false;
         }
-        let is_new = response.epoch > self.term.epoch;
-        let is_possible = self.learn(
-            response.epoch,
-            response.leader_id.filter(|id| *id >= 0),
-            response.address.as_ref(),
-        );
-        is_possible && !is_new && response.error == ErrorCode::None
+
+        let is_new_epoch = response.epoch > self.term.epoch;
+        let leader_id = response.leader_id.filter(|id| *id >= 0);
+        let is_consistent =
+            self.observe_leader(response.epoch, leader_id, response.address.as_ref());
+
+        is_consistent && !is_new_epoch && response.error == ErrorCode::None
     }
 
-    /// Returns whether the response to `call` is still relevant.
+    /// Returns whether this node is still in the epoch and the state in which it sent `call`.
     fn is_pending(&self, call: &Call) -> bool {
-        let (epoch, is_pending) = match (&call.request, &self.state) {
-            (
-                Request::Vote {
-                    epoch, pre_vote, ..
-                },
-                State::Prospective { .. },
-            ) => (epoch, *pre_vote),
-            (
-                Request::Vote {
-                    epoch, pre_vote, ..
-                },
-                State::Candidate { .. },
-            ) => (epoch, !pre_vote),
-            (Request::EndQuorumEpoch { epoch, .. }, State::Resigned { .. }) => (epoch, true),
-            _ => return false,
-        };
-        is_pending && *epoch == self.term.epoch
+        match call.request {
+            Request::Vote {
+                epoch, pre_vote, ..
+            } => {
+                let is_same_phase = match self.state {
+                    State::Prospective { .. } => pre_vote,
+                    State::Candidate { .. } => !pre_vote,
+                    _ => false,
+                };
+                epoch == self.term.epoch && is_same_phase
+            }
+            Request::EndQuorumEpoch { epoch, .. } => {
+                epoch == self.term.epoch && matches!(self.state, State::Resigned { .. })
+            }
+            _ => false,
+        }
     }
 
+    /// Sends the request again after the retry backoff, if its response is still needed.
     fn retry(&mut self, call: &Call) {
-        let at_ms = self.after_ms(self.settings.retry_backoff_ms);
         if !self.is_pending(call) {
             return;
         }
+
+        let at_ms = self.after_ms(self.settings.retry_backoff_ms);
         match &mut self.state {
-            State::Prospective { poll, .. } | State::Candidate { poll, .. } => {
-                poll.schedule_retry(&call.to, at_ms)
+            State::Prospective { votes, .. } | State::Candidate { votes, .. } => {
+                votes.schedule_retry(&call.to, at_ms);
             }
-            State::Resigned { unaware, .. } => unaware.schedule_retry(&call.to, at_ms),
+            State::Resigned { notifications, .. } => notifications.schedule_retry(&call.to, at_ms),
             _ => {}
         }
     }

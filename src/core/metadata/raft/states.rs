@@ -12,75 +12,88 @@ const REFUSED_WAIT_MS: i64 = 20;
 /// Maximum number of times that this delay is doubled after failed pre-votes.
 const REFUSED_DOUBLINGS_MAX: u32 = 6;
 
+/// Role of this node in the current epoch. `election_ms` is the time at which the election timeout
+/// expires.
 #[derive(Clone, Debug)]
 pub(super) enum State {
     /// The leader or its address is unknown.
-    Unattached {
-        election_ms: i64,
-    },
+    Unattached { election_ms: i64 },
     /// Fetches from the leader.
-    Follower {
-        fetch_by_ms: i64,
-        /// Whether the leader has responded since this state began. If so, this node rejects
-        /// pre-votes.
-        has_fetched: bool,
-        /// When to send this node's data to the leader, if it has changed.
-        update_due_ms: i64,
-        has_introduced: bool,
-    },
+    Follower(Following),
     /// Runs a pre-vote. A new epoch would disturb the other nodes, so it is started only if the
     /// node can win.
     Prospective {
-        poll: VoterRequests,
+        votes: VoterRequests,
         election_ms: i64,
     },
     /// Runs an election and has voted for itself.
     Candidate {
-        poll: VoterRequests,
+        votes: VoterRequests,
         election_ms: i64,
     },
+    /// Has won the election of this epoch.
     Leader(Box<Leading>),
     /// Was the leader of this epoch. Notifies the other voters, so that they do not have to wait
     /// for a timeout.
     Resigned {
-        unaware: VoterRequests,
+        /// The EndQuorumEpoch requests.
+        notifications: VoterRequests,
+        /// Preferred successors, those with the longest log first.
         preferred: Vec<ReplicaKey>,
         election_ms: i64,
     },
+}
+
+/// State that exists only while this node follows a leader.
+#[derive(Clone, Debug)]
+pub(super) struct Following {
+    /// When the fetch timeout expires.
+    pub fetch_by_ms: i64,
+    /// Whether the leader has responded since this state began. If so, this node rejects
+    /// pre-votes.
+    pub has_fetched: bool,
+    /// When to send this node's data to the leader, if it has changed.
+    pub update_due_ms: i64,
+    /// Whether the leader has accepted an UpdateRaftVoter request, or does not support it.
+    pub has_updated_leader: bool,
 }
 
 impl Quorum {
     /// Restores the state of the previous run.
     pub(super) fn resume(&mut self, saved: Option<PersistedState>) {
         // The lost records may have added a voter, which would have them.
-        if saved
-            .as_ref()
-            .is_some_and(|saved| self.names_unknown_voter(saved))
+        if let Some(saved) = &saved
+            && self.names_unknown_voter(saved)
         {
             self.settings.may_give_up_lost = false;
         }
 
+        // A saved state is outdated if the log contains a later epoch.
         let last_epoch = self.now.last_epoch;
         let saved = saved.filter(|saved| saved.epoch >= last_epoch);
         self.term.epoch = saved.as_ref().map_or(last_epoch, |saved| saved.epoch);
         let election_ms = self.random_election_ms();
         self.state = State::Unattached { election_ms };
+
         if let Some(saved) = saved {
             // A candidate does not continue its election after a restart: its log may have lost
             // records that its voters relied on. It has voted for itself, so it cannot vote for
             // another candidate.
             self.term.voted = saved.voted;
+
             match saved.leader_id {
                 // A restarted leader resigns: the end of its log may be lost, and an offset must
                 // not be used twice in one epoch.
                 Some(id) if id == self.me.id => self.become_resigned(Vec::new()),
                 Some(id) => {
                     let address = self.address_of(id);
-                    self.meet_leader(Leader { id, address });
+                    self.set_leader(Leader { id, address });
                 }
                 None => {}
             }
         }
+
+        // The only voter needs no other votes, so it does not wait for the election timeout.
         if self.is_voter() && self.history.voters().len() == 1 {
             self.become_prospective();
         }
@@ -90,30 +103,32 @@ impl Quorum {
     /// voter.
     fn names_unknown_voter(&self, saved: &PersistedState) -> bool {
         let is_unknown = |id: i32| self.history.keys().all(|voter| voter.id != id);
-        let voted_id = saved
-            .voted
-            .map(|key| key.id)
-            .filter(|id| *id != ReplicaKey::ABSTENTION.id);
-        saved.leader_id.is_some_and(is_unknown) || voted_id.is_some_and(is_unknown)
+        let is_unknown_vote =
+            |key: ReplicaKey| key.id != ReplicaKey::ABSTENTION.id && is_unknown(key.id);
+
+        saved.leader_id.is_some_and(is_unknown) || saved.voted.is_some_and(is_unknown_vote)
     }
 
-    /// Performs one due transition. Afterwards the new state has a deadline in the future or none.
+    /// Performs one due transition, and returns whether there was one. Afterwards the new state has
+    /// a deadline in the future or none.
     pub(super) fn advance(&mut self) -> bool {
         let now_ms = self.now.ms;
+        let is_due = |deadline_ms: i64| deadline_ms <= now_ms;
         let can_run = self.can_be_candidate();
+
         match &self.state {
-            State::Unattached { election_ms } if can_run && *election_ms <= now_ms => {
-                self.become_prospective()
+            State::Unattached { election_ms } if can_run && is_due(*election_ms) => {
+                self.become_prospective();
             }
-            State::Follower { fetch_by_ms, .. } if can_run && *fetch_by_ms <= now_ms => {
-                self.become_prospective()
+            State::Follower(following) if can_run && is_due(following.fetch_by_ms) => {
+                self.become_prospective();
             }
-            State::Prospective { election_ms, .. } if *election_ms <= now_ms => self.end_pre_vote(),
-            State::Candidate { election_ms, .. } if *election_ms <= now_ms => {
-                self.become_prospective()
+            State::Prospective { election_ms, .. } if is_due(*election_ms) => self.end_pre_vote(),
+            State::Candidate { election_ms, .. } if is_due(*election_ms) => {
+                self.become_prospective();
             }
             State::Leader(leading) if self.has_to_resign(leading) => self.resign_leadership(),
-            State::Resigned { election_ms, .. } if *election_ms <= now_ms => {
+            State::Resigned { election_ms, .. } if is_due(*election_ms) => {
                 return self.leave_epoch();
             }
             _ => return false,
@@ -121,31 +136,32 @@ impl Quorum {
         true
     }
 
+    /// Returns the time of the next timeout or request of the current state.
     pub(super) fn due_ms(&self) -> Option<i64> {
         match &self.state {
             State::Unattached { election_ms } => self.can_be_candidate().then_some(*election_ms),
-            State::Follower { fetch_by_ms, .. } => {
-                let fetch_by_ms = self.can_be_candidate().then_some(*fetch_by_ms);
-                [fetch_by_ms, self.update_due_ms()]
-                    .into_iter()
-                    .flatten()
-                    .min()
+
+            State::Follower(following) if self.can_be_candidate() => {
+                Some(earlier(following.fetch_by_ms, self.update_due_ms()))
             }
-            State::Prospective { poll, election_ms } => {
-                Some(earlier(*election_ms, poll.next_due_ms()))
+            State::Follower(_) => self.update_due_ms(),
+
+            // A candidate that has lost sends no more requests, and waits for its timeout.
+            State::Candidate { votes, election_ms } if votes.is_lost() => Some(*election_ms),
+            State::Prospective { votes, election_ms } | State::Candidate { votes, election_ms } => {
+                Some(earlier(*election_ms, votes.next_due_ms()))
             }
-            State::Candidate { poll, election_ms } => {
-                let ask_ms = poll.next_due_ms().filter(|_| !poll.is_lost());
-                Some(earlier(*election_ms, ask_ms))
+
+            State::Leader(leading) if self.has_other_voters() => {
+                Some(leading.majority_by_ms.min(leading.begin_epoch_due_ms))
             }
-            State::Leader(leading) => self
-                .has_other_voters()
-                .then_some(leading.majority_by_ms.min(leading.begin_epoch_due_ms)),
+            State::Leader(_) => None,
+
             State::Resigned {
-                unaware,
+                notifications,
                 election_ms,
                 ..
-            } => Some(earlier(*election_ms, unaware.next_due_ms())),
+            } => Some(earlier(*election_ms, notifications.next_due_ms())),
         }
     }
 
@@ -153,37 +169,50 @@ impl Quorum {
     pub(super) fn send_voter_requests(&mut self) {
         let now = self.now;
         let epoch = self.term.epoch;
-        let again_ms = now
-            .ms
-            .saturating_add(self.settings.request_timeout_ms.max(1));
+        let request_timeout_ms = self.settings.request_timeout_ms.max(1);
+        let again_ms = now.ms.saturating_add(request_timeout_ms);
         let vote = |pre_vote| Request::Vote {
             epoch,
             last_epoch: now.last_epoch,
             end_offset: now.end_offset,
             pre_vote,
         };
-        let (voters, request) = match &mut self.state {
-            State::Prospective { poll, .. } => (poll.requests_due(now.ms, again_ms), vote(true)),
-            State::Candidate { poll, .. } if !poll.is_lost() => {
-                (poll.requests_due(now.ms, again_ms), vote(false))
+
+        match &mut self.state {
+            State::Prospective { votes, .. } => {
+                let voters = votes.requests_due(now.ms, again_ms);
+                self.send_to(voters, &vote(true));
+            }
+            State::Candidate { votes, .. } if !votes.is_lost() => {
+                let voters = votes.requests_due(now.ms, again_ms);
+                self.send_to(voters, &vote(false));
             }
             State::Resigned {
-                unaware, preferred, ..
+                notifications,
+                preferred,
+                ..
             } => {
+                let voters = notifications.requests_due(now.ms, again_ms);
                 let preferred = preferred.clone();
-                let request = Request::EndQuorumEpoch { epoch, preferred };
-                (unaware.requests_due(now.ms, again_ms), request)
+                self.send_to(voters, &Request::EndQuorumEpoch { epoch, preferred });
             }
-            State::Leader(_) => (self.unaware_voters(), Request::BeginQuorumEpoch { epoch }),
-            _ => return,
-        };
-        let call = |to| Call {
-            to,
-            request: request.clone(),
-        };
-        self.calls.extend(voters.into_iter().map(call));
+            State::Leader(_) => {
+                let voters = self.begin_epoch_recipients();
+                self.send_to(voters, &Request::BeginQuorumEpoch { epoch });
+            }
+            _ => {}
+        }
     }
 
+    /// Queues the request for each of these voters.
+    fn send_to(&mut self, voters: Vec<ReplicaKey>, request: &Request) {
+        for to in voters {
+            let request = request.clone();
+            self.calls.push(Call { to, request });
+        }
+    }
+
+    /// Starts a higher epoch without a leader or a vote. The caller sets the new state.
     pub(super) fn enter_epoch(&mut self, epoch: i32) {
         debug_assert!(
             epoch > self.term.epoch,
@@ -196,7 +225,7 @@ impl Quorum {
     }
 
     /// Sets the leader of this epoch. It can be followed only if its address is known.
-    pub(super) fn meet_leader(&mut self, leader: Leader) {
+    pub(super) fn set_leader(&mut self, leader: Leader) {
         let has_address = leader.address.is_some();
         self.term.leader = Some(leader);
         if has_address {
@@ -216,8 +245,8 @@ impl Quorum {
             State::Unattached { election_ms }
             | State::Candidate { election_ms, .. }
             | State::Resigned { election_ms, .. } => *election_ms,
-            State::Prospective { poll, election_ms }
-                if !poll.is_lost() && *election_ms > now_ms =>
+            State::Prospective { votes, election_ms }
+                if !votes.is_lost() && *election_ms > now_ms =>
             {
                 *election_ms
             }
@@ -227,39 +256,48 @@ impl Quorum {
     }
 
     pub(super) fn become_follower(&mut self) {
-        self.state = State::Follower {
-            fetch_by_ms: self.after_ms(self.settings.fetch_timeout_ms),
+        let timeout_at_ms = self.after_ms(self.settings.fetch_timeout_ms);
+        self.state = State::Follower(Following {
+            fetch_by_ms: timeout_at_ms,
             has_fetched: false,
-            update_due_ms: self.after_ms(self.settings.fetch_timeout_ms),
-            has_introduced: false,
-        };
+            update_due_ms: timeout_at_ms,
+            has_updated_leader: false,
+        });
     }
 
+    /// Starts a pre-vote in the current epoch, if this node can be a candidate.
     pub(super) fn become_prospective(&mut self) {
         if !self.can_be_candidate() {
-            return self.become_unattached();
+            self.become_unattached();
+            return;
         }
-        let mut poll = VoterRequests::new(self.history.keys(), &self.me);
-        poll.needs_all = self.needs_all_voters();
+
+        let mut votes = VoterRequests::new(self.history.keys(), &self.me);
+        votes.needs_all = self.needs_all_voters();
         let election_ms = self.random_election_ms();
-        self.state = State::Prospective { poll, election_ms };
+        self.state = State::Prospective { votes, election_ms };
+
+        // The only voter wins with its own vote.
         self.count_votes();
     }
 
+    /// Starts an election in the next epoch, in which this node votes for itself.
     pub(super) fn become_candidate(&mut self) {
         let Some(epoch) = self.term.epoch.checked_add(1) else {
             return;
         };
         self.enter_epoch(epoch);
         self.term.voted = Some(self.me);
-        let mut poll = VoterRequests::new(self.history.keys(), &self.me);
+
         // If a voter does not support pre-votes, the election itself must show that all logs are
         // empty.
         let has_won_pre_vote =
-            matches!(&self.state, State::Prospective { poll, .. } if poll.is_won());
-        poll.needs_all = self.needs_all_voters() && !has_won_pre_vote;
+            matches!(&self.state, State::Prospective { votes, .. } if votes.is_won());
+        let mut votes = VoterRequests::new(self.history.keys(), &self.me);
+        votes.needs_all = self.needs_all_voters() && !has_won_pre_vote;
         let election_ms = self.random_election_ms();
-        self.state = State::Candidate { poll, election_ms };
+        self.state = State::Candidate { votes, election_ms };
+
         self.count_votes();
     }
 
@@ -267,10 +305,10 @@ impl Quorum {
     /// majority has rejected.
     pub(super) fn count_votes(&mut self) {
         match &self.state {
-            State::Prospective { poll, .. } if poll.is_won() => self.become_candidate(),
-            State::Prospective { poll, .. } if poll.is_lost() => self.end_pre_vote(),
-            State::Candidate { poll, .. } if poll.is_won() => {
-                let granted_by = poll.granted().collect();
+            State::Prospective { votes, .. } if votes.is_won() => self.become_candidate(),
+            State::Prospective { votes, .. } if votes.is_lost() => self.end_pre_vote(),
+            State::Candidate { votes, .. } if votes.is_won() => {
+                let granted_by = votes.granted().collect();
                 self.become_leader(granted_by);
             }
             _ => {}
@@ -282,6 +320,7 @@ impl Quorum {
             self.term.voted == Some(self.me) && self.term.leader.is_none(),
             "a new leader must have voted for itself in an epoch without a leader"
         );
+
         let start = EpochStart {
             epoch: self.term.epoch,
             voters: self.history.keys().collect(),
@@ -292,6 +331,7 @@ impl Quorum {
             id: self.me.id,
             address: self.own_address(),
         });
+
         let timeout_ms = self.majority_timeout_ms();
         let mut leading = Leading::new(start, self.now.end_offset, self.now.ms, timeout_ms);
         if self.kraft_version() == 0 {
@@ -305,10 +345,13 @@ impl Quorum {
             id: self.me.id,
             address: self.own_address(),
         });
+
+        let notifications = VoterRequests::new(self.history.keys(), &self.me);
+        let election_ms = self.random_election_ms();
         self.state = State::Resigned {
-            unaware: VoterRequests::new(self.history.keys(), &self.me),
+            notifications,
             preferred,
-            election_ms: self.random_election_ms(),
+            election_ms,
         };
     }
 
@@ -318,29 +361,35 @@ impl Quorum {
     /// attempt, because the other voters may still reach the leader.
     pub fn leader_refused(&mut self, now: Now) -> Vec<Action> {
         self.set_now(now);
-        let leader_id = self.leader().1;
-        // By id, because each node may list the voters in another order in
-        // `controller.quorum.voters`.
-        let earlier = self
-            .history
-            .keys()
-            .filter(|voter| voter.id < self.me.id && Some(voter.id) != leader_id);
-        let rank = i64::try_from(earlier.count()).unwrap_or(0) + 1;
-        let wait_ms = rank * (REFUSED_WAIT_MS << self.term.refusals.min(REFUSED_DOUBLINGS_MAX));
-        let election_ms = self.now.ms.saturating_add(wait_ms);
-        if let State::Follower {
-            fetch_by_ms,
-            has_fetched,
-            ..
-        } = &mut self.state
-            && election_ms < *fetch_by_ms
+
+        let election_ms = self.now.ms.saturating_add(self.delay_after_refusal_ms());
+        if let State::Follower(following) = &mut self.state
+            && election_ms < following.fetch_by_ms
         {
-            *fetch_by_ms = election_ms;
+            following.fetch_by_ms = election_ms;
             // Allows this node to grant pre-votes to others that begin earlier.
-            *has_fetched = false;
+            following.has_fetched = false;
             self.term.refusals += 1;
         }
+
         self.finish()
+    }
+
+    /// Returns how long this node waits before its pre-vote after a refused connection to the
+    /// leader.
+    fn delay_after_refusal_ms(&self) -> i64 {
+        // The voters are ordered by id, because each node may list them in another order in
+        // `controller.quorum.voters`.
+        let leader_id = self.leader_id();
+        let preceding = self
+            .history
+            .keys()
+            .filter(|voter| voter.id < self.me.id && Some(voter.id) != leader_id)
+            .count();
+        let rank = i64::try_from(preceding).unwrap_or(0) + 1;
+
+        let doublings = self.term.refusals.min(REFUSED_DOUBLINGS_MAX);
+        rank * (REFUSED_WAIT_MS << doublings)
     }
 
     /// Handles the pre-vote of another voter during this node's own, after the leader has refused
@@ -348,11 +397,12 @@ impl Quorum {
     pub(super) fn resolve_competing_pre_votes(&mut self, candidate: &ReplicaKey, is_granted: bool) {
         // A node that lacks records also rejects longer logs, so both nodes would repeat their
         // pre-votes without a pause.
-        let may_compete =
-            (self.term.refusals > 0 || self.term.is_offered) && self.lost_end().is_none();
+        let is_early_election = self.term.refusals > 0 || self.term.is_offered;
+        let may_compete = is_early_election && self.lost_end().is_none();
         if !matches!(self.state, State::Prospective { .. }) || !may_compete {
             return;
         }
+
         if !is_granted {
             // The other voter cannot win. It may have rejected this node before it lost the leader,
             // and would grant the pre-vote now.
@@ -375,23 +425,27 @@ impl Quorum {
     /// voters that fetch are a majority.
     pub fn offer_leadership(&mut self, now: Now) -> Vec<Action> {
         self.set_now(now);
-        if let State::Leader(leading) = &self.state {
-            let since_ms = self.now.ms - self.settings.fetch_timeout_ms;
-            let mut others = leading.successors(&self.history, &self.me);
-            others.retain(|voter| {
-                (leading.followers.get(voter)).is_some_and(|p| p.last_fetch_ms >= since_ms)
-            });
-            if others.len() > self.history.voters().len() / 2 {
-                // Without preferred successors, all voters start at once. One that waited would get
-                // another Fetch response from this node, and then reject the pre-votes.
-                let (epoch, preferred) = (self.term.epoch, Vec::new());
-                let request = Request::EndQuorumEpoch { epoch, preferred };
-                self.calls.extend(others.into_iter().map(|to| Call {
-                    to,
-                    request: request.clone(),
-                }));
-            }
+        let State::Leader(leading) = &self.state else {
+            return self.finish();
+        };
+
+        let since_ms = self.now.ms - self.settings.fetch_timeout_ms;
+        let mut fetching = leading.successors(&self.history, &self.me);
+        fetching.retain(|voter| {
+            let progress = leading.followers.get(voter);
+            progress.is_some_and(|progress| progress.last_fetch_ms >= since_ms)
+        });
+
+        if fetching.len() > self.history.voters().len() / 2 {
+            // Without preferred successors, all voters start at once. One that waited would get
+            // another Fetch response from this node, and then reject the pre-votes.
+            let request = Request::EndQuorumEpoch {
+                epoch: self.term.epoch,
+                preferred: Vec::new(),
+            };
+            self.send_to(fetching, &request);
         }
+
         self.finish()
     }
 
@@ -404,12 +458,7 @@ impl Quorum {
 
     /// Returns to the previous leader after a failed pre-vote, if there was one.
     fn end_pre_vote(&mut self) {
-        let has_leader = self
-            .term
-            .leader
-            .as_ref()
-            .is_some_and(|l| l.address.is_some());
-        if has_leader {
+        if self.leader_address().is_some() {
             self.become_follower()
         } else {
             self.become_unattached()
@@ -417,15 +466,17 @@ impl Quorum {
     }
 
     /// Starts a new epoch, because the former leader of an epoch cannot be a follower in it.
+    /// Returns false if the epoch would overflow.
     fn leave_epoch(&mut self) -> bool {
-        let next = self.term.epoch.checked_add(1);
-        if let Some(epoch) = next {
-            self.enter_epoch(epoch);
-            self.become_unattached();
-        }
-        next.is_some()
+        let Some(epoch) = self.term.epoch.checked_add(1) else {
+            return false;
+        };
+        self.enter_epoch(epoch);
+        self.become_unattached();
+        true
     }
 
+    /// A leader resigns when no majority fetches in time, or when its own removal is committed.
     fn has_to_resign(&self, leading: &Leading) -> bool {
         let has_lost_majority = self.has_other_voters() && leading.majority_by_ms <= self.now.ms;
         let was_removed = !self.is_voter() && leading.high_watermark > self.history.voters_offset();
@@ -440,13 +491,17 @@ impl Quorum {
     /// longer than theirs, so it cannot vote for them. It does not count itself towards the
     /// majority, and resigns once the record is committed.
     fn can_be_candidate(&self) -> bool {
-        let polls_all =
+        // A node that has lost records can run only if it may give them up. It then needs all
+        // voters.
+        let can_ask_all_voters =
             self.settings.may_give_up_lost && self.is_voter() && self.has_other_voters();
-        self.history.is_recent_voter(&self.me) && (self.lost_end().is_none() || polls_all)
+        let has_sufficient_log = self.lost_end().is_none() || can_ask_all_voters;
+
+        self.history.is_recent_voter(&self.me) && has_sufficient_log
     }
 
     pub(super) fn has_other_voters(&self) -> bool {
-        self.history.keys().any(|voter| !voter.matches(&self.me))
+        self.history.other_voters(&self.me).next().is_some()
     }
 
     /// Returns how long the leader waits for fetches from a majority before it resigns. As in
@@ -455,12 +510,16 @@ impl Quorum {
         self.settings.fetch_timeout_ms.saturating_mul(3) / 2
     }
 
+    /// Returns a random deadline between one and two election timeouts from now, so that the voters
+    /// rarely start their elections together.
     pub(super) fn random_election_ms(&mut self) -> i64 {
         let timeout_ms = self.settings.election_timeout_ms.max(1);
-        let more_ms = self.random.next_u64() % timeout_ms.unsigned_abs();
-        self.after_ms(timeout_ms.saturating_add_unsigned(more_ms))
+        let jitter_ms = self.random.next_u64() % timeout_ms.unsigned_abs();
+        self.after_ms(timeout_ms.saturating_add_unsigned(jitter_ms))
     }
 
+    /// Returns the time `ms` from now. It is always in the future, so that a timeout of 0 cannot
+    /// cause an endless series of transitions.
     pub(super) fn after_ms(&self, ms: i64) -> i64 {
         self.now.ms.saturating_add(ms.max(1))
     }

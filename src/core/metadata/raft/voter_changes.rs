@@ -26,26 +26,29 @@ impl Quorum {
     pub fn check_new_voter(&self, voter: &Voter) -> Result<(), Problem> {
         self.check_reachable(voter, "Add")?;
         self.check_change("adding")?;
-        if self.voters().iter().any(|known| known.id == voter.id) {
-            let (key, voters) = (ReplicaKey::of(voter), self.names());
+
+        if self.voters().iter().any(|other| other.id == voter.id) {
+            let key = ReplicaKey::of(voter);
+            let voters = self.format_voters();
             let message =
                 format!("The voter id for {key} is already part of the set of voters [{voters}].");
-            Err(Problem::new(ErrorCode::DuplicateVoter, message))
-        } else {
-            Ok(())
+            return Err(Problem::new(ErrorCode::DuplicateVoter, message));
         }
+        Ok(())
     }
 
     /// AddRaftVoter (80): returns the voters including the new one.
     pub fn add_voter(&self, now: Now, voter: Voter) -> Result<Vec<Voter>, Problem> {
         self.check_new_voter(&voter)?;
         self.check_levels(&voter)?;
+
         let key = ReplicaKey::of(&voter);
-        if !self.has_followed(&key, now.ms) {
-            return Err(retriable(&format!(
-                "Aborted add voter operation for {key} since it is lagging behind"
-            )));
+        if !self.has_caught_up(&key, now.ms) {
+            let message =
+                format!("Aborted add voter operation for {key} since it is lagging behind");
+            return Err(retriable(&message));
         }
+
         let mut voters = self.voters().to_vec();
         voters.push(voter);
         Ok(voters)
@@ -57,23 +60,24 @@ impl Quorum {
         if !self.is_leader() {
             return Err(not_leader());
         }
-        if !names_replica(&key) {
-            return Err(unnamed("Remove"));
+        if !is_valid_key(&key) {
+            return Err(invalid_voter("Remove"));
         }
         self.check_change("removing")?;
+
         let mut voters = self.voters().to_vec();
         voters.retain(|voter| ReplicaKey::of(voter) != key);
-        match voters.len() {
-            // The last voter cannot be removed.
-            len if len == 0 || len == self.voters().len() => {
-                let message = format!(
-                    "Cannot remove voter {key} from the set of voters [{}]",
-                    self.names()
-                );
-                Err(Problem::new(ErrorCode::VoterNotFound, message))
-            }
-            _ => Ok(voters),
+
+        // The last voter cannot be removed.
+        let is_unknown = voters.len() == self.voters().len();
+        if is_unknown || voters.is_empty() {
+            let message = format!(
+                "Cannot remove voter {key} from the set of voters [{}]",
+                self.format_voters()
+            );
+            return Err(Problem::new(ErrorCode::VoterNotFound, message));
         }
+        Ok(voters)
     }
 
     /// UpdateRaftVoter (82): changes the addresses or supported levels of a voter. Returns `None`
@@ -87,26 +91,30 @@ impl Quorum {
         voter: Voter,
     ) -> Result<(Option<Vec<Voter>>, Vec<Action>), Problem> {
         self.set_now(now);
+
         self.check_reachable(&voter, "Update")?;
         let is_static = self.kraft_version() < VOTERS_IN_LOG;
         if is_static {
-            self.established().map(|_| ())?
+            self.established_high_watermark()?;
         } else {
-            self.check_change("updating")?
+            self.check_change("updating")?;
         }
         self.check_levels(&voter)?;
+
         let key = ReplicaKey::of(&voter);
         let Some(current) = self.history.voter(&key).cloned() else {
             let message = format!("Node {} with this directory is not a voter.", voter.id);
             return Err(Problem::new(ErrorCode::VoterNotFound, message));
         };
         self.record_voter(Some(ReplicaKey::of(&current)));
+
         let changed = match &mut self.state {
             State::Leader(leading) if is_static => {
                 replace(&mut leading.announced_voters, &voter);
                 None
             }
-            _ => (!is_same(&current, &voter)).then(|| self.voters_with(&voter)),
+            _ if is_same(&current, &voter) => None,
+            _ => Some(self.voters_with(&voter)),
         };
         Ok((changed, self.report()))
     }
@@ -114,44 +122,46 @@ impl Quorum {
     /// Upgrades `kraft.version` from 0 to 1: returns the voters to write after the KRaftVersion
     /// record. All voters must have sent UpdateRaftVoter before.
     pub fn upgrade(&self) -> Result<Vec<Voter>, Problem> {
-        self.established()?;
+        self.established_high_watermark()?;
         let State::Leader(leading) = &self.state else {
             return Err(not_leader());
         };
-        let is_known =
-            |voter: &Voter| !voter.directory_id.is_nil() && supports(voter, VOTERS_IN_LOG);
-        let unknown = leading
-            .announced_voters
-            .iter()
-            .find(|voter| !is_known(voter));
-        match unknown {
-            _ if self.kraft_version() >= VOTERS_IN_LOG => {
-                let message = "kraft.version is 1 already.";
-                Err(Problem::new(ErrorCode::InvalidUpdateVersion, message))
-            }
-            Some(voter) => {
+        if self.kraft_version() >= VOTERS_IN_LOG {
+            let message = "kraft.version is 1 already.";
+            return Err(Problem::new(ErrorCode::InvalidUpdateVersion, message));
+        }
+
+        for voter in &leading.announced_voters {
+            // A static voter has no directory id until it has sent UpdateRaftVoter.
+            if voter.directory_id.is_nil() || !supports(voter, VOTERS_IN_LOG) {
                 let message = format!(
                     "Invalid upgrade of kraft.version to 1 because not all of the voters support \
                      it: {} has not reported its versions",
                     ReplicaKey::of(voter)
                 );
-                Err(Problem::new(ErrorCode::InvalidUpdateVersion, message))
+                return Err(Problem::new(ErrorCode::InvalidUpdateVersion, message));
             }
-            None => Ok(leading.announced_voters.clone()),
         }
+        Ok(leading.announced_voters.clone())
     }
 
     /// Returns the `kraft.version` and the voters for the first batch of a new leader, if they are
     /// missing in the log or this node's entry is outdated.
     pub(super) fn quorum_to_write(&self) -> Option<(i16, Vec<Voter>)> {
-        let me = &self.settings.me;
-        let is_known = self
-            .history
-            .voter(&self.me)
-            .is_none_or(|voter| is_same(voter, me));
-        let is_written = self.history.voters_offset().is_some() && is_known;
         let version = self.kraft_version();
-        (version >= VOTERS_IN_LOG && !is_written).then(|| (version, self.voters_with(me)))
+        if version < VOTERS_IN_LOG {
+            return None;
+        }
+
+        let me = &self.settings.me;
+        let entry = self.history.voter(&self.me);
+        let is_outdated = entry.is_some_and(|entry| !is_same(entry, me));
+        let is_in_log = self.history.voters_offset().is_some();
+        if is_in_log && !is_outdated {
+            return None;
+        }
+
+        Some((version, self.voters_with(me)))
     }
 
     /// Returns the voters with this one replaced.
@@ -161,9 +171,11 @@ impl Quorum {
         voters
     }
 
-    /// Checks whether the voters can be changed now.
+    /// Checks that the voters are in the log, and that their previous change is committed. `doing`
+    /// is the verb for the error message.
     fn check_change(&self, doing: &str) -> Result<(), Problem> {
-        let high_watermark = self.established()?;
+        let high_watermark = self.established_high_watermark()?;
+
         let kraft_version = self.kraft_version();
         if kraft_version < VOTERS_IN_LOG {
             let message = format!(
@@ -172,6 +184,7 @@ impl Quorum {
             );
             return Err(Problem::new(ErrorCode::UnsupportedVersion, message));
         }
+
         match self.history.voters_offset() {
             Some(offset) if offset < high_watermark => Ok(()),
             _ => Err(retriable(
@@ -181,66 +194,77 @@ impl Quorum {
     }
 
     /// Returns the high watermark, if this leader has established one in its epoch.
-    fn established(&self) -> Result<i64, Problem> {
-        let none = "Request timed out waiting for leader to establish HWM and fence previous \
-                    voter changes";
-        match &self.state {
-            State::Leader(leading) => leading.high_watermark.ok_or_else(|| retriable(none)),
-            _ => Err(not_leader()),
-        }
+    fn established_high_watermark(&self) -> Result<i64, Problem> {
+        let State::Leader(leading) = &self.state else {
+            return Err(not_leader());
+        };
+
+        let message = "Request timed out waiting for leader to establish HWM and fence previous \
+                       voter changes";
+        leading.high_watermark.ok_or_else(|| retriable(message))
     }
 
+    /// Checks that this node is the leader, and that the request identifies the voter and has its
+    /// address. `request` is the name for the error message.
     fn check_reachable(&self, voter: &Voter, request: &str) -> Result<(), Problem> {
-        match () {
-            () if !self.is_leader() => Err(not_leader()),
-            () if !names_replica(&ReplicaKey::of(voter)) => Err(unnamed(request)),
-            () if self.listener_of(voter).is_none() => {
-                let listener = &self.settings.listener;
-                let message = format!(
-                    "{request} voter request didn't include the endpoint for the default listener \
-                     {listener}"
-                );
-                Err(Problem::new(ErrorCode::InvalidRequest, message))
-            }
-            () => Ok(()),
+        if !self.is_leader() {
+            return Err(not_leader());
         }
-    }
+        if !is_valid_key(&ReplicaKey::of(voter)) {
+            return Err(invalid_voter(request));
+        }
 
-    fn check_levels(&self, voter: &Voter) -> Result<(), Problem> {
-        let (finalized, (min, max)) = (self.kraft_version(), voter.kraft_versions);
-        if supports(voter, finalized) {
-            Ok(())
-        } else {
+        if self.listener_of(voter).is_none() {
+            let listener = &self.settings.listener;
             let message = format!(
-                "{} supports kraft.version {min} to {max}, and {finalized} is the finalized \
-                 version",
-                ReplicaKey::of(voter)
+                "{request} voter request didn't include the endpoint for the default listener \
+                 {listener}"
             );
-            Err(Problem::new(ErrorCode::InvalidRequest, message))
+            return Err(Problem::new(ErrorCode::InvalidRequest, message));
         }
+        Ok(())
     }
 
-    fn names(&self) -> String {
+    /// Checks that the voter supports the finalized `kraft.version`.
+    fn check_levels(&self, voter: &Voter) -> Result<(), Problem> {
+        let finalized = self.kraft_version();
+        if supports(voter, finalized) {
+            return Ok(());
+        }
+
+        let (min, max) = voter.kraft_versions;
+        let message = format!(
+            "{} supports kraft.version {min} to {max}, and {finalized} is the finalized version",
+            ReplicaKey::of(voter)
+        );
+        Err(Problem::new(ErrorCode::InvalidRequest, message))
+    }
+
+    fn format_voters(&self) -> String {
         let names: Vec<String> = self.history.keys().map(|key| key.to_string()).collect();
         names.join(", ")
     }
 
-    fn has_followed(&self, key: &ReplicaKey, now_ms: i64) -> bool {
+    /// Returns whether the replica has caught up at some time, and has fetched recently.
+    fn has_caught_up(&self, key: &ReplicaKey, now_ms: i64) -> bool {
         let State::Leader(leading) = &self.state else {
             return false;
         };
+
         let progress = leading.followers.get(key);
-        progress.is_some_and(|progress| {
-            progress.last_caught_up_ms.is_some()
-                && now_ms - progress.last_fetch_ms < FOLLOWED_WITHIN_MS
-        })
+        let Some(progress) = progress else {
+            return false;
+        };
+        progress.last_caught_up_ms.is_some() && now_ms - progress.last_fetch_ms < FOLLOWED_WITHIN_MS
     }
 }
 
 fn supports(voter: &Voter, kraft_version: i16) -> bool {
-    (voter.kraft_versions.0..=voter.kraft_versions.1).contains(&kraft_version)
+    let (min, max) = voter.kraft_versions;
+    (min..=max).contains(&kraft_version)
 }
 
+/// Replaces the entry that has the id of `voter`, if there is one.
 fn replace(voters: &mut [Voter], voter: &Voter) {
     if let Some(current) = voters.iter_mut().find(|current| current.id == voter.id) {
         current.clone_from(voter);
@@ -248,16 +272,16 @@ fn replace(voters: &mut [Voter], voter: &Voter) {
 }
 
 /// With `kraft.version` 1 a voter is identified by its node id and directory id.
-fn names_replica(key: &ReplicaKey) -> bool {
+fn is_valid_key(key: &ReplicaKey) -> bool {
     key.id >= 0 && !key.directory_id.is_nil()
 }
 
-fn unnamed(request: &str) -> Problem {
+fn invalid_voter(request: &str) -> Problem {
     let message = format!("{request} voter request didn't include a valid voter");
     Problem::new(ErrorCode::InvalidRequest, message)
 }
 
-/// A retriable error.
+/// Returns REQUEST_TIMED_OUT, after which the client can send the request again.
 fn retriable(message: &str) -> Problem {
     Problem::new(ErrorCode::RequestTimedOut, message)
 }

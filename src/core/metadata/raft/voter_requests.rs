@@ -5,16 +5,19 @@ use std::collections::BTreeMap;
 
 use super::ReplicaKey;
 
+/// State of the request to one voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum VoterProgress {
-    /// Send or repeat the request at this time.
-    Open {
-        ask_ms: i64,
+    /// The voter has not responded. The request is sent or repeated at `send_ms`.
+    Pending {
+        send_ms: i64,
     },
-    Yes,
-    No,
+    /// The voter has granted its vote, or has acknowledged the resignation.
+    Granted,
+    Rejected,
 }
 
+/// The responses of all voters to one request, and the times of the retries.
 #[derive(Clone, Debug)]
 pub(super) struct VoterRequests {
     voters: BTreeMap<ReplicaKey, VoterProgress>,
@@ -28,11 +31,12 @@ impl VoterRequests {
     pub fn new(voters: impl Iterator<Item = ReplicaKey>, me: &ReplicaKey) -> Self {
         let progress = |voter: &ReplicaKey| {
             if voter.matches(me) {
-                VoterProgress::Yes
+                VoterProgress::Granted
             } else {
-                VoterProgress::Open { ask_ms: i64::MIN }
+                VoterProgress::Pending { send_ms: i64::MIN }
             }
         };
+
         Self {
             voters: voters.map(|voter| (voter, progress(&voter))).collect(),
             needs_all: false,
@@ -44,17 +48,20 @@ impl VoterRequests {
     pub fn requests_due(&mut self, now_ms: i64, again_ms: i64) -> Vec<ReplicaKey> {
         let mut due = Vec::new();
         for (voter, progress) in &mut self.voters {
-            if matches!(progress, VoterProgress::Open { ask_ms } if *ask_ms <= now_ms) {
-                *progress = VoterProgress::Open { ask_ms: again_ms };
+            if let VoterProgress::Pending { send_ms } = progress
+                && *send_ms <= now_ms
+            {
+                *send_ms = again_ms;
                 due.push(*voter);
             }
         }
         due
     }
 
+    /// Returns when the next request is due; `None` if all voters have responded.
     pub fn next_due_ms(&self) -> Option<i64> {
         let due = |progress: &VoterProgress| match progress {
-            VoterProgress::Open { ask_ms } => Some(*ask_ms),
+            VoterProgress::Pending { send_ms } => Some(*send_ms),
             _ => None,
         };
         self.voters.values().filter_map(due).min()
@@ -62,43 +69,47 @@ impl VoterRequests {
 
     /// Records the response of a voter. A grant is final. It replaces a rejection, which may be the
     /// late response to an earlier pre-vote in the same epoch.
-    pub fn record(&mut self, voter: &ReplicaKey, is_yes: bool) {
-        if let Some(progress @ (VoterProgress::Open { .. } | VoterProgress::No)) =
-            self.voters.get_mut(voter)
-        {
-            *progress = if is_yes {
-                VoterProgress::Yes
-            } else {
-                VoterProgress::No
-            };
+    pub fn record(&mut self, voter: &ReplicaKey, is_granted: bool) {
+        let Some(progress) = self.voters.get_mut(voter) else {
+            return;
+        };
+
+        if is_granted {
+            *progress = VoterProgress::Granted;
+        } else if *progress != VoterProgress::Granted {
+            *progress = VoterProgress::Rejected;
         }
     }
 
+    /// Repeats the request at `at_ms`, unless the voter has responded.
     pub fn schedule_retry(&mut self, voter: &ReplicaKey, at_ms: i64) {
-        if let Some(VoterProgress::Open { ask_ms }) = self.voters.get_mut(voter) {
-            *ask_ms = at_ms;
+        if let Some(VoterProgress::Pending { send_ms }) = self.voters.get_mut(voter) {
+            *send_ms = at_ms;
         }
     }
 
     pub fn granted(&self) -> impl Iterator<Item = ReplicaKey> {
-        let is_yes =
-            |(_, progress): &(&ReplicaKey, &VoterProgress)| **progress == VoterProgress::Yes;
-        self.voters.iter().filter(is_yes).map(|(voter, _)| *voter)
+        self.voters
+            .iter()
+            .filter(|(_, progress)| **progress == VoterProgress::Granted)
+            .map(|(voter, _)| *voter)
     }
 
     pub fn is_won(&self) -> bool {
         self.granted().count() >= self.needed()
     }
 
+    /// Returns whether so many voters have rejected the request that the others are not enough.
     pub fn is_lost(&self) -> bool {
-        let against = self
+        let rejections = self
             .voters
             .values()
-            .filter(|s| **s == VoterProgress::No)
+            .filter(|progress| **progress == VoterProgress::Rejected)
             .count();
-        self.voters.len() - against < self.needed()
+        self.voters.len() - rejections < self.needed()
     }
 
+    /// Returns the number of grants that wins the vote.
     fn needed(&self) -> usize {
         if self.needs_all {
             self.voters.len()

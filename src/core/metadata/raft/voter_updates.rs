@@ -1,7 +1,7 @@
 //! Updates that a follower sends to the leader: its addresses and supported levels if they have
 //! changed, and, with `controller.quorum.auto.join.enable`, the request to become a voter.
 
-use ottla_base::ErrorCode;
+use ottla_base::{ErrorCode, Uuid};
 
 use super::states::State;
 use super::voter_changes::VOTERS_IN_LOG;
@@ -11,9 +11,11 @@ use super::{Call, PartitionResponse, Quorum, ReplicaKey, Request};
 /// Update that the leader needs from this node.
 #[derive(Clone, Copy, Debug)]
 enum VoterUpdate {
+    /// This node's addresses or supported levels.
     Update,
+    /// This node, as a new voter.
     Add,
-    /// This node's old entry, with its previous directory id.
+    /// The removal of this node's old entry, with its previous directory id.
     Remove(ReplicaKey),
 }
 
@@ -21,18 +23,26 @@ impl Quorum {
     /// Returns when to send an update to the leader; `None` if it has the current data.
     pub(super) fn update_due_ms(&self) -> Option<i64> {
         match &self.state {
-            State::Follower { update_due_ms, .. } if self.pending_update().is_some() => {
-                Some(*update_due_ms)
+            State::Follower(following) if self.pending_update().is_some() => {
+                Some(following.update_due_ms)
             }
             _ => None,
         }
     }
 
+    /// Sends the pending update to the leader if it is due, and schedules its repetition.
     pub(super) fn send_update(&mut self) {
         let is_due = self.update_due_ms().is_some_and(|ms| ms <= self.now.ms);
-        let Some(update) = self.pending_update().filter(|_| is_due) else {
+        if !is_due {
+            return;
+        }
+        let Some(update) = self.pending_update() else {
             return;
         };
+        let Some(leader_id) = self.leader_id() else {
+            return;
+        };
+
         let voter = self.settings.me.clone();
         let request = match update {
             VoterUpdate::Update => Request::UpdateRaftVoter {
@@ -42,17 +52,18 @@ impl Quorum {
             VoterUpdate::Add => Request::AddRaftVoter { voter },
             VoterUpdate::Remove(voter) => Request::RemoveRaftVoter { voter },
         };
+
+        // The voters in this node's log may not include the leader yet.
+        let leader_key = self.history.keys().find(|voter| voter.id == leader_id);
+        let to = leader_key.unwrap_or(ReplicaKey {
+            id: leader_id,
+            directory_id: Uuid::nil(),
+        });
+        self.calls.push(Call { to, request });
+
         let next_ms = self.after_ms(self.settings.fetch_timeout_ms);
-        if let State::Follower { update_due_ms, .. } = &mut self.state
-            && let Some(leader) = &self.term.leader
-        {
-            *update_due_ms = next_ms;
-            let key = self.history.keys().find(|voter| voter.id == leader.id);
-            let to = key.unwrap_or(ReplicaKey {
-                id: leader.id,
-                directory_id: Default::default(),
-            });
-            self.calls.push(Call { to, request });
+        if let State::Follower(following) = &mut self.state {
+            following.update_due_ms = next_ms;
         }
     }
 
@@ -63,45 +74,49 @@ impl Quorum {
             response.error,
             ErrorCode::None | ErrorCode::UnsupportedVersion
         );
+        let is_current = epoch == self.term.epoch && epoch == response.epoch;
+        if !is_accepted || !is_current {
+            return;
+        }
+
+        // Like a Fetch response, this one shows that the leader is alive.
         let next_ms = self.after_ms(self.settings.fetch_timeout_ms);
-        if let State::Follower {
-            fetch_by_ms,
-            has_fetched,
-            has_introduced,
-            ..
-        } = &mut self.state
-            && is_accepted
-            && epoch == self.term.epoch
-            && epoch == response.epoch
-        {
-            (*fetch_by_ms, *has_fetched, *has_introduced) = (next_ms, true, true);
+        if let State::Follower(following) = &mut self.state {
+            following.fetch_by_ms = next_ms;
+            following.has_fetched = true;
+            following.has_updated_leader = true;
         }
     }
 
     /// Records that this node is a voter. The log must contain all committed records.
     pub(super) fn record_membership(&mut self) {
-        self.has_joined |= self.kraft_version() >= VOTERS_IN_LOG && self.is_voter();
+        if self.kraft_version() >= VOTERS_IN_LOG && self.is_voter() {
+            self.has_joined = true;
+        }
     }
 
+    /// Compares this node with its entry among the voters, and returns the update that it needs.
     fn pending_update(&self) -> Option<VoterUpdate> {
-        let State::Follower { has_introduced, .. } = &self.state else {
+        let State::Follower(following) = &self.state else {
             return None;
         };
         let me = &self.settings.me;
-        let registered = self.voters().iter().find(|voter| voter.id == me.id);
-        match registered {
-            // With static voters, the leader keeps this node's data only in memory, so each new
-            // leader needs it again.
-            _ if self.kraft_version() < VOTERS_IN_LOG => {
-                (registered.is_some() && !has_introduced).then_some(VoterUpdate::Update)
-            }
-            Some(registered) if is_same(registered, me) => None,
-            Some(registered) if registered.directory_id == me.directory_id => {
-                Some(VoterUpdate::Update)
-            }
-            _ if !self.settings.auto_join || self.has_joined => None,
-            Some(registered) => Some(VoterUpdate::Remove(ReplicaKey::of(registered))),
-            None => Some(VoterUpdate::Add),
+        let entry = self.voters().iter().find(|voter| voter.id == me.id);
+
+        // With static voters, the leader keeps this node's data only in memory, so each new
+        // leader needs it again.
+        if self.kraft_version() < VOTERS_IN_LOG {
+            let is_needed = entry.is_some() && !following.has_updated_leader;
+            return is_needed.then_some(VoterUpdate::Update);
+        }
+
+        let may_join = self.settings.auto_join && !self.has_joined;
+        match entry {
+            Some(entry) if is_same(entry, me) => None,
+            Some(entry) if entry.directory_id == me.directory_id => Some(VoterUpdate::Update),
+            Some(entry) if may_join => Some(VoterUpdate::Remove(ReplicaKey::of(entry))),
+            None if may_join => Some(VoterUpdate::Add),
+            _ => None,
         }
     }
 }

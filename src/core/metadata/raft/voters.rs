@@ -6,13 +6,14 @@ use super::ReplicaKey;
 use crate::image::Voter;
 
 /// Offset of entries that are not in a record, but come from the settings or from formatting.
-const NOWHERE: i64 = -1;
+const NO_OFFSET: i64 = -1;
 
 /// The voters and `kraft.version` in the log, including records that are not committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumHistory {
-    /// Sorted by offset, never empty.
+    /// Each level with the offset of its record. Sorted by offset, never empty.
     kraft_versions: Vec<(i64, i16)>,
+    /// Each set of voters with the offset of its record. Sorted by offset, never empty.
     voters: Vec<(i64, Vec<Voter>)>,
 }
 
@@ -21,7 +22,7 @@ impl QuorumHistory {
     /// snapshot from formatting, and for `controller.quorum.voters`, whose voters have no directory
     /// ids.
     pub fn new(end_offset: i64, kraft_version: i16, voters: Vec<Voter>) -> Self {
-        let offset = (end_offset - 1).max(NOWHERE);
+        let offset = (end_offset - 1).max(NO_OFFSET);
         Self {
             kraft_versions: vec![(offset, kraft_version)],
             voters: vec![(offset, voters)],
@@ -47,8 +48,8 @@ impl QuorumHistory {
     /// Removes old entries that are not needed, because the log cannot be truncated before
     /// `offset`.
     pub(super) fn discard_before(&mut self, offset: i64) {
-        settle(&mut self.kraft_versions, offset);
-        settle(&mut self.voters, offset);
+        discard_before(&mut self.kraft_versions, offset);
+        discard_before(&mut self.voters, offset);
     }
 
     pub fn kraft_version(&self) -> i16 {
@@ -64,7 +65,7 @@ impl QuorumHistory {
     /// Returns the offset of the latest voters in the log; `None` if it has none yet.
     pub fn voters_offset(&self) -> Option<i64> {
         let offset = self.voters.last().map(|(offset, _)| *offset);
-        offset.filter(|offset| *offset != NOWHERE)
+        offset.filter(|offset| *offset != NO_OFFSET)
     }
 
     /// Returns the voter entry of `key`. Static voters are matched by id only.
@@ -77,39 +78,49 @@ impl QuorumHistory {
     /// Returns whether `key` is in the latest set of voters, or in the previous set while the
     /// latest may still be uncommitted.
     pub(super) fn is_recent_voter(&self, key: &ReplicaKey) -> bool {
-        let newest = self.voters.iter().rev().take(2);
-        newest
+        self.voters
+            .iter()
+            .rev()
+            .take(2)
             .flat_map(|(_, voters)| voters)
             .any(|voter| ReplicaKey::of(voter).matches(key))
     }
 
+    /// Returns the keys of the latest voters.
     pub(super) fn keys(&self) -> impl Iterator<Item = ReplicaKey> {
         self.voters().iter().map(ReplicaKey::of)
+    }
+
+    /// Like [`Self::keys`], without the entry of `me`.
+    pub(super) fn other_voters(&self, me: &ReplicaKey) -> impl Iterator<Item = ReplicaKey> {
+        self.keys().filter(|voter| !voter.matches(me))
     }
 }
 
 /// Returns whether both entries are equal, regardless of the order of the addresses.
 pub(super) fn is_same(a: &Voter, b: &Voter) -> bool {
-    (a.id, a.directory_id, a.kraft_versions) == (b.id, b.directory_id, b.kraft_versions)
+    let is_in_b = |endpoint| b.endpoints.contains(endpoint);
+    a.id == b.id
+        && a.directory_id == b.directory_id
+        && a.kraft_versions == b.kraft_versions
         && a.endpoints.len() == b.endpoints.len()
-        && a.endpoints
-            .iter()
-            .all(|endpoint| b.endpoints.contains(endpoint))
+        && a.endpoints.iter().all(is_in_b)
 }
 
+/// Removes the entries at and after `end_offset`, but never the first one.
 fn truncate<T>(entries: &mut Vec<(i64, T)>, end_offset: i64) {
-    while entries.len() > 1
-        && entries
-            .last()
-            .is_some_and(|(offset, _)| *offset >= end_offset)
+    while let [_, .., (offset, _)] = entries.as_slice()
+        && *offset >= end_offset
     {
         entries.pop();
     }
 }
 
-fn settle<T>(entries: &mut Vec<(i64, T)>, settled: i64) {
-    let newest = entries.iter().rposition(|(offset, _)| *offset < settled);
-    entries.drain(..newest.unwrap_or(0));
+/// Removes the entries before `offset`, except for the last of them, which is still in effect
+/// there.
+fn discard_before<T>(entries: &mut Vec<(i64, T)>, offset: i64) {
+    let in_effect = entries.iter().rposition(|(start, _)| *start < offset);
+    entries.drain(..in_effect.unwrap_or(0));
 }
 
 #[cfg(test)]
@@ -132,6 +143,7 @@ mod tests {
     fn voters_apply_from_their_record_until_it_is_truncated() {
         let mut history = QuorumHistory::new(0, 0, voters(&[1]));
         assert_eq!(history.voters_offset(), None);
+
         history.add_kraft_version(7, 1);
         history.add_voters(8, voters(&[1, 2]));
         history.add_voters(20, voters(&[1, 2, 3]));
@@ -139,13 +151,16 @@ mod tests {
             (history.voters().len(), history.voters_offset()),
             (3, Some(20))
         );
+
         history.truncate(20);
         assert_eq!(
             (history.voters().len(), history.voters_offset()),
             (2, Some(8))
         );
+
         history.truncate(8);
         assert_eq!((history.voters().len(), history.kraft_version()), (1, 1));
+
         history.truncate(0);
         assert_eq!((history.voters().len(), history.kraft_version()), (1, 0));
     }
@@ -156,8 +171,10 @@ mod tests {
         for offset in 10..200 {
             history.add_voters(offset, voters(&[1, 2]));
         }
+
         history.discard_before(199);
         assert_eq!(history.voters.len(), 2);
+
         history.truncate(199);
         assert_eq!(history.voters_offset(), Some(198));
     }

@@ -20,6 +20,7 @@ record_schema! {
         cordoned_log_dirs: Option<Vec<Uuid>>, versions 4.., tag 1;
     }
 
+    /// A listener of a node.
     pub struct EndPointRecord {
         name: String;
         host: String;
@@ -28,6 +29,7 @@ record_schema! {
         security_protocol: i16;
     }
 
+    /// The levels of a feature that a node supports.
     pub struct FeatureRangeRecord {
         name: String;
         min_supported_version: i16;
@@ -51,6 +53,7 @@ record_schema! {
         epoch: i64;
     }
 
+    /// Changed fields of a broker's registration.
     pub struct BrokerRegistrationChangeRecord: versions 0..=3, flexible 0.. {
         broker_id: i32;
         broker_epoch: i64;
@@ -78,20 +81,24 @@ record_schema! {
 }
 
 impl BrokerRegistrationChangeRecord {
+    /// Value of `fenced` that fences the broker.
+    pub(crate) const FENCE: i8 = 1;
+    /// Value of `fenced` that unfences the broker.
+    pub(crate) const UNFENCE: i8 = -1;
+    /// Value of `in_controlled_shutdown` that starts a controlled shutdown.
+    pub(crate) const BEGIN_SHUTDOWN: i8 = 1;
+
     /// Returns the lowest version that supports the fields in use. Kafka writes this version, so
     /// that older nodes can read the record.
     pub(super) fn lowest_version(&self) -> i16 {
-        match self {
-            Self {
-                cordoned_log_dirs: Some(_),
-                ..
-            } => 3,
-            Self { log_dirs, .. } if !log_dirs.is_empty() => 2,
-            Self {
-                in_controlled_shutdown: 1,
-                ..
-            } => 1,
-            _ => 0,
+        if self.cordoned_log_dirs.is_some() {
+            3
+        } else if !self.log_dirs.is_empty() {
+            2
+        } else if self.in_controlled_shutdown == Self::BEGIN_SHUTDOWN {
+            1
+        } else {
+            0
         }
     }
 }

@@ -41,6 +41,7 @@ pub enum RecordError {
     Frame(#[from] SchemaError),
 }
 
+/// Defines [`Record`] and its dispatch from a list of type codes, variants and record bodies.
 macro_rules! records {
     ($($code:literal $variant:ident($body:ident),)*) => {
         /// A record of the metadata log.
@@ -58,13 +59,13 @@ macro_rules! records {
                 match self { $(Self::$variant(_) => <$body as Schema>::NAME,)* }
             }
 
-            fn decode_body(code: u32, version: i16, reader: &mut Reader<'_>) -> Result<Self, RecordError> {
+            fn decode_body(
+                code: u32,
+                version: i16,
+                reader: &mut Reader<'_>,
+            ) -> Result<Self, RecordError> {
                 match code {
-                    $($code => {
-                        let body = <$body as Schema>::decode(reader, version);
-                        let body = body.and_then(|body| reader.expect_end().map(|()| body));
-                        body.map(Self::$variant).map_err(|source| RecordError::Body { kind: <$body as Schema>::NAME, source })
-                    })*
+                    $($code => decode_whole::<$body>(reader, version).map(Self::$variant),)*
                     _ => Err(RecordError::UnknownType(code)),
                 }
             }
@@ -77,8 +78,9 @@ macro_rules! records {
 
             fn encode_body(&self, writer: &mut Writer, version: i16) -> Result<(), RecordError> {
                 match self {
-                    $(Self::$variant(body) => body.encode(writer, version)
-                        .map_err(|source| RecordError::Body { kind: <$body as Schema>::NAME, source }),)*
+                    $(Self::$variant(body) => {
+                        body.encode(writer, version).map_err(body_error::<$body>)
+                    })*
                 }
             }
         }
@@ -138,6 +140,8 @@ impl Record {
         ))
     }
 
+    /// Hides the secrets in broker configs and SCRAM credentials.
+    ///
     /// The record of a delegation token has no secret: its HMAC is derived from
     /// `delegation.token.secret.key`.
     fn without_secrets(self) -> Self {
@@ -167,23 +171,28 @@ impl Record {
         if frame != FRAME_VERSION {
             return Err(RecordError::UnknownFrame(frame));
         }
+
         let code = reader.uvarint()?;
         let version = i16::try_from(reader.uvarint()?).unwrap_or(i16::MAX);
-        Self::decode_body(code, version, &mut reader).map(|record| (record, version))
+        let record = Self::decode_body(code, version, &mut reader)?;
+        Ok((record, version))
     }
 
     /// Encodes the value for the log, in a version that all nodes with this metadata version can
     /// read.
     pub fn encode(&self, metadata_version: MetadataVersion) -> Result<Bytes, RecordError> {
         let version = self.version_for(metadata_version);
+
         let mut writer = Writer::new();
         writer.uvarint(FRAME_VERSION);
         writer.uvarint(self.type_code());
         writer.uvarint(version.unsigned_abs().into());
+
         self.encode_body(&mut writer, version)?;
         Ok(writer.into_bytes())
     }
 
+    /// Returns the version in which this record is written.
     fn version_for(&self, metadata_version: MetadataVersion) -> i16 {
         match self {
             Self::RegisterBroker(_) => metadata_version.register_broker_version(),
@@ -194,17 +203,31 @@ impl Record {
     }
 }
 
+/// Decodes the body of a record, which must be followed by no further bytes.
+fn decode_whole<T: Schema>(reader: &mut Reader<'_>, version: i16) -> Result<T, RecordError> {
+    let body = T::decode(reader, version).map_err(body_error::<T>)?;
+    reader.expect_end().map_err(body_error::<T>)?;
+    Ok(body)
+}
+
+fn body_error<T: Schema>(source: SchemaError) -> RecordError {
+    RecordError::Body {
+        kind: T::NAME,
+        source,
+    }
+}
+
 /// Converts a name to the form in Kafka's metadata JSON, for example `TopicRecord` to
 /// `TOPIC_RECORD`.
 fn upper_snake_case(name: &str) -> String {
-    let mut out = String::new();
-    for (n, c) in name.chars().enumerate() {
-        if c.is_ascii_uppercase() && n > 0 {
-            out.push('_');
+    let mut converted = String::new();
+    for (index, letter) in name.chars().enumerate() {
+        if letter.is_ascii_uppercase() && index > 0 {
+            converted.push('_');
         }
-        out.push(c.to_ascii_uppercase());
+        converted.push(letter.to_ascii_uppercase());
     }
-    out
+    converted
 }
 
 #[cfg(test)]

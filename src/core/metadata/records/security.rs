@@ -4,6 +4,7 @@ use bytes::Bytes;
 use ottla_base::{Uuid, record_schema};
 
 record_schema! {
+    /// Adds an ACL. The numbers are Kafka's codes, and the id serves only to remove the ACL.
     pub struct AccessControlEntryRecord: versions 0..=0, flexible 0.. {
         id: Uuid;
         resource_type: i8;
@@ -19,6 +20,7 @@ record_schema! {
         id: Uuid;
     }
 
+    /// Sets the credential of a user for one mechanism.
     pub struct UserScramCredentialRecord: versions 0..=0, flexible 0.. {
         name: String;
         /// 1 SCRAM-SHA-256, 2 SCRAM-SHA-512.
@@ -34,6 +36,7 @@ record_schema! {
         mechanism: i8;
     }
 
+    /// Creates a token or replaces its state. The timestamps are in milliseconds.
     pub struct DelegationTokenRecord: versions 0..=0, flexible 0.. {
         owner: String;
         requester: String;

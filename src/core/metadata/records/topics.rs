@@ -3,11 +3,13 @@
 use ottla_base::{Uuid, record_schema};
 
 record_schema! {
+    /// Creates a topic. Its partitions and configs follow in their own records.
     pub struct TopicRecord: versions 0..=0, flexible 0.. {
         name: String;
         topic_id: Uuid;
     }
 
+    /// Deletes a topic with its partitions and configs.
     pub struct RemoveTopicRecord: versions 0..=0, flexible 0.. {
         topic_id: Uuid;
     }

@@ -17,10 +17,18 @@ record_schema! {
         name: Option<String>, tag 0;
     }
 
+    /// Commits the records since the start of the transaction.
     pub struct EndTransactionRecord: versions 0..=0, flexible 0.. {}
 
     /// The records since the start of the transaction are discarded.
     pub struct AbortTransactionRecord: versions 0..=0, flexible 0.. {
         reason: Option<String>, tag 0;
     }
+}
+
+impl ZkMigrationStateRecord {
+    /// The controller copies each change of the metadata to ZooKeeper.
+    pub(crate) const IN_PROGRESS: i8 = 1;
+    /// The controller waits for the brokers before it starts the migration.
+    pub(crate) const AWAITING_BROKERS: i8 = 2;
 }
