@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use ottla_activity::History;
 use ottla_metadata::{Outcome, Problem};
 use ottla_tasks::spawn_blocking;
 use tracing::error;
@@ -29,11 +28,6 @@ impl Broker {
         if !matches!(spawn_blocking(|| thread.join()).await, Ok(Ok(()))) {
             error!("metadata log thread panicked");
         }
-    }
-
-    /// Replaces the time series of the charts. `history` must cover all traffic until now.
-    pub fn replace_history(&self, history: History) {
-        self.node.replace_history(history);
     }
 
     /// Fences a broker that was aborted, without waiting for its session timeout. This node must be

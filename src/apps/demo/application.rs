@@ -18,9 +18,10 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::{info, warn};
 
 use super::cluster::Login;
-use super::history::Journal;
 use super::shop::{APPLICATIONS, REFUSED};
 
+/// Period that the back-dated records cover.
+const HISTORY_MS: i64 = 15 * 60_000;
 const RESTART_DELAY: Duration = Duration::from_secs(10);
 /// Interval at which a stuck consumer tries its record again.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -86,13 +87,12 @@ pub struct Instance {
     application: &'static Application,
     bootstrap: String,
     config: ClientConfig,
-    journal: Arc<Journal>,
     /// Sequence number of the next record of a source.
     sequence: u32,
 }
 
 /// Returns the instances of all applications.
-pub fn instances(login: &Login, journal: &Arc<Journal>) -> Vec<Instance> {
+pub fn instances(login: &Login) -> Vec<Instance> {
     let mut instances = Vec::new();
     for application in APPLICATIONS {
         for number in 1..=application.instances {
@@ -107,7 +107,6 @@ pub fn instances(login: &Login, journal: &Arc<Journal>) -> Vec<Instance> {
                 application,
                 bootstrap: login.bootstrap.clone(),
                 config,
-                journal: journal.clone(),
                 sequence: 0,
             });
         }
@@ -124,7 +123,7 @@ impl Instance {
         };
         let producer = self.producer(self.connect().await?).await?;
         let topic = producer.topic(source.topic).await?;
-        let mut time_ms = self.journal.first_ms;
+        let mut time_ms = now_ms() - HISTORY_MS;
         while time_ms < now_ms() {
             time_ms += self.send_next(source, &topic, time_ms).await.as_millis() as i64;
         }
@@ -160,7 +159,7 @@ impl Instance {
     async fn send_next(
         &mut self,
         source: &Source,
-        topic: &TopicWriter<i64>,
+        topic: &TopicWriter<()>,
         time_ms: i64,
     ) -> Duration {
         self.send(topic, &(source.create)(self.sequence), time_ms, None)
@@ -268,7 +267,7 @@ impl Instance {
 
     async fn send(
         &self,
-        topic: &TopicWriter<i64>,
+        topic: &TopicWriter<()>,
         event: &Event,
         time_ms: i64,
         trace_id: Option<&[u8]>,
@@ -284,14 +283,14 @@ impl Instance {
                 (b"trace-id", trace_id.or(Some(new_id.as_bytes()))),
             ],
         };
-        topic.send(record, time_ms).await;
+        topic.send(record, ()).await;
     }
 
     /// Copies a record, and adds the headers of the `DeadLetterPublishingRecoverer` of Spring for
     /// Apache Kafka.
     async fn send_dead_letter(
         &self,
-        topic: &TopicWriter<i64>,
+        topic: &TopicWriter<()>,
         consumed: &ConsumedRecord,
         reason: &str,
     ) {
@@ -324,7 +323,7 @@ impl Instance {
             value: record.value.as_deref(),
             headers: &headers,
         };
-        topic.send(copy, record.timestamp).await;
+        topic.send(copy, ()).await;
     }
 
     async fn connect(&self) -> Result<Arc<Client>> {
@@ -332,11 +331,10 @@ impl Instance {
         Ok(Arc::new(Client::connect(settings).await?))
     }
 
-    /// Opens a producer that ignores failed records. The console shows the errors. The context of a
-    /// record is its timestamp.
-    async fn producer(&self, client: Arc<Client>) -> Result<Producer<i64>> {
-        let (settings, journal) = (ProducerSettings::new(&self.config)?, self.journal.clone());
-        Ok(Producer::open(client, settings, move |completed| journal.add(completed)).await?)
+    /// Opens a producer that ignores failed records. The console shows the errors.
+    async fn producer(&self, client: Arc<Client>) -> Result<Producer<()>> {
+        let settings = ProducerSettings::new(&self.config)?;
+        Ok(Producer::open(client, settings, |_| {}).await?)
     }
 
     async fn outputs(&self, client: &Arc<Client>, processor: &Processor) -> Result<Outputs> {
@@ -356,9 +354,9 @@ impl Instance {
 
 #[derive(Default)]
 struct Outputs {
-    producer: Option<Producer<i64>>,
-    results: Option<TopicWriter<i64>>,
-    dead_letters: Option<TopicWriter<i64>>,
+    producer: Option<Producer<()>>,
+    results: Option<TopicWriter<()>>,
+    dead_letters: Option<TopicWriter<()>>,
 }
 
 /// Returns a factor between 0.55 and 1.45 for all rates: the sum of two waves with periods of about

@@ -140,11 +140,6 @@ impl Cluster {
         Ok(Client::connect(settings).await?)
     }
 
-    /// Returns the brokers with their ids.
-    pub fn brokers(&self) -> impl Iterator<Item = (i32, &Broker)> {
-        (1..).zip(&self.brokers)
-    }
-
     /// Resolves when a node can no longer work.
     pub async fn failed(&self) {
         select_all(self.brokers.iter().map(|broker| Box::pin(broker.failed()))).await;

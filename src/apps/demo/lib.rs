@@ -2,12 +2,10 @@
 //! the commands.
 //!
 //! `cluster` starts the brokers, `shop` describes the topics, applications and records, and
-//! `application` runs each application as an ordinary client. `history` fills the charts from the
-//! back-dated records.
+//! `application` runs each application as an ordinary client.
 
 mod application;
 mod cluster;
-mod history;
 mod shop;
 
 use std::fs::{self, DirBuilder};
@@ -16,19 +14,27 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
 use futures::future::try_join_all;
 use nix::sys::signal::{SigSet, Signal};
 use ottla_base::Uuid;
+use ottla_client::Client;
 use ottla_startup::logging::{self, LogFormat};
 use ottla_startup::open_file_limit;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 
+use self::application::Role;
 use self::cluster::{CLIENT_PORT, CONSOLE_PORT, Cluster, VISITOR};
-use self::history::Journal;
+use self::shop::APPLICATIONS;
+
+/// After this time, the demo prints its addresses even if a group has not committed yet.
+const GROUPS_WAIT_MAX: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(clap::Args)]
 pub struct Demo {
@@ -93,10 +99,11 @@ async fn serve(arguments: &Demo, dir: &Path) -> Result<()> {
 
 /// Sets the shop up and runs its applications. Returns only after an error.
 async fn run_shop(cluster: &Cluster, dir: &Path) -> Result<()> {
-    let created = shop::create(&cluster.connect_as_operator().await?).await;
+    let operator = cluster.connect_as_operator().await?;
+    let created = shop::create(&operator).await;
     created.context("failed to create the topics and ACLs")?;
-    let journal = Arc::new(Journal::start());
-    let mut instances = application::instances(&cluster.application_login, &journal);
+
+    let mut instances = application::instances(&cluster.application_login);
     let written = try_join_all(
         instances
             .iter_mut()
@@ -104,16 +111,35 @@ async fn run_shop(cluster: &Cluster, dir: &Path) -> Result<()> {
     )
     .await;
     written.context("failed to write the first records")?;
+
     let enter_key = watch_enter_key().context("failed to start a thread")?;
     let running = instances
         .into_iter()
         .map(|instance| instance.run(enter_key.clone()));
     let running: JoinSet<_> = running.collect();
-    let filled = journal.fill_charts(cluster).await;
-    filled.context("failed to fill the charts")?;
+
+    // A visitor who opens the console at once should find all groups there.
+    let _ = timeout(GROUPS_WAIT_MAX, wait_for_groups(&operator)).await;
+    drop(operator);
     writeln!(io::stdout(), "{}", banner(cluster, dir)).context("failed to print the addresses")?;
     running.join_all().await;
     Ok(())
+}
+
+/// Waits until each application that reads a topic has committed offsets.
+async fn wait_for_groups(client: &Client) {
+    let processors = APPLICATIONS
+        .iter()
+        .filter(|application| matches!(application.role, Role::Processor(_)));
+
+    for application in processors {
+        loop {
+            match client.group_offsets(application.name).await {
+                Ok(offsets) if !offsets.is_empty() => break,
+                _ => sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
 }
 
 /// Returns a notifier for the lines of standard input.

@@ -36,8 +36,6 @@ const TOPICS: &[(&str, i32, Option<&str>)] = &[
 
 /// The application that has the permission to read its topic instead of the permission to write it.
 pub const REFUSED: &str = "review-service";
-/// The applications that never catch up.
-pub const BEHIND: [&str; 2] = ["accounting", "analytics"];
 const FIRST_ORDER: u32 = 100_000;
 /// Sequence number of the refund that is not valid JSON. It is about ten minutes old when the demo
 /// starts.

@@ -91,29 +91,6 @@ impl Drop for Demo {
     }
 }
 
-/// Compares the first 14 minutes of the chart of a topic with the timestamps of its records.
-fn assert_chart_matches_records(demo: &Demo, browser: &mut Browser) {
-    let chart = browser
-        .get("history?metrics=topic_records_in&subject=refunds")
-        .json();
-    let first_ms: usize = chart["times_ms"][0].as_str().unwrap().parse().unwrap();
-    let mut written = [0.0; 84];
-    for time_ms in demo.run("consume refunds --exit -f %T\\n").unwrap().lines() {
-        if let Some(count) =
-            written.get_mut((time_ms.parse::<usize>().unwrap() - first_ms) / 10_000)
-        {
-            *count += 1.0;
-        }
-    }
-    let rates = chart["series"][0]["values"].as_array().unwrap().iter();
-    let charted = Vec::from_iter(
-        rates
-            .take(84)
-            .map(|rate| (rate.as_f64().unwrap() * 10.0).round()),
-    );
-    assert_eq!(charted, written);
-}
-
 #[test]
 fn a_visitor_fixes_the_problems_of_the_demo() {
     let dir = tempfile::tempdir().unwrap();
@@ -132,7 +109,6 @@ fn a_visitor_fixes_the_problems_of_the_demo() {
     });
 
     assert_eq!(session["node"]["cluster_name"], "Demo shop");
-    assert_chart_matches_records(&demo, &mut browser);
 
     demo.wait_for("client refusals", "Write on Topic reviews");
     assert_eq!(demo.run("consume reviews --exit").unwrap(), "");

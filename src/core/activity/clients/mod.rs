@@ -125,13 +125,6 @@ impl Clients {
         std::mem::take(&mut self.traffic)
     }
 
-    /// Excludes the traffic that was collected so far from the rates and from the next sample. The
-    /// totals keep it.
-    pub fn restart_rates(&mut self, now_ms: i64) {
-        self.traffic = Traffic::default();
-        self.table.restart_rates(now_ms);
-    }
-
     /// Returns the totals by principal as of the last collection.
     pub fn usage(&self) -> &BTreeMap<String, PrincipalUsage> {
         &self.usage.principals

@@ -128,15 +128,6 @@ impl Table {
         row.instances.push_front(connection.instance.clone());
     }
 
-    pub fn restart_rates(&mut self, now_ms: i64) {
-        for row in self.rows.values_mut() {
-            for topic in row.writes.values_mut().chain(row.reads.values_mut()) {
-                (topic.bytes, topic.records) = Default::default();
-                topic.first_seen_ms = now_ms;
-            }
-        }
-    }
-
     pub fn add(&mut self, connection: &Connection, counts: Counts, now_ms: i64) {
         let key = self.admit(connection);
         let principal = key.0.clone();

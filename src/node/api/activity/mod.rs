@@ -82,16 +82,6 @@ impl Activity {
 }
 
 impl Node {
-    /// Replaces the history with one that covers all traffic until now.
-    pub fn replace_history(&self, history: History) {
-        collect_counters(self);
-        self.activity
-            .clients
-            .lock()
-            .restart_rates(self.clock.now_ms());
-        *self.activity.history.lock() = history;
-    }
-
     pub(crate) fn record_refusal(&self, client: RefusedClient, cause: Cause) {
         let now_ms = self.clock.now_ms();
         self.activity.refusals.lock().record(client, cause, now_ms);
