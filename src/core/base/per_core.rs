@@ -4,11 +4,11 @@
 //! A thread can move to another core at any time. Each copy therefore still needs a lock or
 //! atomics, which are rarely contended.
 
-use std::ops::{Deref, DerefMut};
-use std::sync::Arc;
+use std::ops::Deref;
+use std::sync::PoisonError;
 
 pub use crossbeam_utils::CachePadded;
-use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use crossbeam_utils::sync::{ShardedLockReadGuard, ShardedLockWriteGuard};
 
 use crate::platform::current_core;
 
@@ -48,69 +48,22 @@ impl<T: Default> Default for PerCore<T> {
     }
 }
 
-/// A reader-writer lock for a value that is rarely changed. A reader takes the lock of its core,
-/// and a writer those of all cores.
-pub struct ReadMostly<T>(PerCore<RwLock<Option<Arc<T>>>>);
+/// A reader-writer lock for a value that is rarely changed. A reader locks one of several shards,
+/// and a writer locks all of them.
+///
+/// This is crossbeam's lock without poisoning, like the locks of `parking_lot`. State that a panic
+/// can damage uses [`crate::poison`] instead.
+#[derive(Default)]
+pub struct ShardedLock<T>(crossbeam_utils::sync::ShardedLock<T>);
 
-/// Exclusive access to the value of a [`ReadMostly`].
-pub struct WriteGuard<'a, T> {
-    /// Declared first, so that it is dropped before the next writer gets the locks.
-    value: Arc<T>,
-    /// They are empty until the guard is dropped, so that `value` is the only reference.
-    locks: Vec<RwLockWriteGuard<'a, Option<Arc<T>>>>,
-}
-
-impl<T> ReadMostly<T> {
-    fn new(cores: usize, value: T) -> Self {
-        let value = Arc::new(value);
-        Self(PerCore::new(cores, || RwLock::new(Some(value.clone()))))
-    }
-
+impl<T> ShardedLock<T> {
     #[inline]
-    pub fn read(&self) -> impl Deref<Target = T> {
-        RwLockReadGuard::map(self.0.local().read(), |value| {
-            value
-                .as_deref()
-                .unwrap_or_else(|| unreachable!("a writer restores the value"))
-        })
+    pub fn read(&self) -> ShardedLockReadGuard<'_, T> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn write(&self) -> WriteGuard<'_, T> {
-        let mut locks: Vec<_> = self.0.iter().map(RwLock::write).collect();
-        let value = locks.iter_mut().fold(None, |_, lock| lock.take());
-        WriteGuard {
-            locks,
-            value: value.unwrap_or_else(|| unreachable!("a writer restores the value")),
-        }
-    }
-}
-
-impl<T: Default> Default for ReadMostly<T> {
-    fn default() -> Self {
-        Self::new(cores(), T::default())
-    }
-}
-
-impl<T> Deref for WriteGuard<'_, T> {
-    type Target = T;
-
-    fn deref(&self) -> &T {
-        &self.value
-    }
-}
-
-impl<T> DerefMut for WriteGuard<'_, T> {
-    fn deref_mut(&mut self) -> &mut T {
-        Arc::get_mut(&mut self.value)
-            .unwrap_or_else(|| unreachable!("the guard has the only reference"))
-    }
-}
-
-impl<T> Drop for WriteGuard<'_, T> {
-    fn drop(&mut self) {
-        for lock in &mut self.locks {
-            **lock = Some(self.value.clone());
-        }
+    pub fn write(&self) -> ShardedLockWriteGuard<'_, T> {
+        self.0.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -119,22 +72,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn readers_see_only_complete_changes() {
-        for cores in [1, 64] {
-            let pair = ReadMostly::new(cores, (0, 0));
-            let change_and_read = || {
-                for _ in 0..200 {
-                    let mut changed = pair.write();
-                    changed.0 += 1;
-                    std::thread::yield_now();
-                    changed.1 += 1;
-                    drop(changed);
-                    let (first, second) = *pair.read();
-                    assert_eq!(first, second);
-                }
-            };
-            std::thread::scope(|scope| (0..4).for_each(|_| drop(scope.spawn(change_and_read))));
-            assert_eq!(*pair.read(), (800, 800));
-        }
+    fn a_lock_is_usable_after_a_writer_has_panicked() {
+        let lock = ShardedLock::<i32>::default();
+
+        let ended = std::panic::catch_unwind(|| {
+            let mut value = lock.write();
+            *value = 1;
+            panic!("the writer fails");
+        });
+        assert!(ended.is_err());
+
+        *lock.write() += 1;
+        assert_eq!(*lock.read(), 2);
     }
 }

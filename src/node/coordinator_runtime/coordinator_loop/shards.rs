@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::time::Duration;
 
-use ottla_base::per_core::ReadMostly;
+use ottla_base::per_core::ShardedLock;
 use ottla_base::{ErrorCode, Uuid};
 use ottla_coordinator::Machine;
 use ottla_metadata::{Delta, Image};
@@ -25,7 +25,7 @@ pub struct Shards<M: Machine> {
     partitions: AtomicI32,
     /// Whether `partitions` is the count of an existing topic.
     is_count_fixed: AtomicBool,
-    shards: ReadMostly<BTreeMap<i32, Led<M>>>,
+    shards: ShardedLock<BTreeMap<i32, Led<M>>>,
 }
 
 struct Led<M: Machine> {
@@ -44,7 +44,7 @@ impl<M: Machine> Shards<M> {
             node_id,
             partitions: AtomicI32::new(partitions),
             is_count_fixed: AtomicBool::new(false),
-            shards: ReadMostly::default(),
+            shards: ShardedLock::default(),
         }
     }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::{ArcSwap, Guard};
-use ottla_base::per_core::ReadMostly;
+use ottla_base::per_core::ShardedLock;
 use ottla_base::{Clock, TopicIdPartition};
 use ottla_metadata::Image;
 use ottla_peers::PeerError;
@@ -122,7 +122,7 @@ impl ClusterSnapshot {
 /// Brokers whose process may have ended, because they closed or refused the connection of a replica
 /// fetcher.
 #[derive(Default)]
-pub(crate) struct DisconnectedLeaders(ReadMostly<BTreeMap<i32, i64>>);
+pub(crate) struct DisconnectedLeaders(ShardedLock<BTreeMap<i32, i64>>);
 
 impl DisconnectedLeaders {
     /// Records the result of a fetch request. The time of the first failure is kept until a request

@@ -16,7 +16,7 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::ArcSwap;
 use ottla_base::limits::TOPIC_NAME_LENGTH_MAX;
 use ottla_base::parallel;
-use ottla_base::per_core::ReadMostly;
+use ottla_base::per_core::ShardedLock;
 use ottla_base::{Clock, TopicIdPartition, TopicPartition, Uuid};
 use ottla_config::effective::EffectiveConfig;
 use ottla_config::{Settings, keys};
@@ -48,7 +48,7 @@ pub struct ReplicaManager {
     /// Effective configuration: the file, overridden by dynamic values from the metadata.
     config: ArcSwap<EffectiveConfig>,
     pub(super) clock: Arc<dyn Clock>,
-    hosted: ReadMostly<Hosted>,
+    hosted: ShardedLock<Hosted>,
     pub(super) changes: Mutex<()>,
     /// Traffic of partitions that were removed from this node. It is included in the totals, which
     /// must never decrease.
@@ -160,7 +160,7 @@ impl ReplicaManager {
             dirs,
             config: ArcSwap::from_pointee(file),
             clock,
-            hosted: ReadMostly::default(),
+            hosted: ShardedLock::default(),
             changes: Mutex::new(()),
             deleted: Mutex::default(),
             retries: Mutex::default(),
