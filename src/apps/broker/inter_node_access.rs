@@ -8,15 +8,15 @@ use ottla_api::authorizer::{Operation, Resource};
 use ottla_base::{Clock as _, SystemClock};
 use ottla_config::{
     ANONYMOUS, AuthorizerSettings, BrokerConfig, Credentials, Listener, LoginSettings,
-    PeerConnectionSettings, SaslMechanism, SettingError,
+    PeerConnectionSettings, SaslMechanism, SettingError, Settings as _, keys,
 };
 use ottla_credentials::TlsListeners;
 use ottla_kraft::metadata_log::inspection::StoredMetadata;
 use ottla_metadata::image::{Acl, ScramMechanism};
 use ottla_security::scram::{Credential, Mechanism};
 
-use super::Preflight;
 use super::peer_settings::missing_identity;
+use super::{Preflight, PreflightProblem, ProblemCause};
 
 /// Protocol values of the ACL fields.
 const ALLOW: i8 = 3;
@@ -58,28 +58,54 @@ pub(super) fn check(
     // initial voters.
     let is_voter = config.is_controller && (voters > 0 || !config.voters.is_empty());
     let stored = stored.filter(|stored| is_voter || !stored.is_new);
+
     let mut links = Vec::new();
-    links.extend((!config.is_controller || has_other_voters).then(|| config.controller_link()));
-    links.extend((config.is_broker && has_other_brokers).then(|| config.broker_link()));
-    for link in links {
-        let problems = match &link {
+    if !config.is_controller || has_other_voters {
+        links.push((
+            config.controller_link(),
+            keys::SASL_MECHANISM_CONTROLLER_PROTOCOL,
+        ));
+    }
+    if config.is_broker && has_other_brokers {
+        links.push((
+            config.broker_link(),
+            keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL,
+        ));
+    }
+
+    for (link, mechanism_key) in links {
+        match link {
             Ok(link) => {
-                preflight.warnings.extend(missing_identity(link));
+                preflight.warnings.extend(missing_identity(&link));
                 let link = Link {
                     config,
                     stored,
                     tls,
-                    link,
+                    link: &link,
                 };
                 link.report_unverified(preflight);
-                link.problems()
+                preflight.problems.extend(link.problems());
             }
-            Err(error) => vec![error.clone()],
-        };
-        let problems = problems
-            .into_iter()
-            .map(|problem| config.locate(problem).to_string());
-        preflight.problems.extend(problems);
+            Err(error) => {
+                let mechanism = SaslMechanism::from_name(&config.get(mechanism_key));
+                let cause = mechanism.map_or(ProblemCause::Other, login_cause);
+                preflight.problems.push(problem(config, error, cause));
+            }
+        }
+    }
+}
+
+/// Converts an error to a problem that names the source of the setting.
+fn problem(config: &BrokerConfig, error: SettingError, cause: ProblemCause) -> PreflightProblem {
+    let message = config.locate(error).to_string();
+    PreflightProblem { message, cause }
+}
+
+/// Returns the cause of a problem with a login that uses this mechanism.
+fn login_cause(mechanism: SaslMechanism) -> ProblemCause {
+    match mechanism {
+        SaslMechanism::ScramSha256 | SaslMechanism::ScramSha512 => ProblemCause::ScramLogin,
+        _ => ProblemCause::Other,
     }
 }
 
@@ -92,17 +118,26 @@ struct Link<'a> {
 }
 
 impl Link<'_> {
-    fn problems(&self) -> Vec<SettingError> {
+    fn problems(&self) -> Vec<PreflightProblem> {
+        let mut problems = Vec::new();
         let Some(listener) = self.config.listeners.by_name(&self.link.listener.name) else {
-            return self.check_controller_password().err().into_iter().collect();
+            if let Err(error) = self.check_controller_password() {
+                problems.push(problem(self.config, error, ProblemCause::Other));
+            }
+            return problems;
         };
-        let login = self.link.login.as_ref();
-        let checks = [
-            self.check_certificate(listener),
-            login.map_or(Ok(()), |login| self.check_login(listener, login)),
-            self.check_permission(listener),
-        ];
-        checks.into_iter().filter_map(Result::err).collect()
+
+        if let Err(error) = self.check_certificate(listener) {
+            problems.push(problem(self.config, error, ProblemCause::Other));
+        }
+        if let Some(login) = &self.link.login
+            && let Err(error) = self.check_login(listener, login)
+        {
+            problems.push(problem(self.config, error, login_cause(login.mechanism)));
+        }
+        problems.extend(self.check_permission(listener).err());
+
+        problems
     }
 
     /// Reports the password and ACL checks that are skipped because this node has no cluster
@@ -242,11 +277,12 @@ impl Link<'_> {
         Err(SettingError::new(key, why))
     }
 
-    fn check_permission(&self, listener: &Listener) -> Result<(), SettingError> {
-        let (Some(principal), Some(authorizer)) = (
-            self.principal(listener)?,
-            AuthorizerSettings::of(self.config),
-        ) else {
+    fn check_permission(&self, listener: &Listener) -> Result<(), PreflightProblem> {
+        let principal = self
+            .principal(listener)
+            .map_err(|error| problem(self.config, error, ProblemCause::Other))?;
+        let (Some(principal), Some(authorizer)) = (principal, AuthorizerSettings::of(self.config))
+        else {
             return Ok(());
         };
         // Controller listeners require a super user, because ACLs are not loaded until the quorum
@@ -261,7 +297,12 @@ impl Link<'_> {
              ClusterAction; add {principal} here",
             listener.name
         );
-        Err(SettingError::new("super.users", why))
+        let error = SettingError::new("super.users", why);
+        Err(problem(
+            self.config,
+            error,
+            ProblemCause::NotSuperUser { principal },
+        ))
     }
 
     /// Returns the principal of this node; `None` if it depends on a token or a ticket.

@@ -84,7 +84,7 @@ use self::ip_quotas::IpQuotas;
 pub use self::listening::Listening;
 use self::listening::not_listening;
 use self::peer_settings::{PeerSettingsResult, to_controllers};
-pub use self::preflight::Preflight;
+pub use self::preflight::{Preflight, PreflightProblem, ProblemCause};
 pub use self::readiness::open_probes;
 use crate::assignments_manager::AssignmentsManager;
 

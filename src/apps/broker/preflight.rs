@@ -38,13 +38,41 @@ pub struct Preflight {
     pub refusals: Vec<BrokerError>,
     /// Reasons why the node would start, but could not use a log directory or work with other nodes
     /// that are configured like it.
-    pub problems: Vec<String>,
+    pub problems: Vec<PreflightProblem>,
     pub warnings: Vec<String>,
     /// Checks that were skipped, because the files of this node do not have the necessary
     /// information, and the changes for a cluster of an older release.
     pub notes: Vec<String>,
     /// Results of the successful checks of other systems.
     pub confirmations: Vec<String>,
+}
+
+/// One of [`Preflight::problems`].
+#[derive(Debug)]
+pub struct PreflightProblem {
+    pub message: String,
+    pub cause: ProblemCause,
+}
+
+/// The causes for which a caller may have its own advice.
+#[derive(Debug)]
+pub enum ProblemCause {
+    /// The nodes connect to each other as a principal that `super.users` must list.
+    NotSuperUser {
+        principal: String,
+    },
+    /// The nodes cannot log in to each other with SCRAM.
+    ScramLogin,
+    Other,
+}
+
+impl PreflightProblem {
+    fn other(message: String) -> Self {
+        Self {
+            message,
+            cause: ProblemCause::Other,
+        }
+    }
 }
 
 /// Runs the checks that must pass before startup writes to disk. Blocks.
@@ -199,9 +227,11 @@ impl Preflight {
                 Ok(()) => self.confirmations.push(format!(
                     "objects in {store} can be written, read and deleted"
                 )),
-                Err(error) => self.problems.push(without_secrets(&format!(
-                    "remote storage cannot be used: {error}"
-                ))),
+                Err(error) => {
+                    let message =
+                        without_secrets(&format!("remote storage cannot be used: {error}"));
+                    self.problems.push(PreflightProblem::other(message));
+                }
             }
         }
     }
@@ -209,9 +239,10 @@ impl Preflight {
     /// Returns the metadata on disk, if the node is formatted and it can be read. Blocks.
     fn check_disk(&mut self, config: &Arc<BrokerConfig>) -> Option<StoredMetadata> {
         let controllers = self.passed(to_controllers(config));
-        let damaged = meta_copy::data_dir_errors(config);
-        self.problems
-            .extend(damaged.iter().map(ToString::to_string));
+        for error in meta_copy::data_dir_errors(config) {
+            self.problems
+                .push(PreflightProblem::other(error.to_string()));
+        }
         let dirs = self.passed(check_directories(config))?;
         let meta = self.passed(MetaProperties::read(&config.metadata_log_dir))??;
         if let Some(plan) = self.passed(RepairPlan::make(config).map_err(OpenError::from))? {

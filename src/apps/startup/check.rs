@@ -224,7 +224,7 @@ impl Findings {
         preflight
             .problems
             .iter()
-            .for_each(|problem| self.problem(problem));
+            .for_each(|problem| self.problem(&problem.message));
         preflight
             .warnings
             .iter()

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
-use ottla_broker::Preflight;
+use ottla_broker::{Preflight, PreflightProblem, ProblemCause};
 use ottla_config::compound_values::{Voter, parse_voter};
 use ottla_config::tls::ClientAuth;
 use ottla_config::{ANONYMOUS, Address, AuthorizerSettings, BrokerConfig, SaslMechanism};
@@ -258,16 +258,18 @@ pub fn check_controller_login(config: &BrokerConfig) -> Option<String> {
 
 /// Rewrites the advice of `ottla check` for a generated file, in which manual changes would be
 /// overwritten.
-fn with_advice(problem: String) -> String {
-    if problem.contains(&format!("add {ANONYMOUS}")) {
+fn with_advice(problem: PreflightProblem) -> String {
+    let message = problem.message;
+    match problem.cause {
         // That super user would also apply to all clients without authentication.
-        format!("{MUST_AUTHENTICATE}. {GUIDE}")
-    } else if problem.contains("super.users") {
-        format!("{problem}, with --override 'super.users=FIRST;SECOND'")
-    } else if problem.contains("SCRAM") {
-        format!("{problem}. {GUIDE}")
-    } else {
-        problem
+        ProblemCause::NotSuperUser { principal } if principal == ANONYMOUS => {
+            format!("{MUST_AUTHENTICATE}. {GUIDE}")
+        }
+        ProblemCause::NotSuperUser { .. } => {
+            format!("{message}, with --override 'super.users=FIRST;SECOND'")
+        }
+        ProblemCause::ScramLogin => format!("{message}. {GUIDE}"),
+        ProblemCause::Other => message,
     }
 }
 

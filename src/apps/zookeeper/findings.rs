@@ -1,5 +1,6 @@
 //! The problems and notes of a command, which reports all of them at once.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use anyhow::{Result, ensure};
@@ -9,6 +10,8 @@ use ottla_config::BrokerConfig;
 pub struct Findings {
     pub problems: Vec<String>,
     pub notes: Vec<String>,
+    /// Paths of the znodes that could not be converted. Each is also one of `problems`.
+    failed_znodes: BTreeSet<String>,
 }
 
 impl Findings {
@@ -28,12 +31,15 @@ impl Findings {
         }
     }
 
+    /// Adds the problem that the znode at this path cannot be converted.
+    pub fn problem_at(&mut self, path: String, error: &anyhow::Error) {
+        self.problem(format!("{path}: {error:#}"));
+        self.failed_znodes.insert(path);
+    }
+
     /// Returns whether the znode at this path could not be converted.
     pub fn has_problem_at(&self, path: &str) -> bool {
-        let prefix = format!("{path}:");
-        self.problems
-            .iter()
-            .any(|problem| problem.starts_with(&prefix))
+        self.failed_znodes.contains(path)
     }
 
     pub fn passed<T>(&mut self, result: Result<T>) -> Option<T> {

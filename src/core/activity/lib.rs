@@ -34,7 +34,9 @@ pub use progress::{Commit, GroupProgress, Hold, OffsetSums, Position, Progress, 
 pub use rebalances::{Rebalance, Rebalances};
 pub use refetches::Refetch;
 pub use refusals::{Cause, Refusal, Refusals, RefusedClient};
-pub use report::{BalancerActivity, Certificate, PartitionTraffic, Query, Report, ResourceKind};
+pub use report::{
+    BalancerActivity, Certificate, Obstacle, PartitionTraffic, Query, Report, ResourceKind,
+};
 pub use telemetry::Telemetry;
 pub use usage::{PrincipalUsage, Usage};
 

@@ -5,6 +5,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -93,8 +94,35 @@ pub struct PartitionTraffic {
 pub struct BalancerActivity {
     /// The last error.
     pub error: Option<String>,
-    /// Messages about work that waits for a delay to expire.
-    pub waiting: Vec<String>,
+    /// Work that waits for a delay to expire.
+    pub obstacles: Vec<Obstacle>,
+}
+
+/// Something that delays the work of the balancer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Obstacle {
+    /// The planner's name for the reason, such as `write-rate`. `None` if the obstacle is not part
+    /// of a plan, like a broker that does not respond.
+    pub reason: Option<String>,
+    pub message: String,
+}
+
+impl Obstacle {
+    pub fn without_reason(message: String) -> Self {
+        Self {
+            reason: None,
+            message,
+        }
+    }
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.reason {
+            Some(reason) => write!(f, "{reason}: {}", self.message),
+            None => f.write_str(&self.message),
+        }
+    }
 }
 
 /// A certificate in the key store of a listener.
@@ -195,7 +223,7 @@ impl Report {
             self.series.truncate(self.series.len() / 2);
             self.traffic.truncate(self.traffic.len() / 2);
             if let Some(balancer) = &mut self.balancer {
-                balancer.waiting.truncate(balancer.waiting.len() / 2);
+                balancer.obstacles.truncate(balancer.obstacles.len() / 2);
                 balancer.error.iter_mut().for_each(shorten);
             }
         }

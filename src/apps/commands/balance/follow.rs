@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use clap::Args;
 use ottla_client::signals::Signals;
-use ottla_client::{Client, ClientError};
+use ottla_client::{Client, ClientError, join};
 use ottla_client_operations::balancer::{
-    Completion, Driver, Observation, Progress, Request, Role, Stage,
+    Completion, Driver, Observation, Obstacle, Progress, Request, Role, Stage,
 };
 use tokio::time::{Instant, sleep};
 
@@ -186,7 +186,10 @@ impl Follower {
             (Role::Command, Some(id)) if was_driving => self
                 .bar
                 .print(&format!("Broker {id} has taken over the moves.")),
-            (Role::Observer, None) => notes.push(view::no_driver(&progress.observation)),
+            (Role::Observer, None) => {
+                let message = view::no_driver(&progress.observation);
+                notes.push(Obstacle::without_reason(message));
+            }
             _ => {}
         }
         self.bar.update(progress, notes);
@@ -197,7 +200,8 @@ impl Follower {
         let is_waiting_for_driver = self.role == Role::Command && !progress.is_driving;
         let (why, limit) = match (stage, progress.driver, &progress.driver_error) {
             _ if self.role == Role::Stop => {
-                match (progress.obstacles().join("\n"), progress.is_driver_active()) {
+                let obstacles = join(progress.obstacles(), "\n");
+                match (obstacles, progress.is_driver_active()) {
                     (obstacles, _) if !obstacles.is_empty() && progress.is_settled => (
                         format!("the balancer cannot stop yet:\n{obstacles}"),
                         OBSTACLE_WAIT_MAX,
@@ -260,7 +264,8 @@ impl Follower {
             return Err(error.into());
         }
         self.failing_since = None;
-        self.bar.note(vec![error.to_string()]);
+        self.bar
+            .note(vec![Obstacle::without_reason(error.to_string())]);
         Ok(())
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::{IsTerminal as _, stderr};
 use std::time::{Duration, Instant};
 
-use ottla_client_operations::balancer::Progress;
+use ottla_client_operations::balancer::{Obstacle, Progress, Reason};
 
 use super::duration;
 use super::view::bytes;
@@ -33,7 +33,7 @@ pub struct ProgressBar {
 
 impl ProgressBar {
     /// Shows the remaining work, and the `notes` that are new.
-    pub fn update(&mut self, progress: &Progress, notes: Vec<String>) {
+    pub fn update(&mut self, progress: &Progress, notes: Vec<Obstacle>) {
         self.note(notes);
         let (moves, now) = (progress.remaining_moves(), Instant::now());
         if moves == 0 {
@@ -78,19 +78,16 @@ impl ProgressBar {
     }
 
     /// Prints the `notes` that the previous call did not have.
-    pub fn note(&mut self, notes: Vec<String>) {
+    pub fn note(&mut self, notes: Vec<Obstacle>) {
         let mut previous = std::mem::take(&mut self.notes);
-        for note in notes {
+        for obstacle in notes {
+            let note = obstacle.to_string();
             let key = note.replace(|c: char| c.is_ascii_digit(), "");
             let printed = previous.remove(&key);
             let printed =
                 printed.filter(|(time, text)| *text == note || time.elapsed() < NOTE_INTERVAL);
             if printed.is_none() && !self.notes.contains_key(&key) {
-                // An obstacle starts with its reason, which can be the same word.
-                self.print(&format!(
-                    "waiting: {}",
-                    note.trim_start_matches("waiting: ")
-                ));
+                self.print(&waiting_line(&obstacle));
             }
             self.notes
                 .entry(key)
@@ -108,6 +105,16 @@ impl ProgressBar {
         if stderr().is_terminal() {
             std::eprint!("\r\x1b[K");
         }
+    }
+}
+
+/// Formats an obstacle as a line that starts with "waiting". Its reason is omitted if it is the
+/// same word.
+fn waiting_line(obstacle: &Obstacle) -> String {
+    if obstacle.reason == Some(Reason::Waiting.to_string()) {
+        format!("waiting: {}", obstacle.message)
+    } else {
+        format!("waiting: {obstacle}")
     }
 }
 

@@ -135,8 +135,9 @@ impl<'a> Conversion<'a> {
             .below(root)
             .filter(|(_, znode)| !znode.data.is_empty())
         {
-            let result = convert(self, path, znode).with_context(|| format!("{root}/{path}"));
-            self.findings.passed(result);
+            if let Err(error) = convert(self, path, znode) {
+                self.findings.problem_at(format!("{root}/{path}"), &error);
+            }
         }
     }
 

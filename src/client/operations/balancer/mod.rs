@@ -29,6 +29,7 @@ pub use drain::Drain;
 pub use driver::{Driver, Role};
 pub use given_moves::{Targets, check_moved, start_throttled, throttle_warnings, throttled_stage};
 pub use observe::{Observation, directives, read_directives};
+pub use ottla_activity::Obstacle;
 pub use ottla_balancer::{
     Blocked, BrokerBalance, BrokerState, Cause, Cluster, Load, Move, Plan, Reason, RunningMove,
     Status,

@@ -196,7 +196,7 @@ impl Observation {
     /// Returns whether a built-in driver is working, and waits for nothing.
     pub(super) fn has_no_delays(&self) -> bool {
         let activity = self.activity.as_ref();
-        activity.is_some_and(|activity| activity.error.is_none() && activity.waiting.is_empty())
+        activity.is_some_and(|activity| activity.error.is_none() && activity.obstacles.is_empty())
     }
 
     /// Returns the names of the settings that are set but have no effect, because Apache Kafka's

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ottla_activity::BalancerActivity;
+use ottla_activity::{BalancerActivity, Obstacle};
 use ottla_balancer::{Blocked, BrokerState, Cluster, Reason, Status};
 use ottla_client::repairs::RemoteWait;
 use ottla_client::{count, join};
 use ottla_config::balancer::{Directive, is_key};
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use super::Observation;
 
@@ -24,8 +24,9 @@ pub struct Progress {
     pub automation: Vec<&'static str>,
     /// The requests that are not complete, such as `decommission broker 4`.
     pub requests: Vec<String>,
-    /// Obstacles that only the built-in driver knows, in the format of [`describe_blocked`].
-    pub driver_obstacles: Vec<String>,
+    /// Obstacles that only the built-in driver knows.
+    #[serde(serialize_with = "serialize_as_lines")]
+    pub driver_obstacles: Vec<Obstacle>,
     /// The throttle of each broker that has one, in bytes per second.
     pub throttles: BTreeMap<i32, u64>,
     /// Unfenced brokers whose figures are missing, with the error.
@@ -82,7 +83,7 @@ impl Progress {
                 .iter()
                 .filter_map(|directive| describe_request(cluster, directive)))
             .collect(),
-            driver_obstacles: activity.waiting,
+            driver_obstacles: activity.obstacles,
             throttles: throttles.collect(),
             unresponsive: observation.unresponsive.clone(),
             remote_waits: observation.remote_waits.clone(),
@@ -108,23 +109,24 @@ impl Progress {
         running.fold(self.status.plan.copied_bytes, u64::saturating_add)
     }
 
-    /// Describes everything that delays the work.
-    pub fn obstacles(&self) -> Vec<String> {
-        let blocked = self.status.plan.blocked.iter().map(describe_blocked);
-        let unresponsive = self.unresponsive.iter();
-        let unresponsive =
-            unresponsive.map(|(id, error)| format!("broker {id} does not respond: {error}"));
-        let failure = self.driver_error.iter();
-        let failure =
-            failure.map(|error| format!("the last round of the balancer failed: {error}"));
-        let all = blocked.chain(self.driver_obstacles.iter().cloned());
+    /// Returns everything that delays the work.
+    pub fn obstacles(&self) -> Vec<Obstacle> {
+        let mut obstacles: Vec<_> = self.status.plan.blocked.iter().map(to_obstacle).collect();
+        obstacles.extend_from_slice(&self.driver_obstacles);
+
+        let mut add = |message| obstacles.push(Obstacle::without_reason(message));
         // A new replica of a tiered topic copies nothing before it has read from the store.
-        let followers = self.remote_waits.iter().filter(|wait| is_of_follower(wait));
-        let followers = followers.map(|wait| wait.message.clone());
-        all.chain(followers)
-            .chain(unresponsive)
-            .chain(failure)
-            .collect()
+        for wait in self.remote_waits.iter().filter(|wait| is_of_follower(wait)) {
+            add(wait.message.clone());
+        }
+        for (id, error) in &self.unresponsive {
+            add(format!("broker {id} does not respond: {error}"));
+        }
+        if let Some(error) = &self.driver_error {
+            add(format!("the last round of the balancer failed: {error}"));
+        }
+
+        obstacles
     }
 
     /// Describes the waits of tiered storage that are not among the [`Self::obstacles`]. Moves copy
@@ -199,10 +201,10 @@ impl Progress {
         let blocked = self.status.plan.blocked.iter();
         BalancerActivity {
             error: None,
-            waiting: (blocked
+            obstacles: blocked
                 .filter(|blocked| needs_history(blocked))
-                .map(describe_blocked))
-            .collect(),
+                .map(to_obstacle)
+                .collect(),
         }
     }
 }
@@ -220,16 +222,30 @@ fn needs_history(blocked: &Blocked) -> bool {
 
 /// Formats an obstacle as one line that starts with its reason.
 pub fn describe_blocked(blocked: &Blocked) -> String {
-    let (reason, message) = (blocked.reason, &blocked.message);
-    let (partitions, examples) = (
-        count(blocked.partitions, "partition"),
-        join(&blocked.examples, ", "),
-    );
-    match blocked.partitions {
-        0 => format!("{reason}: {message}"),
-        all if all == blocked.examples.len() => format!("{reason}: {message} ({examples})"),
-        _ => format!("{reason}: {message} ({partitions}, such as {examples})"),
+    to_obstacle(blocked).to_string()
+}
+
+/// Converts blocked work to an obstacle whose message names the affected partitions.
+fn to_obstacle(blocked: &Blocked) -> Obstacle {
+    let partitions = count(blocked.partitions, "partition");
+    let examples = join(&blocked.examples, ", ");
+    let message = match blocked.partitions {
+        0 => blocked.message.clone(),
+        all if all == blocked.examples.len() => format!("{} ({examples})", blocked.message),
+        _ => format!("{} ({partitions}, such as {examples})", blocked.message),
+    };
+
+    Obstacle {
+        reason: Some(blocked.reason.to_string()),
+        message,
     }
+}
+
+fn serialize_as_lines<S: Serializer>(
+    obstacles: &[Obstacle],
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(obstacles.iter().map(Obstacle::to_string))
 }
 
 pub(super) fn describe_request(cluster: &Cluster, directive: &Directive) -> Option<String> {

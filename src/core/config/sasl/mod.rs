@@ -52,7 +52,7 @@ impl SaslMechanism {
         }
     }
 
-    pub(super) fn from_name(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL
             .into_iter()
             .find(|mechanism| mechanism.name() == name)

@@ -77,7 +77,9 @@ pub fn retain_visible(ctx: &Ctx, report: &mut Report) {
         rebalance.reason = mask_names(&rebalance.reason, "(hidden)", is_hidden);
     }
     if let Some(balancer) = &mut report.balancer {
-        for message in balancer.error.iter_mut().chain(&mut balancer.waiting) {
+        let obstacles = balancer.obstacles.iter_mut();
+        let messages = obstacles.map(|obstacle| &mut obstacle.message);
+        for message in balancer.error.iter_mut().chain(messages) {
             *message = mask_names(message, "(hidden)", is_hidden);
         }
     }

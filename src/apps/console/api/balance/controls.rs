@@ -219,7 +219,7 @@ async fn stop(client: Client) -> Result<(), Error> {
     loop {
         let why = match driver.step(&client).await {
             Ok(progress) if progress.is_stopped() => return Ok(()),
-            Ok(progress) => progress.obstacles().into_iter().next(),
+            Ok(progress) => progress.obstacles().first().map(ToString::to_string),
             Err(error) if error.is_denied() => return Err(error.into()),
             // The action may have lost a race with the built-in driver.
             Err(error) => Some(error.to_string()),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_client::Client;
 use ottla_client_operations::balancer::{
-    BrokerBalance, Drain, Driver, Move, Progress, Role, RunningMove, Status,
+    self, BrokerBalance, Drain, Driver, Move, Progress, Reason, Role, RunningMove, Status,
 };
 use serde::Serialize;
 
@@ -106,7 +106,7 @@ pub async fn get(call: Call, _: NoInput) -> Result<Balance, Error> {
         requests: shortened(progress.requests, MESSAGES_MAX),
         throttles: progress.throttles,
         drained,
-        work: Work::new(progress.status, &progress.driver_obstacles),
+        work: Work::new(progress.status, progress.driver_obstacles),
     })
 }
 
@@ -135,8 +135,7 @@ async fn drained(client: &Client, progress: &Progress) -> Result<Vec<Drained>, E
 }
 
 impl Work {
-    /// Each of `driver_obstacles` has the format `reason: message`.
-    fn new(mut status: Status, driver_obstacles: &[String]) -> Self {
+    fn new(mut status: Status, driver_obstacles: Vec<balancer::Obstacle>) -> Self {
         status.running.sort_by_key(|running| !running.is_own);
         let mut plan = status.plan;
         // The obstacles that need the operator sort first.
@@ -148,16 +147,16 @@ impl Work {
             partitions: blocked.partitions,
             examples: blocked.examples,
         });
-        let of_driver = driver_obstacles.iter().map(|line| {
-            let (reason, message) = line.split_once(": ").unwrap_or(("waiting", line));
-            Obstacle {
-                cause: None,
-                reason: reason.to_owned(),
-                message: message.to_owned(),
-                partitions: 0,
-                examples: Vec::new(),
-            }
+        let of_driver = driver_obstacles.into_iter().map(|obstacle| Obstacle {
+            cause: None,
+            reason: obstacle
+                .reason
+                .unwrap_or_else(|| Reason::Waiting.to_string()),
+            message: obstacle.message,
+            partitions: 0,
+            examples: Vec::new(),
         });
+
         Self {
             brokers: plan.brokers,
             duration_ms: plan.duration_ms,
@@ -179,7 +178,7 @@ impl<T> First<T> {
 
 #[cfg(test)]
 mod tests {
-    use ottla_client_operations::balancer::{Blocked, Cause, Reason};
+    use ottla_client_operations::balancer::{Blocked, Cause};
 
     use super::*;
 
@@ -218,7 +217,13 @@ mod tests {
                 examples: vec![topic.clone()],
             });
         }
-        let work = Work::new(status, &["rejected: The move has failed.".to_owned()]);
+        let of_driver = balancer::Obstacle {
+            reason: Some(Reason::Rejected.to_string()),
+            message: "The move has failed.".to_owned(),
+        };
+
+        let work = Work::new(status, vec![of_driver]);
+
         let totals = [work.planned.total, work.running.total, work.blocked.total];
         assert_eq!(totals, [50_000, 50_000, 50_001]);
         assert!(work.running.items[0].is_own);
