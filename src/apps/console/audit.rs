@@ -14,10 +14,10 @@ use std::time::Duration;
 use ottla_api::configs::loggers::AUDIT_TARGET;
 use ottla_http::Owner;
 use parking_lot::Mutex;
+use serde::Serialize;
 use tokio::time::sleep;
 
 use crate::error::Error;
-use crate::router::Difference;
 
 /// Limits for a text after escaping.
 const TEXT_BYTES_MAX: usize = 2000;
@@ -28,6 +28,15 @@ const REFUSAL_PERIOD: Duration = Duration::from_secs(60);
 /// Addresses are cheap, so those beyond this number of owners count as one.
 const OWNERS_MAX: usize = 20;
 const OTHER_NETWORKS: Owner = Owner::Network(IpAddr::V6(Ipv6Addr::UNSPECIFIED));
+
+/// A changed value. `None` means that it is not set, or that the user may not see it.
+#[derive(Clone, Debug, Hash, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Difference {
+    pub name: String,
+    pub old: Option<String>,
+    pub new: Option<String>,
+}
 
 /// The user and the outcome of an attempt. The `Debug` format escapes control characters, so a name
 /// cannot forge a line.

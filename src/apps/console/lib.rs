@@ -4,8 +4,8 @@
 //! depend on the console: a port in use or a slow client affects only the console.
 //!
 //! Reading order: `server`, `budget`, `allowed_hosts`, `router` (checks, changes, streams and the
-//! path to the brokers), `audit`, `login`, `api` (the routes), `error`, `json`, `web_files` with
-//! `web/` (the page), `scan_threads`. The crate `http` has the sockets.
+//! path to the brokers), `audit`, `login` (users and sessions), `api` (the routes), `error`,
+//! `json`, `web_files` with `web/` (the page), `scan_threads`. The crate `http` has the sockets.
 
 mod allowed_hosts;
 mod api;

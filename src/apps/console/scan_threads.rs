@@ -9,8 +9,9 @@ use std::any::Any;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
-use futures::stream::unfold;
+use futures::stream::{BoxStream, unfold};
 use futures::{StreamExt, TryFutureExt};
 use ottla_base::background;
 use ottla_base::per_core::cores;
@@ -19,9 +20,14 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 
 use crate::error::Error;
-use crate::router::{Item, ItemStream};
 
 const THREADS_MAX: usize = 2;
+
+/// An encoded line, which counts towards the budget until it is sent.
+pub struct Item(pub Bytes);
+
+/// Encoded items. An error ends the stream.
+pub type ItemStream = BoxStream<'static, Result<Item, Error>>;
 
 /// The result of work on another thread. Without its type, the channels and futures that carry it
 /// are compiled once.

@@ -8,7 +8,7 @@ use ottla_http::{Site, Tls, listen};
 use tokio::task::JoinSet;
 use tracing::warn;
 
-use crate::api::remove_expired_subscriptions;
+use crate::api::{self, remove_expired_subscriptions};
 use crate::{Sources, router};
 
 /// The running console.
@@ -34,7 +34,7 @@ impl Console {
         if settings.listeners.is_empty() {
             return console;
         }
-        let Some(router) = router::build(settings, &sources) else {
+        let Some(router) = router::build(settings, &sources, api::routes()) else {
             warn!("web console disabled: the operating system provides no random numbers");
             return console;
         };

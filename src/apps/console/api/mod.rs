@@ -12,7 +12,10 @@ mod connect;
 mod groups;
 mod history;
 mod lineage;
+mod login;
 mod node;
+#[cfg(test)]
+mod openapi_tests;
 mod paging;
 mod partition_figures;
 mod records;
@@ -23,7 +26,6 @@ mod topic_usage;
 mod topics;
 
 pub use self::clients::remove_expired_subscriptions;
-use crate::login;
 use crate::router::Route;
 
 /// Returns the table of all routes.

@@ -87,12 +87,7 @@ impl Attempts {
 impl Backoff {
     /// Counts an attempt as failed before it is checked, so that concurrent attempts are limited
     /// too. The error is the number of seconds until the next attempt is allowed.
-    pub(super) fn start_attempt(
-        &self,
-        user: &str,
-        network: IpAddr,
-        now_ms: i64,
-    ) -> Result<(), u32> {
+    pub fn start_attempt(&self, user: &str, network: IpAddr, now_ms: i64) -> Result<(), u32> {
         let mut attempts = self.0.lock();
         let sources = attempts.sources(user, network);
         let all = &mut attempts.failures;
@@ -129,7 +124,7 @@ impl Backoff {
 
     /// Forgets the failures of the user at this network. The other counts only lose this attempt,
     /// so that one known password does not allow more guesses at others.
-    pub(super) fn record_success(&self, user: &str, network: IpAddr) {
+    pub fn record_success(&self, user: &str, network: IpAddr) {
         let mut attempts = self.0.lock();
         for source in attempts.sources(user, network) {
             if let Source::UserAtNetwork(..) = source {

@@ -7,33 +7,27 @@
 use std::fmt::Display;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD as BASE64};
 use ottla_config::sasl::oauth::WebLocation;
 use ottla_config::{ConsoleSettings, OidcSettings, keys};
-use ottla_http::{FairSemaphore, Owner};
+use ottla_http::{Caller, FairSemaphore, Owner};
 use ottla_peers::http_client::HttpClient;
 use ottla_security::oauth::keys::KeySet;
 use ottla_security::oauth::signed;
 use ottla_tasks::spawn_blocking;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 use tokio::sync::OnceCell;
-use tracing::{info, warn};
+use tracing::warn;
 
 use super::sessions::random_id;
-use super::{LoginView, User, set_cookie, set_session_cookie};
 use crate::error::{Code, Error};
-use crate::json;
-use crate::router::Request;
+use crate::state::State;
 
-pub(super) const CALLBACK_PATH: &str = "login/callback";
-/// The page, relative to the callback.
-const PAGE: &str = "../../../";
-const COOKIE: &str = "ottla_login";
+pub const CALLBACK_PATH: &str = "login/callback";
+pub const COOKIE: &str = "ottla_login";
 const LOGIN_TIME_MAX_S: u32 = 600;
 const RETURN_TO_BYTES_MAX: usize = 2000;
 /// Timeout for connecting to the provider, and for each of its responses.
@@ -80,11 +74,11 @@ struct IdClaims {
 }
 
 /// Reason why a login failed.
-struct Failure {
+pub struct Failure {
     /// Code for the page.
-    code: &'static str,
+    pub code: &'static str,
     /// Details for the log.
-    why: String,
+    pub why: String,
 }
 
 impl Failure {
@@ -126,7 +120,7 @@ impl Oidc {
     }
 
     /// Returns the `Path` attribute that limits a cookie to the API.
-    fn cookie_path(&self) -> String {
+    pub fn cookie_path(&self) -> String {
         let prefix = self.console_url.splitn(4, '/').nth(3);
         let prefix = prefix.map_or(String::new(), |prefix| format!("/{prefix}"));
         format!("; Path={prefix}/api/v1")
@@ -245,29 +239,16 @@ fn is_local(return_to: &str) -> bool {
         && return_to.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
-fn offered(request: &Request) -> Result<&Oidc, Error> {
-    let view = LoginView::of(&request.state, &request.caller);
-    let oidc = request.state.oidc.as_ref().filter(|_| view.oidc);
-    oidc.ok_or_else(|| view.refusal())
+/// The start of a login.
+pub struct Redirect {
+    /// The login page of the provider.
+    pub url: String,
+    /// The cookie that [`verify`] needs when the browser returns.
+    pub cookie: String,
 }
 
-#[derive(Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct Start {
-    #[serde(default)]
-    return_to: String,
-}
-
-#[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct Started {
-    url: String,
-}
-
-pub(super) async fn start(request: Request) -> Result<Response, Error> {
-    let oidc = offered(&request)?;
-    let Start { return_to } = request.json()?;
+/// Starts a login, after which the browser returns to the fragment `return_to` of the page.
+pub async fn start(state: &State, oidc: &Oidc, return_to: String) -> Result<Redirect, Error> {
     if !is_local(&return_to) {
         return Err(Error::invalid("return_to must be empty or start with #/."));
     }
@@ -279,7 +260,7 @@ pub(super) async fn start(request: Request) -> Result<Response, Error> {
         )
     })?;
     let seed = random_id()?;
-    let derive = |purpose: &str| request.state.sessions.derive(purpose, &seed);
+    let derive = |purpose: &str| state.sessions.derive(purpose, &seed);
     let challenge = BASE64.encode(Sha256::digest(derive("verifier").as_bytes()));
     let query = form(&[
         ("response_type", "code"),
@@ -297,15 +278,14 @@ pub(super) async fn start(request: Request) -> Result<Response, Error> {
         '?'
     };
     let url = format!("{}{separator}{query}", endpoints.authorization);
-    let mut response = json::response(&Started { url });
+
     // A strict cookie would be missing when the provider sends the browser back.
     let cookie = format!(
         "{COOKIE}={seed}.{}; Max-Age={LOGIN_TIME_MAX_S}; SameSite=Lax{}",
         BASE64.encode(return_to),
         oidc.cookie_path()
     );
-    set_cookie(&mut response, &request.caller, &cookie);
-    Ok(response)
+    Ok(Redirect { url, cookie })
 }
 
 #[derive(Deserialize)]
@@ -317,50 +297,16 @@ pub struct Callback {
     error: Option<String>,
 }
 
-pub(super) async fn finish(request: Request) -> Result<Response, Error> {
-    let (oidc, state, address) = (offered(&request)?, &request.state, request.caller.address);
-    let callback: Callback = request.query()?;
-    let (user, fragment): (Option<User>, String) = match verify(&request, oidc, callback).await {
-        Ok((principal, return_to)) => {
-            info!(?principal, %address, "user logged in to the console with OpenID Connect");
-            (
-                Some(
-                    state
-                        .sessions
-                        .start(principal, None, state.monotonic_ms())?,
-                ),
-                return_to,
-            )
-        }
-        Err(Failure { code, why }) => {
-            info!(%address, error = ?why, "console login with OpenID Connect failed");
-            (None, format!("#/login?error={code}"))
-        }
-    };
-    let location = [(header::LOCATION, format!("{PAGE}{fragment}"))];
-    let mut response = (StatusCode::SEE_OTHER, location).into_response();
-    let path = oidc.cookie_path();
-    if let Some(user) = &user {
-        set_session_cookie(&mut response, &request, Some(user), &path);
-    }
-    set_cookie(
-        &mut response,
-        &request.caller,
-        &format!("{COOKIE}=; Max-Age=0{path}"),
-    );
-    Ok(response)
-}
-
-/// Returns the principal, and the fragment of the page at which the login has started.
-async fn verify(
-    request: &Request,
+/// Returns the principal, and the fragment of the page at which the login has started. `cookie` is
+/// the value of [`COOKIE`] in the request.
+pub async fn verify(
+    state: &State,
     oidc: &Oidc,
+    caller: &Caller,
+    cookie: Option<&str>,
     callback: Callback,
 ) -> Result<(String, String), Failure> {
-    let state = &request.state;
-    let cookie = request
-        .cookie(COOKIE)
-        .and_then(|cookie| cookie.split_once('.'));
+    let cookie = cookie.and_then(|cookie| cookie.split_once('.'));
     let (seed, return_to) =
         cookie.ok_or_else(|| Failure::new("expired", "the login cookie is missing"))?;
     let expected = state.sessions.derive("state", seed);
@@ -373,7 +319,7 @@ async fn verify(
     let Some(code) = callback.code else {
         return Err(Failure::new("denied", callback.error.unwrap_or_default()));
     };
-    let owner = Owner::Network(request.caller.network());
+    let owner = Owner::Network(caller.network());
     let _permit = oidc.callbacks.acquire(&owner).await;
     let verifier = state.sessions.derive("verifier", seed);
     let (token, keys) = oidc.redeem(&code, &verifier).await?;

@@ -90,7 +90,7 @@ impl Sessions {
         BASE64.encode(Mechanism::Sha256.hmac(&self.secret, message.as_bytes()))
     }
 
-    pub(super) fn start(
+    pub fn start(
         &self,
         principal: String,
         credential: Option<MatchedCredential>,
@@ -141,13 +141,13 @@ impl Sessions {
 
     /// Restarts the idle time. [`Self::resume`] does not, because an unattended page still polls
     /// and streams.
-    pub(super) fn keep_alive(&self, id: &str, now_ms: i64) {
+    pub fn keep_alive(&self, id: &str, now_ms: i64) {
         if let Some(session) = self.by_key.lock().get_mut(&self.derive("session", id)) {
             session.used_ms = now_ms;
         }
     }
 
-    pub(super) fn end(&self, id: &str) {
+    pub fn end(&self, id: &str) {
         self.by_key.lock().remove(&self.derive("session", id));
     }
 }

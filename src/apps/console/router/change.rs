@@ -16,7 +16,7 @@ use super::call::Timeouts;
 use super::route::Handler;
 use super::schema::{JsonSchema, Schemas};
 use super::{Access, Call, Request, Route};
-use crate::audit::Outcome;
+use crate::audit::{Difference, Outcome};
 use crate::budget::Account;
 use crate::error::{Code, Error};
 use crate::json;
@@ -92,15 +92,6 @@ impl Preview {
             },
         )
     }
-}
-
-/// A changed value. `None` means that it is not set, or that the user may not see it.
-#[derive(Clone, Debug, Hash, Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct Difference {
-    pub name: String,
-    pub old: Option<String>,
-    pub new: Option<String>,
 }
 
 /// Returns the command line `ottla VERB NAME OPTIONS`, quoted for a POSIX shell.

@@ -5,7 +5,8 @@
 //! ```
 //!
 //! A handler reaches brokers only through its [`Call`]. Only this module creates one, from the
-//! [`Access`] of the [`Route`].
+//! [`Access`] of the [`Route`]. The router knows no particular route: `server` passes it the table
+//! of `api`.
 
 mod access;
 mod body;
@@ -14,7 +15,7 @@ mod change;
 mod described_groups;
 mod names;
 #[cfg(test)]
-mod openapi;
+pub mod openapi;
 mod quota;
 mod request;
 mod route;
@@ -36,17 +37,19 @@ use ottla_http::Client;
 
 pub use self::access::Access;
 pub use self::call::{Call, Omission};
-pub use self::change::{Change, Difference, Preview, command, curl, quote};
+pub use self::change::{Change, Preview, command, curl, quote};
 pub use self::request::{NoInput, Request};
 pub use self::route::Route;
-pub use self::stream::{Encode, Item, ItemStream, Items};
+pub use self::stream::{Encode, Items};
 use self::transport::Brokers;
 pub use self::transport::CLIENT_ID;
 use crate::allowed_hosts::HostNames;
+pub use crate::audit::Difference;
 use crate::error::{Code, Error};
 use crate::scan_threads::ScanThreads;
+pub use crate::scan_threads::{Item, ItemStream};
 use crate::state::State;
-use crate::{Sources, api, web_files};
+use crate::{Sources, web_files};
 
 const HANDLER_THREADS_MAX: usize = 4;
 
@@ -60,7 +63,7 @@ struct Guarded {
 
 /// Returns everything that the console serves, or `None` if the operating system provides no random
 /// numbers.
-pub fn build(settings: &ConsoleSettings, sources: &Sources) -> Option<Router> {
+pub fn build(settings: &ConsoleSettings, sources: &Sources, routes: Vec<Route>) -> Option<Router> {
     let state = Arc::new(State::new(sources.node.clone(), settings)?);
     let guarded = Arc::new(Guarded {
         brokers: Arc::new(Brokers::new(sources)),
@@ -72,7 +75,7 @@ pub fn build(settings: &ConsoleSettings, sources: &Sources) -> Option<Router> {
     } else {
         Router::new().route("/metrics", get(no_metrics))
     };
-    for route in api::routes() {
+    for route in routes {
         console = add(console, route, state.clone(), guarded.clone());
     }
     let directory = std::env::var_os(web_files::DIRECTORY_VARIABLE).map(PathBuf::from);

@@ -1,8 +1,6 @@
 //! Generates `docs/console-api.json` from the route table and the Rust types. `just types` checks
 //! the front end against that file.
 
-use std::fs;
-
 use axum::http::Method;
 use schemars::generate::SchemaSettings;
 use schemars::transform::{RecursiveTransform, Transform};
@@ -66,12 +64,13 @@ fn operation(route: &Route, outputs: &mut SchemaGenerator) -> Value {
     operation
 }
 
-fn document() -> Value {
+/// Returns the OpenAPI document that describes these routes.
+pub fn document(routes: Vec<Route>) -> Value {
     let mut settings = SchemaSettings::draft2020_12().for_serialize();
     settings.definitions_path = "/components/schemas".into();
     let mut outputs = settings.into_generator();
     let (mut paths, mut schemas) = (json!({}), json!({}));
-    for route in crate::api::routes() {
+    for route in routes {
         let (path, method) = (
             format!("/{}", route.path),
             route.method.as_str().to_lowercase(),
@@ -92,36 +91,4 @@ fn document() -> Value {
             "responses": {"Error": {"description": "Error", "content": {"application/json": {"schema": error}}}},
         },
     })
-}
-
-#[test]
-fn the_file_matches_the_routes() {
-    let path = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../../../docs/console-api.json"
-    );
-    if std::env::var_os("OTTLA_WRITE_DOCS").is_some() {
-        fs::write(path, format!("{:#}\n", document())).unwrap();
-    }
-    let found: Value = serde_json::from_slice(&fs::read(path).unwrap()).unwrap();
-    assert!(
-        found == document(),
-        "docs/console-api.json is out of date: OTTLA_WRITE_DOCS=1 cargo test --lib openapi"
-    );
-}
-
-/// `schemars` numbers types with the same name in the order of the routes, so a new route could
-/// change their meaning.
-#[test]
-fn schema_names_are_unique() {
-    for name in document()["components"]["schemas"]
-        .as_object()
-        .unwrap()
-        .keys()
-    {
-        assert!(
-            !name.ends_with(char::is_numeric),
-            "{name} needs `schemars(rename)` or `schemars(inline)`"
-        );
-    }
 }

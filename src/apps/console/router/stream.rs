@@ -8,24 +8,19 @@ use axum::body::{Body, Bytes};
 use axum::http::HeaderValue;
 use axum::response::Response;
 use futures::StreamExt;
-use futures::stream::{BoxStream, unfold};
+use futures::stream::unfold;
 use serde::Serialize;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use super::Call;
 use crate::error::Error;
 use crate::json;
+use crate::scan_threads::{Item, ItemStream};
 
 pub(super) const CONTENT_TYPE: &str = "application/x-ndjson";
 /// Heartbeats keep proxies from closing the connection. The session and the ACLs are checked before
 /// each line, so this is also the longest time that a stream outlives them.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
-
-/// An encoded line, which counts towards the budget until it is sent.
-pub struct Item(pub Bytes);
-
-/// Encoded items. An error ends the stream.
-pub type ItemStream = BoxStream<'static, Result<Item, Error>>;
 
 /// Encodes an item of a stream.
 pub type Encode<T> = fn(&Call, &T) -> Result<Item, Error>;
