@@ -493,6 +493,14 @@ fn crates_use_only_the_groups_below_them() {
 }
 
 #[test]
+fn users_of_ottla_testing_do_not_compile_the_console() {
+    let tree = cargo("tree --package=ottla-testing --edges=normal,build");
+    for name in ["ottla-console", "ottla-client-serdes"] {
+        assert!(!tree.contains(name), "ottla-testing depends on {name}");
+    }
+}
+
+#[test]
 fn cargo_run_and_cargo_test_share_one_build() {
     let [run, test] = ["normal,build", "normal,build,dev"].map(|edges| {
         let tree = cargo(&format!(

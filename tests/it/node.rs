@@ -10,6 +10,7 @@ use ottla_base::Uuid;
 use ottla_broker::{Broker, BrokerError, Environment, threads};
 use ottla_config::{BrokerConfig, Source};
 use ottla_kraft::format::{FormatOptions, InitialVoter, format};
+use ottla_startup::with_console;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
@@ -202,7 +203,8 @@ impl Node {
     }
 
     fn try_open(&self) -> Result<Broker, BrokerError> {
-        let opening = Broker::open_in(self.config.clone(), self.surroundings.clone());
+        let environment = with_console(self.surroundings.clone());
+        let opening = Broker::open_in(self.config.clone(), environment);
         self.runtime.block_on(opening)
     }
 

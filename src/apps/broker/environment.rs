@@ -1,4 +1,5 @@
-//! The parts of a node that tests replace: the clock, disk access and the request service.
+//! The parts of a node that its caller supplies: the clock, disk access, the request service and
+//! the console.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,12 +9,14 @@ use ottla_monitoring::NodeStatus;
 use ottla_storage::disk::{Disk, Faults};
 use ottla_wire::service::Service;
 
+use super::OpenConsole;
+
 /// Receives the request service of a node, and returns the service that the listeners call in its
 /// place.
 pub type ServiceWrapper = Arc<dyn Fn(Arc<dyn Service>) -> Arc<dyn Service> + Send + Sync>;
 
-/// Clock, disk access and request service of a node. Tests replace them to control the time and to
-/// inject faults.
+/// Clock, disk access, request service and console of a node. Tests replace them to control the
+/// time and to inject faults.
 #[derive(Clone)]
 pub struct Environment {
     pub clock: Arc<dyn Clock>,
@@ -23,6 +26,8 @@ pub struct Environment {
     pub wrap_service: Option<ServiceWrapper>,
     /// Receives the steps of the start.
     pub status: NodeStatus,
+    /// Without it, the node serves no console, whatever its settings are.
+    pub open_console: Option<OpenConsole>,
 }
 
 impl Default for Environment {
@@ -32,6 +37,7 @@ impl Default for Environment {
             faults: None,
             wrap_service: None,
             status: NodeStatus::default(),
+            open_console: None,
         }
     }
 }

@@ -80,6 +80,8 @@ use self::assembly::{ListenerSecurity, assemble, replicate};
 use self::broker_role::{BrokerRole, Joining};
 use self::dynamic_tls::{DynamicTls, open_to_brokers};
 pub use self::environment::{Environment, ServiceWrapper};
+use self::http_sites::HttpSites;
+pub use self::http_sites::{Console, ConsoleSources, OpenConsole};
 use self::ip_quotas::IpQuotas;
 pub use self::listening::Listening;
 use self::listening::not_listening;
@@ -134,7 +136,8 @@ pub struct Broker {
     tier: Option<Arc<TierTasks>>,
     /// The metrics endpoint and the web console. They start last, because no other component
     /// depends on them.
-    http_sites: Option<http_sites::HttpSites>,
+    http_sites: Option<HttpSites>,
+    open_console: Option<OpenConsole>,
 }
 
 /// Creates the runtime for a node. It has one thread more than there are cores, because a log
@@ -157,13 +160,13 @@ struct LogDirSet {
 }
 
 impl Broker {
-    /// Starts a node. The node serves requests when this returns. Must be called on the runtime
-    /// from [`threads`].
+    /// Starts a node without a console. The node serves requests when this returns. Must be called
+    /// on the runtime from [`threads`].
     pub async fn open(config: Arc<BrokerConfig>) -> Result<Self, BrokerError> {
         Self::open_in(config, Environment::default()).await
     }
 
-    /// Like [`Self::open`], with a replaced clock or injected disk faults.
+    /// Like [`Self::open`], with a console, a replaced clock or injected disk faults.
     pub async fn open_in(
         config: Arc<BrokerConfig>,
         environment: Environment,
@@ -254,6 +257,7 @@ impl Broker {
             broker_role: None,
             tier,
             http_sites: None,
+            open_console: environment.open_console,
         })
     }
 
@@ -298,7 +302,7 @@ impl Broker {
     pub fn console(&self) -> &[SocketAddr] {
         self.http_sites
             .as_ref()
-            .map_or(&[], |sites| sites.console.addresses())
+            .map_or(&[], HttpSites::console_addresses)
     }
 
     pub fn cluster_id(&self) -> &str {
@@ -346,8 +350,7 @@ impl Broker {
         }
         self.server.shutdown().await;
         if let Some(sites) = self.http_sites {
-            sites.console.close().await;
-            sites.metrics.close().await;
+            sites.close().await;
         }
         let epoch = match self.broker_role {
             Some(role) => Some(role.end().await),

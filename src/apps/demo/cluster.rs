@@ -12,10 +12,11 @@ use futures::future::{join_all, select_all, try_join_all};
 use ottla_base::Uuid;
 use ottla_base::ids::{random_id, uuid_to_string};
 use ottla_base::platform::ReservedPort;
-use ottla_broker::Broker;
+use ottla_broker::{Broker, Environment};
 use ottla_client::{Client, ClientSettings, join};
 use ottla_config::{BrokerConfig, ClientConfig, Source};
 use ottla_kraft::format::{FormatOptions, InitialVoter, format};
+use ottla_startup::with_console;
 
 use super::shop::APPLICATIONS;
 
@@ -112,7 +113,10 @@ impl Cluster {
         let configs: Vec<_> = (1..=BROKERS)
             .map(|id| plan.format(id))
             .collect::<Result<_>>()?;
-        let brokers = try_join_all(configs.into_iter().map(Broker::open)).await?;
+
+        let open = |config| Broker::open_in(config, with_console(Environment::default()));
+        let brokers = try_join_all(configs.into_iter().map(open)).await?;
+
         let first = brokers.first().context("no broker has started")?;
         let address = |listener: &str| {
             let found = first.bound().into_iter().find(|(name, _)| name == listener);

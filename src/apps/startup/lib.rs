@@ -4,6 +4,7 @@
 
 mod banner;
 pub mod check;
+mod console;
 pub mod container;
 mod directories;
 pub mod kubernetes;
@@ -16,6 +17,8 @@ pub mod ready;
 pub mod serve;
 pub mod strimzi;
 mod systemd;
+
+pub use self::console::with_console;
 
 /// Exit code for invalid arguments, which clap also uses.
 pub const EXIT_INVALID_ARGUMENTS: u8 = 2;

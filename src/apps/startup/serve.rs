@@ -26,7 +26,7 @@ use super::container::Container;
 use super::container::claim::Claim;
 use super::directories::{ConfigSource, prepare_directories};
 use super::logging::{self, LogFormat};
-use super::{kubernetes, open_file_limit, systemd};
+use super::{kubernetes, open_file_limit, systemd, with_console};
 
 #[derive(clap::Args, Default)]
 pub struct Serve {
@@ -194,15 +194,12 @@ async fn open(
     };
     let listening = Listening::bind(&config).await.map_err(explain)?;
     prepare_directories(&config, source)?;
-    let opened = Broker::open_on(
-        listening,
-        config.clone(),
-        Environment {
-            status,
-            ..Environment::default()
-        },
-    )
-    .await;
+
+    let environment = with_console(Environment {
+        status,
+        ..Environment::default()
+    });
+    let opened = Broker::open_on(listening, config.clone(), environment).await;
     let broker = opened.map_err(|error| anyhow!("{}{}", explain(error), full_disks(&config)))?;
     Ok((broker, claim))
 }

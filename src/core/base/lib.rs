@@ -13,6 +13,7 @@ mod file_slice;
 pub mod ids;
 pub mod key_hash;
 pub mod limits;
+pub mod listener;
 pub mod log_limit;
 pub mod parallel;
 pub mod per_core;

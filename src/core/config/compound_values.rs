@@ -1,25 +1,8 @@
 //! Parsers for structured values: addresses, voters, throttled replicas and durations.
 
+pub use ottla_base::listener::split_host_port;
+
 use super::error::ConfigError;
-
-/// Splits `host:port`. A scheme and brackets around an IPv6 address are optional.
-pub fn split_host_port(text: &str) -> Option<(&str, u16)> {
-    let address = text.split_once("://").map_or(text, |(_, rest)| rest);
-    let (host, port) = address.rsplit_once(':')?;
-    let host = host.strip_prefix('[').unwrap_or(host);
-    let host = host.strip_suffix(']').unwrap_or(host);
-    if !is_host(host) || !port.bytes().all(|b| b.is_ascii_digit()) {
-        return None;
-    }
-    Some((host, port.parse().ok()?))
-}
-
-/// Returns whether all characters are allowed by Kafka in a host name or address, including an IPv6
-/// zone index.
-pub(super) fn is_host(text: &str) -> bool {
-    text.chars()
-        .all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '%' | '.' | '_' | ':'))
-}
 
 /// One entry of `controller.quorum.voters`.
 #[derive(Clone, Debug, PartialEq, Eq)]

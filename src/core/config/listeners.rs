@@ -2,116 +2,13 @@
 //! used by the controller or between brokers. Parsing and validation follow Kafka.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::net::IpAddr;
-use std::str::FromStr;
 
-use super::compound_values::{is_host, split_host_port};
+use ottla_base::listener::is_host;
+pub use ottla_base::listener::{Address, Listener, SecurityProtocol};
+
 use super::error::SettingError;
 use super::value::java_trim;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SecurityProtocol {
-    Plaintext,
-    Ssl,
-    SaslPlaintext,
-    SaslSsl,
-}
-
-impl SecurityProtocol {
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Plaintext => "PLAINTEXT",
-            Self::Ssl => "SSL",
-            Self::SaslPlaintext => "SASL_PLAINTEXT",
-            Self::SaslSsl => "SASL_SSL",
-        }
-    }
-
-    /// Returns whether clients must authenticate with SASL.
-    pub const fn has_sasl(self) -> bool {
-        matches!(self, Self::SaslPlaintext | Self::SaslSsl)
-    }
-
-    /// Returns whether connections are encrypted.
-    pub const fn has_tls(self) -> bool {
-        matches!(self, Self::Ssl | Self::SaslSsl)
-    }
-
-    /// Numeric id in registration records and in the protocol.
-    pub const fn id(self) -> i16 {
-        match self {
-            Self::Plaintext => 0,
-            Self::Ssl => 1,
-            Self::SaslPlaintext => 2,
-            Self::SaslSsl => 3,
-        }
-    }
-
-    pub(super) fn from_name(name: &str) -> Option<Self> {
-        let all = [
-            Self::Plaintext,
-            Self::Ssl,
-            Self::SaslPlaintext,
-            Self::SaslSsl,
-        ];
-        all.into_iter()
-            .find(|protocol| protocol.name().eq_ignore_ascii_case(name))
-    }
-}
-
-/// An unresolved host and port from the configuration.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Address {
-    /// Host name or address. If empty, a listener binds to all interfaces, and an advertised
-    /// address contains the host name of the machine.
-    pub host: String,
-    pub port: u16,
-}
-
-impl fmt::Display for Address {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.host {
-            host if host.contains(':') => write!(f, "[{host}]:{}", self.port),
-            host => write!(f, "{host}:{}", self.port),
-        }
-    }
-}
-
-/// `HOST:PORT`, with an IPv6 address in brackets.
-impl FromStr for Address {
-    type Err = ();
-
-    fn from_str(text: &str) -> Result<Self, ()> {
-        let (host, port) = split_host_port(text).ok_or(())?;
-        let host = host.to_owned();
-        Ok(Self { host, port })
-    }
-}
-
-/// One entry of `listeners`, combined with the related settings.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listener {
-    /// In upper case.
-    pub name: String,
-    pub protocol: SecurityProtocol,
-    /// Host name or address to bind to. If empty, the listener binds to all interfaces. A host name
-    /// stands for all addresses that it resolves to.
-    pub host: String,
-    pub port: u16,
-    /// Entry in `advertised.listeners`. If `None`, the node advertises the address that it listens
-    /// on.
-    pub advertised: Option<Address>,
-    /// Whether this is a controller listener.
-    pub is_controller: bool,
-}
-
-impl Listener {
-    /// Returns whether the listener binds to all interfaces.
-    pub fn is_wildcard(&self) -> bool {
-        matches!(self.host.as_str(), "" | "0.0.0.0" | "::")
-    }
-}
 
 /// All listeners of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use std::sync::{Arc, LazyLock, OnceLock};
 
 use bytes::Bytes;
 use ottla_activity::{Cause, ConnectionCounters, RefusedClient};
-use ottla_config::{Listener, SecurityProtocol};
+use ottla_base::listener::{Listener, SecurityProtocol};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
