@@ -7,6 +7,7 @@
 mod completion;
 mod guesses;
 mod helm_hook;
+mod help;
 mod kafka_names;
 mod man;
 mod server_stop;
@@ -19,7 +20,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use kafka_names::Called;
 use ottla_base::ids::{random_id, uuid_to_string};
 use ottla_offline::{dump_log, format, info, repair_metadata};
@@ -107,7 +108,11 @@ fn parse(mut arguments: Vec<String>) -> Cli {
             .all(|byte| byte.is_ascii_lowercase() || byte == b'-')
     };
     let first = arguments.get(1).filter(|first| !first.starts_with('-'));
-    if first.is_some_and(|first| is_word(first) && !Path::new(first).exists()) {
+    // `ottla help` prints the same text as `ottla --help`, which only `Cli` has.
+    let is_program_help = matches!(arguments.as_slice(), [_, command] if command == "help");
+    let is_command = first.is_some_and(|first| is_word(first) && !Path::new(first).exists());
+
+    if is_command && !is_program_help {
         if let Err(hint) = guesses::resolve(&mut arguments) {
             clap::Error::raw(ErrorKind::InvalidSubcommand, hint + "\n").exit();
         }
@@ -119,7 +124,11 @@ fn parse(mut arguments: Vec<String>) -> Cli {
             serve: serve::Serve::default(),
         };
     }
-    Cli::try_parse_from(arguments).unwrap_or_else(|error| without_setting(error).exit())
+
+    help::with_groups(Cli::command())
+        .try_get_matches_from(arguments)
+        .and_then(|matches| Cli::from_arg_matches(&matches))
+        .unwrap_or_else(|error| without_setting(error).exit())
 }
 
 /// Removes a malformed `KEY=VALUE` argument from its error, because it may contain a password.
@@ -244,8 +253,6 @@ enum Command {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
 
     #[test]
