@@ -36,10 +36,11 @@ pub(crate) const CLIENT_WAIT_MAX: Duration = Duration::from_secs(5);
 const PUBLISHED_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Time after which a new leader should have been elected: twice the sum of the voters' default
 /// fetch timeout and election timeout.
-const GONE_AFTER: Duration = Duration::from_secs(6);
+const ELECTION_WAIT_MAX: Duration = Duration::from_secs(6);
 /// Interval between checks for an active controller.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Access of this node to the active controller. The variant depends on the roles of the node.
 #[derive(Clone)]
 pub enum ControllerLink {
     /// The controller runs in this process and is always called directly, because the quorum cannot
@@ -49,6 +50,8 @@ pub enum ControllerLink {
     /// While it is the only voter, this broker calls it directly. Otherwise this broker sends its
     /// requests to the active controller over the network.
     InQuorum(ControllerHandle, Arc<Controllers>),
+    /// This node has no controller. It observes the metadata log and sends all requests over the
+    /// network.
     Remote(ObserverHandle, Arc<Controllers>),
 }
 
@@ -66,6 +69,7 @@ pub struct Controllers {
     cluster_id: String,
     /// Broker epoch of this broker; -1 until it has registered.
     epoch: watch::Sender<i64>,
+
     /// Separate connection for heartbeats, so that they arrive in time even if the controller is
     /// busy with other requests.
     heartbeats: ActiveController,
@@ -76,6 +80,7 @@ pub struct Controllers {
     broker_requests: ActiveController,
     /// Number of topic creations that have been in flight for longer than [`CLIENT_WAIT_MAX`].
     overdue_creations: AtomicUsize,
+
     settings: PeerSettings,
     /// `controller.socket.timeout.ms`
     request_timeout: Duration,
@@ -93,6 +98,7 @@ impl Controllers {
             ActiveController::new(leader.clone(), settings.clone())
                 .with_request_timeout(request_timeout)
         };
+
         Self {
             heartbeats: connection(),
             requests: connection(),
@@ -121,7 +127,7 @@ impl Controllers {
     /// majority of the controllers is then probably down.
     pub async fn no_leader_reachable(&self) {
         let controller = self.another_connection();
-        while controller.is_there(GONE_AFTER).await {
+        while controller.is_there(ELECTION_WAIT_MAX).await {
             sleep(CHECK_INTERVAL).await;
         }
     }
@@ -144,8 +150,8 @@ impl Controllers {
         current.map_or(-1, |epoch| *epoch)
     }
 
-    /// Returns NOT_CONTROLLER if the response is overdue. The creation then continues in the
-    /// background, and further ones fail at once until it has ended.
+    /// Sends a CreateTopics request. Returns NOT_CONTROLLER if the response is overdue. The
+    /// creation then continues in the background, and further ones fail at once until it has ended.
     async fn create_topics(
         self: &Arc<Self>,
         topics: Vec<CreateTopic>,
@@ -154,7 +160,9 @@ impl Controllers {
         if self.overdue_creations.load(Ordering::Relaxed) > 0 {
             return Err(ErrorCode::NotController);
         }
-        let (this, (response_sender, response)) = (self.clone(), oneshot::channel());
+
+        let this = self.clone();
+        let (response_sender, response) = oneshot::channel();
         tokio::spawn(critical("topic creation", async move {
             let creation = this
                 .requests
@@ -165,25 +173,30 @@ impl Controllers {
                 let _ = response_sender.send(results);
                 return;
             }
+
+            // Dropping the sender releases the caller with NOT_CONTROLLER.
             this.overdue_creations.fetch_add(1, Ordering::Relaxed);
             drop(response_sender);
+
             // The client repeats its request, and then gets the topics or the error.
             let _ = creation.await;
             this.overdue_creations.fetch_sub(1, Ordering::Relaxed);
         }));
+
         response.await.unwrap_or(Err(ErrorCode::NotController))
     }
 
     /// Waits until this node's metadata contains the topics, up to a time limit.
     async fn wait_published(&self, names: &[String]) {
         let mut published = self.published.clone();
-        let is_known = |image: &Arc<Image>| {
+        let has_topics = |image: &Arc<Image>| {
             names
                 .iter()
                 .all(|name| image.topics.by_name(name).is_some())
         };
+
         // Ignore a timeout: the client does not find the topics yet and retries.
-        let _ = timeout(PUBLISHED_WAIT_MAX, published.wait_for(is_known)).await;
+        let _ = timeout(PUBLISHED_WAIT_MAX, published.wait_for(has_topics)).await;
     }
 }
 
@@ -261,6 +274,7 @@ impl ControllerLink {
         }
     }
 
+    /// Returns the state of the quorum as known by this node.
     pub fn quorum(&self) -> QuorumStatus {
         match self {
             Self::Local(controller) | Self::InQuorum(controller, _) => controller.quorum(),
@@ -321,10 +335,11 @@ impl ControllerLink {
     pub async fn register_broker(&self, request: RegisterBroker) -> Result<i64, Problem> {
         match self.route() {
             ControllerRoute::Local(controller) => {
-                let register = move |c: &mut Controller, image: &Image, now_ms| {
-                    c.register_broker(image, &request, now_ms)
+                let register = move |controller: &mut Controller, image: &Image, now_ms| {
+                    controller.register_broker(image, &request, now_ms)
                 };
                 let epoch = controller.try_write(register).await?;
+
                 // Store the broker epoch: if other controllers join the quorum later, requests go
                 // over the network and must contain the epoch.
                 if let Self::InQuorum(_, controllers) = self {
@@ -333,10 +348,10 @@ impl ControllerLink {
                 Ok(epoch)
             }
             ControllerRoute::Remote(controllers) => {
-                let (requests, cluster_id) =
-                    (&controllers.broker_requests, &controllers.cluster_id);
-                let registered = requests.register_broker(cluster_id, &request, RESPONSE_WAIT_MAX);
-                let epoch = registered.await?;
+                let epoch = controllers
+                    .broker_requests
+                    .register_broker(&controllers.cluster_id, &request, RESPONSE_WAIT_MAX)
+                    .await?;
                 controllers.epoch.send_replace(epoch);
                 Ok(epoch)
             }
@@ -352,16 +367,16 @@ impl ControllerLink {
     ) -> Result<HeartbeatResponse, Problem> {
         match self.route() {
             ControllerRoute::Local(controller) => {
-                let beat = move |c: &mut Controller, image: &Image, now_ms| {
+                let heartbeat = move |controller: &mut Controller, image: &Image, now_ms| {
                     // A controller in this process publishes its metadata to this broker directly,
                     // so the broker is always up to date.
                     let request = Heartbeat {
                         current_metadata_offset: image.offset,
                         ..request
                     };
-                    c.heartbeat(image, &request, now_ms)
+                    controller.heartbeat(image, &request, now_ms)
                 };
-                controller.try_write(beat).await
+                controller.try_write(heartbeat).await
             }
             ControllerRoute::Remote(controllers) => {
                 let request = Heartbeat {
@@ -373,24 +388,20 @@ impl ControllerLink {
         }
     }
 
+    /// Requests the next block of producer ids for this broker.
     pub async fn allocate_producer_ids(&self, broker_id: i32) -> Result<ProducerIdBlock, Problem> {
         match self.route() {
             ControllerRoute::Local(controller) => {
-                let allocate = move |c: &mut Controller, image: &Image, _| {
-                    let epoch = image
-                        .brokers
-                        .get(&broker_id)
-                        .map_or(-1, |broker| broker.epoch);
-                    c.allocate_producer_ids(image, broker_id, epoch)
+                let allocate = move |controller: &mut Controller, image: &Image, _| {
+                    let epoch = registered_epoch(image, broker_id);
+                    controller.allocate_producer_ids(image, broker_id, epoch)
                 };
                 controller.try_write(allocate).await
             }
             ControllerRoute::Remote(controllers) => {
-                let (requests, epoch) = (
-                    &controllers.broker_requests,
-                    controllers.broker_epoch().await,
-                );
-                requests
+                let epoch = controllers.broker_epoch().await;
+                controllers
+                    .broker_requests
                     .allocate_producer_ids(broker_id, epoch, RESPONSE_WAIT_MAX)
                     .await
             }
@@ -407,15 +418,14 @@ impl ControllerLink {
         if !self.image().features.metadata_version().has_directories() {
             return Ok(());
         }
+
         match self.route() {
             ControllerRoute::Local(controller) => {
-                let assign = move |c: &mut Controller, image: &Image, _| {
-                    let epoch = image
-                        .brokers
-                        .get(&broker_id)
-                        .map_or(-1, |broker| broker.epoch);
-                    c.assign_replicas_to_dirs(image, broker_id, epoch, &replicas)
+                let assign = move |controller: &mut Controller, image: &Image, _| {
+                    let epoch = registered_epoch(image, broker_id);
+                    controller.assign_replicas_to_dirs(image, broker_id, epoch, &replicas)
                 };
+
                 // Errors of single replicas can be ignored: the controller rejects only replicas
                 // that are being deleted, and this broker will receive their deletion.
                 let assigned = controller.try_write(assign).await;
@@ -423,19 +433,18 @@ impl ControllerLink {
             }
             ControllerRoute::Remote(controllers) => {
                 let epoch = controllers.broker_epoch().await;
+
                 // Only the connection for heartbeats is always open.
                 let connection = if has_spare_descriptors() {
                     &controllers.broker_requests
                 } else {
                     &controllers.heartbeats
                 };
-                let assigned = connection.assign_replicas_to_dirs(
-                    broker_id,
-                    epoch,
-                    &replicas,
-                    RESPONSE_WAIT_MAX,
-                );
-                assigned.await.map_err(|problem| problem.code)
+
+                connection
+                    .assign_replicas_to_dirs(broker_id, epoch, &replicas, RESPONSE_WAIT_MAX)
+                    .await
+                    .map_err(|problem| problem.code)
             }
         }
     }
@@ -452,22 +461,35 @@ impl ControllerLink {
     ) -> Result<CreateTopicsResult, ErrorCode> {
         match self.route() {
             ControllerRoute::Local(controller) => {
-                let create = move |c: &mut Controller, image: &Image, _| {
-                    c.create_topics(image, &topics, false, &mut permit)
+                let create = move |controller: &mut Controller, image: &Image, _| {
+                    controller.create_topics(image, &topics, false, &mut permit)
                 };
                 controller.admin_write(create).await
             }
             ControllerRoute::Remote(controllers) => {
                 let results = controllers.create_topics(topics, client).await?;
-                let is_there = |result: &Result<_, Problem>| match result {
+
+                let exists = |result: &Result<_, Problem>| match result {
                     Ok(_) => true,
                     Err(problem) => problem.code == ErrorCode::TopicAlreadyExists,
                 };
-                let there = results.iter().filter(|(_, result)| is_there(result));
-                let there: Vec<String> = there.map(|(name, _)| name.clone()).collect();
-                controllers.wait_published(&there).await;
+                let existing: Vec<String> = results
+                    .iter()
+                    .filter(|(_, result)| exists(result))
+                    .map(|(name, _)| name.clone())
+                    .collect();
+                controllers.wait_published(&existing).await;
+
                 Ok(results)
             }
         }
     }
+}
+
+/// Returns the broker epoch of a broker, or -1 if it is not registered.
+fn registered_epoch(image: &Image, broker_id: i32) -> i64 {
+    image
+        .brokers
+        .get(&broker_id)
+        .map_or(-1, |broker| broker.epoch)
 }

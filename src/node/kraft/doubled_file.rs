@@ -12,7 +12,10 @@ use ottla_storage::disk::Disk;
 pub(crate) fn read(path: &Path) -> Option<Vec<u8>> {
     let bytes = fs::read(path).ok()?;
     let (first, second) = bytes.split_at(bytes.len() / 2);
-    (first == second && first.iter().any(|byte| *byte != 0)).then(|| first.to_vec())
+
+    // The halves of an empty or zeroed file are equal, too.
+    let is_intact = first == second && first.iter().any(|byte| *byte != 0);
+    is_intact.then(|| first.to_vec())
 }
 
 /// Replaces the file atomically and syncs it.
@@ -20,10 +23,10 @@ pub(crate) fn replace(disk: &Disk, path: &Path, bytes: &[u8]) -> Result<(), Stor
     disk.replace(path, &bytes.repeat(2))
 }
 
-/// Overwrites the file in place, without a sync. `bytes` must always have the same length.
+/// Overwrites the file in place, and returns it without a sync. `bytes` must always have the same
+/// length.
 pub(crate) fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<File> {
-    let mut options = OpenOptions::new();
-    let mut file = options
+    let mut file = OpenOptions::new()
         .write(true)
         .create(true)
         .truncate(false)

@@ -9,6 +9,7 @@ use ottla_storage::LogDirs;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until};
 
+/// Watches the log directories of this broker. Heartbeats report the failed ones to the controller.
 pub struct FailedDirs {
     dirs: Arc<LogDirs>,
     /// Notifies the task that reports failures to the controller.
@@ -24,12 +25,19 @@ impl FailedDirs {
     /// Starts to watch these directories for failures. Must be called only once for the same
     /// directories.
     pub fn watch(dirs: Arc<LogDirs>, unacknowledged_max: Duration) -> Self {
-        let (changed, acknowledged) = (Arc::new(Notify::new()), Arc::new(watch::Sender::default()));
-        let senders = (changed.clone(), acknowledged.clone());
-        dirs.on_failure(move || {
-            senders.0.notify_one();
-            senders.1.send_modify(|_| {});
+        let changed = Arc::new(Notify::new());
+        let acknowledged = Arc::new(watch::Sender::default());
+
+        dirs.on_failure({
+            let changed = changed.clone();
+            let acknowledged = acknowledged.clone();
+            move || {
+                changed.notify_one();
+                // The value stays the same; this only wakes `must_stop`.
+                acknowledged.send_modify(|_| {});
+            }
         });
+
         Self {
             dirs,
             changed,
@@ -43,6 +51,7 @@ impl FailedDirs {
         self.changed.notified().await;
     }
 
+    /// Returns the `directory.id` of each failed directory.
     pub fn ids(&self) -> Vec<Uuid> {
         let failed = self.dirs.dirs().iter().filter(|dir| dir.is_offline());
         failed.map(|dir| dir.id()).collect()
@@ -63,9 +72,10 @@ impl FailedDirs {
         let mut acknowledged = self.acknowledged.subscribe();
         let mut unacknowledged_since = None;
         loop {
-            if let Some(why) = self.stop_reason() {
-                return why;
+            if let Some(reason) = self.stop_reason() {
+                return reason;
             }
+
             let is_acknowledged = {
                 let acknowledged = acknowledged.borrow_and_update();
                 self.ids().iter().all(|dir| acknowledged.contains(dir))
@@ -76,21 +86,26 @@ impl FailedDirs {
                 let _ = acknowledged.changed().await;
                 continue;
             }
+
             let since = *unacknowledged_since.get_or_insert_with(Instant::now);
             tokio::select! {
                 _ = acknowledged.changed() => {}
                 () = sleep_until(since + self.unacknowledged_max) => {
-                    return "failed to report a failed log directory to the controller within log.dir.failure.timeout.ms";
+                    return "failed to report a failed log directory to the controller within \
+                            log.dir.failure.timeout.ms";
                 }
             }
         }
     }
 
+    /// Returns the reason if the failures stop the broker at once, even if the controller knows of
+    /// them.
     fn stop_reason(&self) -> Option<&'static str> {
         let dirs = self.dirs.dirs();
         if dirs.iter().all(|dir| dir.is_offline()) {
             return Some("all log directories have failed");
         }
+
         let has_lost_metadata = dirs.iter().any(|dir| dir.is_offline() && dir.is_needed());
         has_lost_metadata.then_some("the metadata log directory has failed")
     }
@@ -124,11 +139,11 @@ mod tests {
         let folders = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
         let paths = [folders[0].path(), folders[1].path()];
         let dirs = test_dirs::open_on(&paths, |path| {
-            if paths
+            let is_broken = paths
                 .iter()
                 .zip(broken)
-                .any(|(dir, broken)| broken && *dir == path)
-            {
+                .any(|(dir, broken)| broken && *dir == path);
+            if is_broken {
                 Disk::with_faults(path, Arc::new(Broken))
             } else {
                 Disk::new(path)
@@ -151,10 +166,12 @@ mod tests {
     async fn failures_are_reported_immediately_and_time_out() {
         let (failures, _folders) = watched([false, true]);
         assert_eq!(lost(&failures), None);
+
         sync(&failures);
         failures.next().await;
         let failed = vec![failures.dirs.dirs()[1].id()];
         assert_eq!(failures.ids(), failed);
+
         let started = Instant::now();
         assert!(
             failures
@@ -163,6 +180,7 @@ mod tests {
                 .contains("log.dir.failure.timeout.ms")
         );
         assert_eq!(started.elapsed().as_secs(), 30);
+
         // Once the controller has acknowledged the failure, the timeout no longer applies.
         failures.record_acknowledged(failed);
         assert!(

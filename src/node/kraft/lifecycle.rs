@@ -97,29 +97,34 @@ impl BrokerLifecycle {
     pub async fn register(controller: ControllerLink, identity: Identity) -> Result<Self, Problem> {
         let request = identity.registration();
         let deadline = Instant::now() + Duration::from_millis(identity.registration_timeout_ms);
-        let mut logged = None;
-        loop {
+        let mut logged_error = None;
+
+        let epoch = loop {
             match controller.register_broker(request.clone()).await {
-                Ok(epoch) => {
-                    info!(broker_id = identity.broker_id, epoch, "broker registered");
-                    let this = Self {
-                        controller,
-                        identity,
-                        epoch: AtomicI64::new(epoch),
-                        is_leaving: watch::Sender::default(),
-                        accepted_at: Mutex::new(Instant::now()),
-                    };
-                    return Ok(this);
-                }
+                Ok(epoch) => break epoch,
                 Err(problem) if Instant::now() < deadline => {
-                    if logged.replace(problem.code) != Some(problem.code) {
-                        warn!(broker_id = identity.broker_id, %problem, "registration failed; retrying");
+                    if logged_error != Some(problem.code) {
+                        logged_error = Some(problem.code);
+                        warn!(
+                            broker_id = identity.broker_id,
+                            %problem,
+                            "registration failed; retrying"
+                        );
                     }
                     sleep(Duration::from_millis(identity.heartbeat_interval_ms)).await;
                 }
                 Err(problem) => return Err(problem),
             }
-        }
+        };
+
+        info!(broker_id = identity.broker_id, epoch, "broker registered");
+        Ok(Self {
+            controller,
+            identity,
+            epoch: AtomicI64::new(epoch),
+            is_leaving: watch::Sender::default(),
+            accepted_at: Mutex::new(Instant::now()),
+        })
     }
 
     /// Returns the epoch of the last registration, which the clean-shutdown file must contain.
@@ -143,13 +148,9 @@ impl BrokerLifecycle {
                 .get(&self.identity.broker_id)
                 .is_some_and(is_successor)
         };
-        if self
-            .controller
-            .published()
-            .wait_for(has_successor)
-            .await
-            .is_err()
-        {
+
+        let mut published = self.controller.published();
+        if published.wait_for(has_successor).await.is_err() {
             // The node no longer receives metadata and stops.
             std::future::pending().await
         }
@@ -175,15 +176,17 @@ impl BrokerLifecycle {
         dir_failures: &FailedDirs,
         report: impl Fn() -> ReplicaReport,
     ) {
-        let mut was_fenced = true;
-        let every = Duration::from_millis(self.identity.heartbeat_interval_ms);
+        let period = Duration::from_millis(self.identity.heartbeat_interval_ms);
         // A request to a controller that does not respond times out before the next heartbeat is
         // due.
-        let limit = every * 3 / 4;
-        let mut interval = interval(every);
+        let request_timeout = period * 3 / 4;
+        let mut interval = interval(period);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         let mut published = self.controller.published();
-        let (mut reported_offset, mut reported_cordons) = (-1, Vec::new());
+        let mut reported_offset = -1;
+        let mut reported_cordons = Vec::new();
+        let mut was_fenced = true;
         loop {
             tokio::select! {
                 _ = interval.tick() => {}
@@ -193,54 +196,68 @@ impl BrokerLifecycle {
             }
             reported_offset = published.borrow_and_update().offset;
             reported_cordons = self.cordoned_dirs();
+
             if self.controller.is_metadata_blocked() {
                 // This broker would not notice that it has become a leader, so its session must
                 // expire.
                 continue;
             }
-            let beat = Heartbeat {
+
+            let request = Heartbeat {
                 offline_log_dirs: dir_failures.ids(),
                 report: Some(report()),
                 ..Heartbeat::default()
             };
-            let response = self.heartbeat(&beat, limit);
-            let result = match self.controller.remote_controllers() {
-                // The request has its own timeout. A second one here could expire while a new
-                // connection is being opened.
-                Some(_) => Ok(response.await),
-                None => timeout(every, response).await,
+            let Some(result) = self
+                .periodic_heartbeat(&request, request_timeout, period)
+                .await
+            else {
+                debug!("heartbeat delayed: applying metadata changes");
+                continue;
             };
-            if matches!(result, Ok(Ok(_))) {
-                dir_failures.record_acknowledged(beat.offline_log_dirs);
+            let is_fenced = match result {
+                Ok(response) => response.is_fenced,
+                Err(problem) => {
+                    log_failed_heartbeat(&problem);
+                    continue;
+                }
+            };
+
+            dir_failures.record_acknowledged(request.offline_log_dirs);
+            *self.accepted_at.lock() = Instant::now();
+
+            match (was_fenced, is_fenced) {
+                (true, false) => info!("the controller unfenced this broker"),
+                (false, true) => warn!("the controller fenced this broker"),
+                _ => {}
             }
-            match result {
-                Ok(Ok(HeartbeatResponse { is_fenced, .. })) => {
-                    *self.accepted_at.lock() = Instant::now();
-                    match (was_fenced, is_fenced) {
-                        (true, false) => info!("the controller unfenced this broker"),
-                        (false, true) => warn!("the controller fenced this broker"),
-                        _ => {}
-                    }
-                    if is_fenced {
-                        interval.reset_after(Duration::from_millis(RETRY_INTERVAL_MS));
-                    }
-                    was_fenced = is_fenced;
-                    if !is_fenced && self.lacks_log_dirs() {
-                        self.register_log_dirs(&dir_failures.ids(), limit).await;
-                    }
-                }
-                Ok(Err(problem)) if problem.code == ErrorCode::StaleBrokerEpoch => {
-                    warn!(
-                        "this broker is no longer registered; stop it, or restart it unless \
-                         another broker has its node.id"
-                    );
-                }
-                Ok(Err(problem)) if problem.code == ErrorCode::NotController => {
-                    warn!(error = problem.message, "heartbeat failed");
-                }
-                Ok(Err(problem)) => warn!(%problem, "the controller did not accept the heartbeat"),
-                Err(_) => debug!("heartbeat delayed: applying metadata changes"),
+            was_fenced = is_fenced;
+
+            if is_fenced {
+                // Only a heartbeat unfences the broker, so the next one does not wait for the
+                // interval.
+                interval.reset_after(Duration::from_millis(RETRY_INTERVAL_MS));
+            } else if self.lacks_log_dirs() {
+                self.register_log_dirs(&dir_failures.ids(), request_timeout)
+                    .await;
             }
+        }
+    }
+
+    /// Sends a heartbeat. Returns `None` if the controller runs in this process and has not
+    /// responded within `period`.
+    async fn periodic_heartbeat(
+        &self,
+        request: &Heartbeat,
+        request_timeout: Duration,
+        period: Duration,
+    ) -> Option<Result<HeartbeatResponse, Problem>> {
+        let response = self.heartbeat(request, request_timeout);
+        match self.controller.remote_controllers() {
+            // The request has its own timeout. A second one here could expire while a new
+            // connection is being opened.
+            Some(_) => Some(response.await),
+            None => timeout(period, response).await.ok(),
         }
     }
 
@@ -258,10 +275,13 @@ impl BrokerLifecycle {
             broker.id != self.identity.broker_id && broker.in_controlled_shutdown && !broker.fenced
         };
         let awaits_report = |image: &Arc<Image>| {
-            self.cordoned_dirs() != reported_cordons
-                || (image.offset > reported_offset
-                    && image.brokers.values().any(|broker| is_leaving(broker)))
+            if self.cordoned_dirs() != reported_cordons {
+                return true;
+            }
+            image.offset > reported_offset
+                && image.brokers.values().any(|broker| is_leaving(broker))
         };
+
         if published.wait_for(awaits_report).await.is_err() {
             // The node no longer receives metadata and stops.
             std::future::pending().await
@@ -277,9 +297,13 @@ impl BrokerLifecycle {
     /// Earlier registrations contain no log directories (KIP-858).
     fn lacks_log_dirs(&self) -> bool {
         let image = self.controller.image();
-        let own = image.brokers.get(&self.identity.broker_id);
+        let Some(broker) = image.brokers.get(&self.identity.broker_id) else {
+            return false;
+        };
+
         image.features.metadata_version().has_directories()
-            && own.is_some_and(|own| own.epoch == self.epoch() && own.directories.is_empty())
+            && broker.epoch == self.epoch()
+            && broker.directories.is_empty()
     }
 
     /// Registers this process again, now with its log directories. The broker keeps its epoch and
@@ -287,6 +311,7 @@ impl BrokerLifecycle {
     async fn register_log_dirs(&self, failed_dirs: &[Uuid], limit: Duration) {
         let mut request = self.identity.registration();
         request.log_dirs.retain(|dir| !failed_dirs.contains(dir));
+
         match timeout(limit, self.controller.register_broker(request)).await {
             Ok(Ok(epoch)) => {
                 self.epoch.store(epoch, Ordering::Release);
@@ -307,43 +332,57 @@ impl BrokerLifecycle {
         let Some(controllers) = self.controller.remote_controllers() else {
             return self.leave().await;
         };
+
         tokio::select! {
-            left = self.leave() => left,
+            result = self.leave() => result,
             () = controllers.no_leader_reachable() => {
                 Err(Problem::new(ErrorCode::NotController, "the quorum has no leader"))
             }
         }
     }
 
+    /// Requests the controlled shutdown with heartbeats until the controller allows this broker to
+    /// stop.
     async fn leave(&self) -> Result<(), Problem> {
-        let beat = Heartbeat {
+        let request = Heartbeat {
             want_shut_down: true,
             ..Heartbeat::default()
         };
-        while !self
-            .heartbeat(&beat, RESPONSE_WAIT_MAX)
-            .await?
-            .should_shut_down
-        {
+
+        loop {
+            let response = self.heartbeat(&request, RESPONSE_WAIT_MAX).await?;
+            if response.should_shut_down {
+                return Ok(());
+            }
             sleep(Duration::from_millis(RETRY_INTERVAL_MS)).await;
         }
-        Ok(())
     }
 
     /// Sends one heartbeat with the id and the epoch of this broker. `limit` is the request timeout
     /// for a controller on another node.
     pub(super) async fn heartbeat(
         &self,
-        beat: &Heartbeat,
+        template: &Heartbeat,
         limit: Duration,
     ) -> Result<HeartbeatResponse, Problem> {
         let request = Heartbeat {
             broker_id: self.identity.broker_id,
             broker_epoch: self.epoch(),
             cordoned_log_dirs: Some(self.cordoned_dirs()),
-            ..beat.clone()
+            ..template.clone()
         };
         self.controller.heartbeat(request, limit).await
+    }
+}
+
+fn log_failed_heartbeat(problem: &Problem) {
+    match problem.code {
+        ErrorCode::StaleBrokerEpoch => warn!(
+            "this broker is no longer registered; stop it, or restart it unless \
+                 another broker has its node.id"
+        ),
+        ErrorCode::NotController => warn!(error = problem.message, "heartbeat failed"),
+        _ => warn!(%problem, "the controller did not accept the heartbeat"),
     }
 }
 

@@ -15,6 +15,7 @@ use tracing::{info, warn};
 use super::ControllerLink;
 use super::controller_client::CLIENT_WAIT_MAX;
 
+/// Source of the producer ids that this broker returns in InitProducerId responses.
 pub struct ProducerIds {
     broker_id: i32,
     controller: ControllerLink,
@@ -26,9 +27,16 @@ pub struct ProducerIds {
 #[derive(Default)]
 struct Supply {
     /// Remaining ids of the current block.
-    left: std::ops::Range<i64>,
-    /// The request for the next block, and the time after which callers no longer wait for it.
-    next: Option<(JoinHandle<Result<ProducerIdBlock, Problem>>, Instant)>,
+    remaining: std::ops::Range<i64>,
+    /// The request stays here when a caller times out, so that the next caller gets its block.
+    pending: Option<PendingBlock>,
+}
+
+/// The in-flight request for the next block.
+struct PendingBlock {
+    response: JoinHandle<Result<ProducerIdBlock, Problem>>,
+    /// Time after which callers no longer wait for a controller on another node.
+    deadline: Instant,
 }
 
 impl ProducerIds {
@@ -45,28 +53,43 @@ impl ProducerIds {
     /// treat other errors as fatal.
     pub async fn next(&self) -> Result<i64, ErrorCode> {
         const RETRY: ErrorCode = ErrorCode::CoordinatorLoadInProgress;
+
         let mut supply = self.supply.lock().await;
-        if let Some(id) = supply.left.next() {
+        if let Some(id) = supply.remaining.next() {
             return Ok(id);
         }
-        let (request, deadline) = supply.next.get_or_insert_with(|| {
-            let (controller, broker_id) = (self.controller.clone(), self.broker_id);
-            let request =
-                tokio::spawn(async move { controller.allocate_producer_ids(broker_id).await });
-            (request, Instant::now() + CLIENT_WAIT_MAX)
-        });
-        let allocated = match self.controller.remote_controllers() {
-            Some(_) => timeout_at(*deadline, request).await.map_err(|_| RETRY)?,
-            None => request.await,
+
+        let PendingBlock { response, deadline } =
+            supply.pending.get_or_insert_with(|| self.request_block());
+        let joined = match self.controller.remote_controllers() {
+            Some(_) => timeout_at(*deadline, response).await.map_err(|_| RETRY)?,
+            None => response.await,
         };
-        supply.next = None;
-        let ProducerIdBlock { first, count } =
-            allocated.map_err(|_| RETRY)?.map_err(|problem| {
+        supply.pending = None;
+
+        let ProducerIdBlock { first, count } = match joined {
+            Ok(Ok(block)) => block,
+            Ok(Err(problem)) => {
                 warn!(%problem, "failed to allocate producer IDs");
-                RETRY
-            })?;
+                return Err(RETRY);
+            }
+            Err(_) => return Err(RETRY),
+        };
+
         info!(first, count, "received block of producer IDs");
-        supply.left = first..first + i64::from(count);
-        supply.left.next().ok_or(ErrorCode::UnknownServerError)
+        supply.remaining = first..first + i64::from(count);
+        supply.remaining.next().ok_or(ErrorCode::UnknownServerError)
+    }
+
+    fn request_block(&self) -> PendingBlock {
+        let controller = self.controller.clone();
+        let broker_id = self.broker_id;
+        let response =
+            tokio::spawn(async move { controller.allocate_producer_ids(broker_id).await });
+
+        PendingBlock {
+            response,
+            deadline: Instant::now() + CLIENT_WAIT_MAX,
+        }
     }
 }

@@ -8,16 +8,18 @@ use std::time::Duration;
 
 use ottla_base::{Clock, ErrorCode};
 use ottla_config::{BrokerConfig, Settings as _, keys};
+use ottla_metadata::features::METADATA_VERSION;
+use ottla_metadata::image::ImageError;
 use ottla_metadata::records::{
     BeginTransactionRecord, EndTransactionRecord, NoOpRecord, RegisterControllerRecord,
 };
-use ottla_metadata::{Controller, Delta, Image, Outcome, Problem, Record, Replay};
+use ottla_metadata::{Controller, Delta, Image, MetadataVersion, Outcome, Problem, Record, Replay};
 use ottla_storage::batch::control::ControlRecord;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
 
 use super::clock_jumps::ClockJumps;
-use super::record_batches::cut;
+use super::record_batches::split_into_batches;
 use super::{Command, Job, OpenError, Options, QUEUED_MAX, RespondAfter, Responder};
 use crate::metadata_log::leading::LeaderLog;
 use crate::metadata_log::store::{MetadataLog, MetadataLogError, apply_control};
@@ -35,28 +37,32 @@ const FENCING_INTERVAL_MS: i64 = 1_000;
 /// Interval of [`Controller::run_maintenance`].
 const MAINTENANCE_INTERVAL_MS: i64 = 1_000;
 
+/// State of the leader. It exists for one leader epoch; dropping it fails all pending operations.
 pub(super) struct Active {
+    epoch: i32,
     log: MetadataLog,
     /// Serves the log to the other nodes.
     served: Arc<LeaderLog>,
     /// End of the log that is durable on this node's disk.
     durable_end: i64,
+    unsynced: Unsynced,
+
+    controller: Controller,
     /// Metadata state including all proposed records.
     replay: Replay,
     /// Proposals that are not committed yet, oldest first.
     proposed: VecDeque<Proposed>,
+    /// Bytes appended since the last proposal.
+    appended_bytes: u64,
     /// Operations of clients that were taken from the command queue and have not run yet, oldest
     /// first.
     admin_jobs: VecDeque<Job>,
-    controller: Controller,
-    epoch: i32,
+
     clock: Arc<dyn Clock>,
     clock_jumps: ClockJumps,
-    idle_ms: i64,
+    /// `metadata.max.idle.interval.ms`; 0 disables NoOpRecords.
+    idle_max_ms: i64,
     last_append_ms: i64,
-    /// Bytes appended since the last proposal.
-    appended_bytes: u64,
-    unsynced: Unsynced,
     periodic_tasks: Vec<PeriodicTask>,
 }
 
@@ -111,6 +117,11 @@ impl Active {
     ) -> Self {
         let config = &options.config;
         let now_ms = options.clock.now_ms();
+
+        // Use a different random seed in each leader epoch: a repeated id would overwrite an
+        // existing ACL.
+        let seed = options.seed ^ u64::from(epoch.unsigned_abs());
+
         Self {
             log,
             served,
@@ -118,16 +129,11 @@ impl Active {
             replay,
             proposed: VecDeque::new(),
             admin_jobs: VecDeque::new(),
-            // Use a different random seed in each leader epoch: a repeated id would overwrite an
-            // existing ACL.
-            controller: Controller::new(
-                Arc::clone(config),
-                options.seed ^ u64::from(epoch.unsigned_abs()),
-            ),
+            controller: Controller::new(Arc::clone(config), seed),
             epoch,
             clock: Arc::clone(&options.clock),
             clock_jumps: ClockJumps::watch(&*options.clock),
-            idle_ms: config.get(keys::METADATA_MAX_IDLE_INTERVAL_MS).into(),
+            idle_max_ms: config.get(keys::METADATA_MAX_IDLE_INTERVAL_MS).into(),
             last_append_ms: now_ms,
             appended_bytes: uncommitted_bytes,
             unsynced: Unsynced::Nothing,
@@ -159,6 +165,7 @@ impl Active {
         if bootstrap.is_empty() {
             return Ok(());
         }
+
         let outcome = self.controller.bootstrap(self.replay.image(), bootstrap)?;
         self.append(&outcome.records, now_ms)?;
         Ok(())
@@ -170,6 +177,8 @@ impl Active {
         self.append_in_batches(&records, now_ms)
     }
 
+    /// Ends any maintenance and holds the requests to the balancer, if one of the `predecessors` of
+    /// this leader may have been Apache Kafka.
     pub(super) fn hold_unchecked_requests(
         &mut self,
         predecessors: &[i32],
@@ -179,14 +188,16 @@ impl Active {
             .controller
             .hold_unchecked_requests(self.replay.image(), predecessors);
         if !outcome.records.is_empty() {
-            tracing::warn!(
+            warn!(
                 "the previous controller may have been Apache Kafka; ended any maintenance, and \
                  requests to the balancer need `ottla balance confirm`"
             );
         }
+
         Ok(self.append(&outcome.records, now_ms)?)
     }
 
+    /// Appends the registration of this controller, which a follower would send to the leader.
     pub(super) fn register_controller(
         &mut self,
         registration: RegisterControllerRecord,
@@ -208,12 +219,15 @@ impl Active {
         if records.is_empty() {
             return Ok(());
         }
+
         let version = version_for(self.replay.image(), records);
         let appended = self.log.append(records, version, self.epoch, now_ms)?;
+
         for (offset, record) in (appended.first_offset..).zip(records) {
             let applied = self.replay.apply(record, offset, self.epoch);
             applied.map_err(|source| MetadataLogError::Apply { offset, source })?;
         }
+
         self.record_append(appended.size_bytes, now_ms);
         Ok(())
     }
@@ -225,10 +239,12 @@ impl Active {
         now_ms: i64,
     ) -> Result<i64, MetadataLogError> {
         let appended = self.log.append_control(records, self.epoch, now_ms)?;
+
         for (offset, record) in (appended.first_offset..).zip(records) {
             apply_control(self.replay.image_mut(), record);
             self.replay.advance(offset, self.epoch);
         }
+
         self.record_append(appended.size_bytes, now_ms);
         Ok(appended.first_offset)
     }
@@ -240,19 +256,23 @@ impl Active {
         first: Option<Command>,
         commands: &mut mpsc::Receiver<Command>,
     ) -> Result<Option<oneshot::Sender<()>>, MetadataLogError> {
-        let (mut responses, mut early_responses) = (Vec::new(), Vec::new());
-        let (mut stop, mut last_submitted) = (None, None);
         let deadline_ms = self.clock.monotonic_ms() + ROUND_MS_MAX;
+        let mut responses = Vec::new();
+        let mut early_responses = Vec::new();
+        let mut stop = None;
+        let mut last_submitted = None;
+
         // Process queued heartbeats first, so that brokers whose heartbeats arrived while this
         // thread was blocked are not fenced.
         let mut next = first.or_else(|| commands.try_recv().ok());
         while let Some(command) = next {
             match command {
-                Command::Write(job, after, submitted) => {
+                Command::Write(job, respond_after, submitted) => {
                     last_submitted = Some(submitted);
-                    match after {
-                        RespondAfter::Published => responses.push(self.write(job)?),
-                        RespondAfter::Committed => early_responses.push(self.write(job)?),
+                    let response = self.write(job)?;
+                    match respond_after {
+                        RespondAfter::Published => responses.push(response),
+                        RespondAfter::Committed => early_responses.push(response),
                     }
                 }
                 Command::AdminWrite(job, submitted) => {
@@ -264,29 +284,39 @@ impl Active {
                     break;
                 }
             }
-            next = match responses.len() + early_responses.len() {
-                COMMANDS_PER_ROUND_MAX.. => None,
-                _ if self.admin_jobs.len() >= QUEUED_MAX => None,
-                _ if self.clock.monotonic_ms() >= deadline_ms => None,
-                _ => commands.try_recv().ok(),
-            };
-        }
-        let queue_time = last_submitted
-            .filter(|_| !commands.is_empty())
-            .map(|at| at.elapsed());
-        self.run_periodic_tasks(queue_time.unwrap_or_default())?;
-        // Admin operations run after the check for expired sessions, which would miss the
-        // heartbeats that arrive during them. Each round runs at least one.
-        while let Some(job) = self.admin_jobs.pop_front() {
-            responses.push(self.write(job)?);
-            if responses.len() >= COMMANDS_PER_ROUND_MAX || self.clock.monotonic_ms() >= deadline_ms
+
+            let command_count = responses.len() + early_responses.len();
+            if self.admin_jobs.len() >= QUEUED_MAX || self.is_round_full(command_count, deadline_ms)
             {
                 break;
             }
+            next = commands.try_recv().ok();
         }
+
+        // The commands that are still queued were submitted after the last one that was taken.
+        let queue_time = match last_submitted {
+            Some(submitted) if !commands.is_empty() => submitted.elapsed(),
+            _ => Duration::ZERO,
+        };
+        self.run_periodic_tasks(queue_time)?;
+
+        // Admin operations run after the check for expired sessions, which would miss the
+        // heartbeats that arrive during them. Each round runs at least one.
+        while let Some(job) = self.admin_jobs.pop_front() {
+            let response = self.write(job)?;
+            responses.push(response);
+            if self.is_round_full(responses.len(), deadline_ms) {
+                break;
+            }
+        }
+
         self.write_no_op_if_idle()?;
         self.propose(early_responses, responses);
         Ok(stop)
+    }
+
+    fn is_round_full(&self, command_count: usize, deadline_ms: i64) -> bool {
+        command_count >= COMMANDS_PER_ROUND_MAX || self.clock.monotonic_ms() >= deadline_ms
     }
 
     /// Proposes all records written since the last call. Read-only operations also get their
@@ -300,6 +330,7 @@ impl Active {
         if size_bytes == 0 && early_responses.is_empty() && responses.is_empty() {
             return;
         }
+
         let delta = self.replay.take_delta();
         let changes = (size_bytes > 0).then(|| (self.replay.clone(), delta));
         self.proposed.push_back(Proposed {
@@ -313,16 +344,13 @@ impl Active {
 
     /// Removes and returns the oldest proposal if it is committed.
     pub(super) fn take_committed(&mut self, high_watermark: i64) -> Option<Proposed> {
-        let oldest = self.proposed.front()?;
-        if oldest.end_offset <= high_watermark {
-            self.proposed.pop_front()
-        } else {
-            None
-        }
+        self.proposed
+            .pop_front_if(|oldest| oldest.end_offset <= high_watermark)
     }
 
-    /// Syncs the written records and returns the end offset of the durable log. Blocks. A
-    /// NoOpRecord that no other node fetches is committed without a sync.
+    /// Syncs the written records and returns the end offset of the durable log, or `None` if no
+    /// sync was needed. Blocks. A NoOpRecord that no other node fetches is committed without a
+    /// sync.
     pub(super) fn sync(&mut self, is_only_voter: bool) -> Result<Option<i64>, MetadataLogError> {
         match std::mem::replace(&mut self.unsynced, Unsynced::Nothing) {
             Unsynced::Nothing => Ok(None),
@@ -346,12 +374,15 @@ impl Active {
     /// has jumped. Sessions must be compared with this value: after a later jump, a new reading
     /// would make them appear expired.
     fn read_clock(&mut self) -> i64 {
-        let (now_ms, set_by_ms) = self.clock_jumps.read(&*self.clock);
-        self.controller.shift_sessions(set_by_ms);
+        let (now_ms, jump_ms) = self.clock_jumps.read(&*self.clock);
+        self.controller.shift_sessions(jump_ms);
+
+        // A clock that was set back must not delay anything by more than its interval.
         self.last_append_ms = self.last_append_ms.min(now_ms);
         for task in &mut self.periodic_tasks {
             task.due_ms = task.due_ms.min(now_ms.saturating_add(task.interval_ms));
         }
+
         now_ms
     }
 
@@ -360,23 +391,23 @@ impl Active {
     fn write(&mut self, job: Job) -> Result<(Responder, Result<(), ErrorCode>), MetadataLogError> {
         let now_ms = self.read_clock();
         let (records, respond) = job(&mut self.controller, self.replay.image(), now_ms);
-        let mut trial = self.replay.image().clone();
-        let mut ignored = ottla_metadata::Delta::default();
-        let applied = records
-            .iter()
-            .try_for_each(|record| trial.apply(record, trial.offset + 1, &mut ignored));
-        if let Err(error) = applied {
+
+        if let Err(error) = check_applicable(self.replay.image(), &records) {
             warn!(%error, "controller operation failed: its records contradict the metadata image");
             self.log.meters.failed();
             return Ok((respond, Err(ErrorCode::UnknownServerError)));
         }
-        match cut(&records, self.replay.image().features.metadata_version()) {
-            Ok(batches) => self.append_all(&batches, now_ms)?,
+
+        let version = self.replay.image().features.metadata_version();
+        let batches = match split_into_batches(&records, version) {
+            Ok(batches) => batches,
             Err(error) => {
                 warn!(%error, "controller operation failed: its records cannot be encoded");
                 return Ok((respond, Err(ErrorCode::InvalidRequest)));
             }
-        }
+        };
+
+        self.append_all(&batches, now_ms)?;
         Ok((respond, Ok(())))
     }
 
@@ -386,7 +417,8 @@ impl Active {
         records: &[Record],
         now_ms: i64,
     ) -> Result<(), MetadataLogError> {
-        let batches = cut(records, self.replay.image().features.metadata_version())?;
+        let version = self.replay.image().features.metadata_version();
+        let batches = split_into_batches(records, version)?;
         self.append_all(&batches, now_ms)
     }
 
@@ -395,6 +427,7 @@ impl Active {
     fn append_all(&mut self, batches: &[&[Record]], now_ms: i64) -> Result<(), MetadataLogError> {
         let version = self.replay.image().features.metadata_version();
         let in_transaction = batches.len() > 1 && version.has_transactions();
+
         if in_transaction {
             self.append(&[BeginTransactionRecord { name: None }.into()], now_ms)?;
         }
@@ -412,80 +445,68 @@ impl Active {
     /// submitted within `queue_time` may still be queued.
     fn run_periodic_tasks(&mut self, queue_time: Duration) -> Result<(), MetadataLogError> {
         let now_ms = self.read_clock();
+
         // A session has expired only if it had expired before the queued heartbeats were submitted.
-        let processed_ms =
-            now_ms.saturating_sub(i64::try_from(queue_time.as_millis()).unwrap_or(i64::MAX));
+        let queue_time_ms = i64::try_from(queue_time.as_millis()).unwrap_or(i64::MAX);
+        let processed_ms = now_ms.saturating_sub(queue_time_ms);
+
+        // The tasks are moved out because each step borrows all of `self`.
         let mut tasks = std::mem::take(&mut self.periodic_tasks);
         let result = tasks
             .iter_mut()
             .filter(|task| task.due_ms <= now_ms)
-            .try_for_each(|task| {
-                let Outcome {
-                    records,
-                    response: has_more,
-                } = self.run_step(task.kind, now_ms, processed_ms);
-                if !has_more || records.is_empty() {
-                    task.due_ms = now_ms.saturating_add(task.interval_ms);
-                }
-                self.append_in_batches(&records, now_ms)
-            });
+            .try_for_each(|task| self.run_step(task, now_ms, processed_ms));
         self.periodic_tasks = tasks;
         result
     }
 
-    /// The response is true if the task may have more steps.
+    /// Runs one step of a task and appends its records. The task stays due if it has more steps.
     fn run_step(
         &mut self,
-        kind: PeriodicTaskKind,
+        task: &mut PeriodicTask,
         now_ms: i64,
         processed_ms: i64,
-    ) -> Outcome<bool> {
-        let (controller, image) = (&mut self.controller, self.replay.image());
-        match kind {
+    ) -> Result<(), MetadataLogError> {
+        let controller = &mut self.controller;
+        let image = self.replay.image();
+        let Outcome {
+            records,
+            response: has_more,
+        } = match task.kind {
             PeriodicTaskKind::FenceStaleBrokers => {
-                match controller.fence_stale(image, processed_ms) {
-                    Ok(outcome) => outcome.map(|fenced| {
-                        fenced
-                            .inspect(|broker_id| {
-                                warn!(broker_id, "broker session expired; fencing broker")
-                            })
-                            .is_some()
-                    }),
-                    Err(Problem { message, .. }) => {
-                        warn!(message, "failed to fence broker after session expiry");
-                        Outcome::nothing(false)
-                    }
-                }
+                fence_stale_broker(controller, image, processed_ms)
             }
-            PeriodicTaskKind::Maintenance => {
-                controller.run_maintenance(image, now_ms).map(|expired| {
-                    for node_id in expired {
-                        info!(node_id, "maintenance of node expired");
-                    }
-                    false
-                })
-            }
+            PeriodicTaskKind::Maintenance => run_maintenance(controller, image, now_ms),
             PeriodicTaskKind::BalanceLeaders => controller.balance_leaders(image),
             PeriodicTaskKind::ElectUncleanLeaders => controller.elect_unclean_where_allowed(image),
             PeriodicTaskKind::RemoveOldTokens => controller.remove_old_tokens(image, now_ms),
+        };
+
+        if !has_more || records.is_empty() {
+            task.due_ms = now_ms.saturating_add(task.interval_ms);
         }
+        self.append_in_batches(&records, now_ms)
     }
 
     /// Appends a NoOpRecord if the log is idle, so that every node can detect that its metadata is
     /// up to date.
     fn write_no_op_if_idle(&mut self) -> Result<(), MetadataLogError> {
         let now_ms = self.clock.now_ms();
-        if self.idle_ms <= 0 || now_ms - self.last_append_ms < self.idle_ms {
+        if self.idle_max_ms <= 0 || now_ms - self.last_append_ms < self.idle_max_ms {
             return Ok(());
         }
+
         if self.log.is_disk_full() {
             // Keep the reserve for changes that free space.
             self.last_append_ms = now_ms;
             return Ok(());
         }
-        let before = self.unsynced;
+
+        // `append` marks every batch as `Unsynced::Records`, but this one alone may not need a
+        // sync.
+        let has_unsynced_records = self.unsynced == Unsynced::Records;
         self.append(&[NoOpRecord {}.into()], now_ms)?;
-        if before != Unsynced::Records {
+        if !has_unsynced_records {
             self.unsynced = Unsynced::NoOp;
         }
         Ok(())
@@ -502,14 +523,17 @@ impl Active {
         if !self.admin_jobs.is_empty() {
             return 0;
         }
+
         let now_ms = self.clock.now_ms();
-        let idle_due = (self.idle_ms > 0).then_some(self.last_append_ms + self.idle_ms);
-        let due = self
+        let no_op_due_ms = (self.idle_max_ms > 0).then_some(self.last_append_ms + self.idle_max_ms);
+        let next_due_ms = self
             .periodic_tasks
             .iter()
             .map(|task| task.due_ms)
-            .chain(idle_due);
-        let wait_ms = due.min().map_or(FENCING_INTERVAL_MS, |due| due - now_ms);
+            .chain(no_op_due_ms)
+            .min();
+
+        let wait_ms = next_due_ms.map_or(FENCING_INTERVAL_MS, |due_ms| due_ms - now_ms);
         u64::try_from(wait_ms.clamp(0, FENCING_INTERVAL_MS)).unwrap_or(0)
     }
 }
@@ -522,32 +546,70 @@ impl Drop for Active {
     }
 }
 
+/// Applies the records to a copy of the image, to find out whether they are consistent with it.
+fn check_applicable(image: &Image, records: &[Record]) -> Result<(), ImageError> {
+    let mut trial = image.clone();
+    let mut ignored = Delta::default();
+    for record in records {
+        trial.apply(record, trial.offset + 1, &mut ignored)?;
+    }
+    Ok(())
+}
+
+/// Fences one broker whose session had expired at `now_ms`. The response is true if there may be
+/// more.
+fn fence_stale_broker(controller: &mut Controller, image: &Image, now_ms: i64) -> Outcome<bool> {
+    match controller.fence_stale(image, now_ms) {
+        Ok(outcome) => {
+            if let Some(broker_id) = outcome.response {
+                warn!(broker_id, "broker session expired; fencing broker");
+            }
+            outcome.map(|fenced| fenced.is_some())
+        }
+        Err(Problem { message, .. }) => {
+            warn!(message, "failed to fence broker after session expiry");
+            Outcome::nothing(false)
+        }
+    }
+}
+
+/// Runs [`Controller::run_maintenance`]. The response is false, because this task has only one
+/// step.
+fn run_maintenance(controller: &mut Controller, image: &Image, now_ms: i64) -> Outcome<bool> {
+    let outcome = controller.run_maintenance(image, now_ms);
+    for node_id in &outcome.response {
+        info!(node_id, "maintenance of node expired");
+    }
+    outcome.map(|_| false)
+}
+
 /// Returns the metadata version with which the records are encoded: the current one or, if the log
 /// has none yet, the one that the records set.
-fn version_for(image: &Image, records: &[Record]) -> ottla_metadata::MetadataVersion {
-    let now = image.features.metadata_version();
+fn version_for(image: &Image, records: &[Record]) -> MetadataVersion {
+    let current = image.features.metadata_version();
     if !image.features.is_empty() {
-        return now;
+        return current;
     }
+
     // The log has no metadata version yet. Its first records set the version and are already
     // encoded with it.
-    let named = records.iter().find_map(|record| match record {
-        Record::FeatureLevel(feature)
-            if feature.name == ottla_metadata::features::METADATA_VERSION =>
-        {
-            Some(ottla_metadata::MetadataVersion(feature.feature_level))
+    let bootstrapped = records.iter().find_map(|record| match record {
+        Record::FeatureLevel(feature) if feature.name == METADATA_VERSION => {
+            Some(MetadataVersion(feature.feature_level))
         }
         _ => None,
     });
-    named.unwrap_or(now)
+    bootstrapped.unwrap_or(current)
 }
 
+/// Returns the enabled tasks. Each is first due after its interval.
 fn periodic_tasks(config: &BrokerConfig, now_ms: i64) -> Vec<PeriodicTask> {
     let task = |kind, interval_ms: i64| PeriodicTask {
         kind,
         interval_ms,
         due_ms: now_ms.saturating_add(interval_ms),
     };
+
     let fencing_ms =
         i64::from(config.get(keys::BROKER_SESSION_TIMEOUT_MS)) / FENCING_CHECKS_PER_SESSION;
     let balance_ms = config
@@ -555,6 +617,7 @@ fn periodic_tasks(config: &BrokerConfig, now_ms: i64) -> Vec<PeriodicTask> {
         .saturating_mul(1000);
     let unclean_ms = config.get(keys::UNCLEAN_LEADER_ELECTION_INTERVAL_MS);
     let tokens_ms = config.get(keys::DELEGATION_TOKEN_EXPIRY_CHECK_INTERVAL_MS);
+
     let mut tasks = vec![
         task(
             PeriodicTaskKind::FenceStaleBrokers,
@@ -589,6 +652,7 @@ mod tests {
             overrides: &overrides,
             environment: &|_| None,
         };
+
         let tasks = periodic_tasks(&BrokerConfig::load(&source).unwrap(), 1000);
         assert_eq!(
             tasks.iter().filter(|task| task.due_ms == i64::MAX).count(),

@@ -7,15 +7,17 @@ use ottla_base::Clock;
 
 /// Difference between the system clock and a monotonic clock.
 pub(super) struct ClockJumps {
-    since: Instant,
-    ahead_ms: i64,
+    started: Instant,
+    /// System time minus the time since `started`, at the last reading. It changes only if the
+    /// system clock is set.
+    offset_ms: i64,
 }
 
 impl ClockJumps {
     pub fn watch(clock: &dyn Clock) -> Self {
         let mut this = Self {
-            since: Instant::now(),
-            ahead_ms: 0,
+            started: Instant::now(),
+            offset_ms: 0,
         };
         this.read(clock);
         this
@@ -26,12 +28,13 @@ impl ClockJumps {
     pub fn read(&mut self, clock: &dyn Clock) -> (i64, i64) {
         // Read the monotonic clock first: if the thread is delayed between the two readings, broker
         // sessions last slightly longer, never shorter.
-        let passed_ms = i64::try_from(self.since.elapsed().as_millis()).unwrap_or(i64::MAX);
+        let elapsed_ms = i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX);
         let now_ms = clock.now_ms();
-        let ahead_ms = now_ms - passed_ms;
-        (
-            now_ms,
-            ahead_ms - std::mem::replace(&mut self.ahead_ms, ahead_ms),
-        )
+
+        let offset_ms = now_ms - elapsed_ms;
+        let jump_ms = offset_ms - self.offset_ms;
+        self.offset_ms = offset_ms;
+
+        (now_ms, jump_ms)
     }
 }

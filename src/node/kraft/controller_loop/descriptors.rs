@@ -18,6 +18,7 @@ use super::quorum_member::QuorumMember;
 /// over its partitions first.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Result of the last check for spare file descriptors.
 #[derive(Default)]
 pub(super) struct DescriptorCheck {
     checked_at: Option<Instant>,
@@ -25,18 +26,19 @@ pub(super) struct DescriptorCheck {
 }
 
 impl QuorumMember {
+    /// Offers the leadership to the other voters if two consecutive checks find no spare file
+    /// descriptors.
     pub(super) fn check_descriptors_if_due(&mut self) -> Result<(), OpenError> {
         if self.active.is_none() || self.is_only_voter() {
             self.descriptors = DescriptorCheck::default();
             return Ok(());
         }
-        if self
-            .descriptors
-            .checked_at
-            .is_some_and(|at| at.elapsed() < CHECK_INTERVAL)
+        if let Some(checked_at) = self.descriptors.checked_at
+            && checked_at.elapsed() < CHECK_INTERVAL
         {
             return Ok(());
         }
+
         let had_failed = self.descriptors.has_failed;
         self.descriptors = DescriptorCheck {
             checked_at: Some(Instant::now()),
@@ -47,14 +49,9 @@ impl QuorumMember {
             let actions = self.quorum.offer_leadership(self.now());
             return self.perform(actions);
         }
+
         // The offer needs connections to the voters, which cannot be opened when it is due.
-        let own_id = self.options.config.node_id;
-        let others = self
-            .quorum
-            .voters()
-            .iter()
-            .filter(|voter| voter.id != own_id);
-        for address in others.filter_map(|voter| self.quorum.address_of(voter.id)) {
+        for address in self.other_voter_addresses() {
             self.connections.keep_open(&self.options, &address);
         }
         Ok(())

@@ -13,16 +13,15 @@ use ottla_metadata::raft::{EpochStart, PersistedState, QuorumHistory, ReplicaKey
 use ottla_metadata::records::{AbortTransactionRecord, Record, RegisterControllerRecord};
 use ottla_peers::PeerSettings;
 use ottla_storage::batch::control::{ControlRecord, LeaderChange};
+use tracing::warn;
 
 use super::active::Active;
 use super::{OpenError, Options};
 use crate::metadata_log::committed::CommittedMetadata;
 use crate::metadata_log::leading::{Confirmations, LeaderLog};
-use crate::metadata_log::quorum_state::QuorumState;
+use crate::metadata_log::quorum_state::{NO_NODE, QuorumState};
 use crate::metadata_log::store::{MetadataLog, QuorumChange, control_voters};
 use crate::observer::bootstrap;
-
-const NOBODY: i32 = -1;
 
 /// Creates the state of a new leader with its first records, which are not durable yet. Also
 /// returns the offset of the first one.
@@ -36,40 +35,34 @@ pub(super) fn become_active(
 ) -> Result<(Active, i64), OpenError> {
     let loaded = metadata.log.read_to_end(&metadata.loaded)?;
     loaded.replay.image().check_for_controller()?;
+
     let now_ms = options.clock.now_ms();
     let was_empty = loaded.replay.image().features.is_empty();
+    let uncommitted_bytes = loaded.bytes_since_snapshot - metadata.loaded.bytes_since_snapshot;
     let served = Arc::new(LeaderLog::new(&metadata.log, start.epoch, confirmations));
     let mut active = Active::new(
         metadata.log.clone(),
         served,
         loaded.replay,
-        loaded.bytes_since_snapshot - metadata.loaded.bytes_since_snapshot,
+        uncommitted_bytes,
         start.epoch,
         options,
     );
-    let first = active.append_control(&first_batch(options, start), now_ms)?;
+
+    let first_offset = active.append_control(&first_batch(options, start), now_ms)?;
+
+    // The previous leader may have stopped in the middle of a metadata transaction.
     if active.in_transaction() {
         let reason = Some("the controller stopped".to_owned());
         active.append(&[Record::from(AbortTransactionRecord { reason })], now_ms)?;
     }
-    let missing =
-        if was_empty {
-            metadata
-                .log
-                .bootstrap_records(&options.bootstrap)
-                .map_err(OpenError::Bootstrap)?
-        } else {
-            // Damage in old records or in the first snapshot must not stop a leader, which has them
-            // in its image.
-            metadata.log.missing_bootstrap_records().unwrap_or_else(|error| {
-            tracing::warn!(%error, "failed to check the bootstrap records of the metadata log");
-            Vec::new()
-        })
-        };
-    active.bootstrap(missing, now_ms)?;
+
+    let bootstrap_records = bootstrap_records_to_append(options, &metadata.log, was_empty)?;
+    active.bootstrap(bootstrap_records, now_ms)?;
     if metadata.log.is_restored() {
         active.skip_used_ids(now_ms)?;
     }
+
     // The previous leader may have removed itself from the voters.
     let predecessors: Vec<i32> = start
         .voters
@@ -78,10 +71,34 @@ pub(super) fn become_active(
         .chain(recent_leaders)
         .collect();
     active.hold_unchecked_requests(&predecessors, now_ms)?;
+
     active.register_controller(registration, now_ms)?;
     active.activate();
     active.propose(Vec::new(), Vec::new());
-    Ok((active, first))
+    Ok((active, first_offset))
+}
+
+/// Returns all bootstrap records if the log is empty, and otherwise those that it lacks.
+fn bootstrap_records_to_append(
+    options: &Options,
+    log: &MetadataLog,
+    is_empty: bool,
+) -> Result<Vec<Record>, OpenError> {
+    if is_empty {
+        return log
+            .bootstrap_records(&options.bootstrap)
+            .map_err(OpenError::Bootstrap);
+    }
+
+    match log.missing_bootstrap_records() {
+        Ok(records) => Ok(records),
+        // Damage in old records or in the first snapshot must not stop a leader, which has them
+        // in its image.
+        Err(error) => {
+            warn!(%error, "failed to check the bootstrap records of the metadata log");
+            Ok(Vec::new())
+        }
+    }
 }
 
 /// Returns the LeaderChange record, followed by the KRaftVersion and KRaftVoters records if the log
@@ -94,6 +111,7 @@ fn first_batch(options: &Options, start: &EpochStart) -> Vec<ControlRecord> {
         voters: ids(&start.voters),
         granting_voters: ids(&start.granted_by),
     })];
+
     if let Some((kraft_version, voters)) = &start.quorum {
         records.push(ControlRecord::KRaftVersion(*kraft_version));
         records.push(ControlRecord::KRaftVoters(control_voters(voters)));
@@ -113,6 +131,7 @@ pub(super) fn history(
         0 => static_voters(options),
         _ => at_snapshot.voters.to_vec(),
     };
+
     let mut history = QuorumHistory::new(at_snapshot.offset + 1, kraft_version, voters);
     for (offset, change) in changes {
         match change {
@@ -140,7 +159,7 @@ pub(super) fn check_voters(options: &Options, voters: &[Voter]) -> Result<(), Op
     check_membership(
         own_key(options),
         &voters,
-        &others(options),
+        &other_controllers(options),
         &options.controllers,
     )
 }
@@ -163,64 +182,79 @@ pub fn check_stored_voters(
             .collect(),
         _ => image.voters.iter().map(ReplicaKey::of).collect(),
     };
-    let own = key(config.node_id, directory_id);
-    check_membership(own, &voters, &others_of(config, endpoints), controllers)
+
+    let own_key = key(config.node_id, directory_id);
+    let other_controllers = configured_controllers_except(config, endpoints);
+    check_membership(own_key, &voters, &other_controllers, controllers)
 }
 
+/// Accepts the only voter, and any other controller that can find the quorum and connect to it.
 fn check_membership(
-    own: ReplicaKey,
+    own_key: ReplicaKey,
     voters: &[ReplicaKey],
-    others: &[Address],
-    controllers: &Result<PeerSettings, SettingError>,
+    other_controllers: &[Address],
+    peer_settings: &Result<PeerSettings, SettingError>,
 ) -> Result<(), OpenError> {
-    let refuse = |why: String| Err(OpenError::Quorum(why));
-    let is_voter = voters.iter().any(|voter| voter.matches(&own));
+    let refuse = |reason: String| Err(OpenError::Quorum(reason));
+    let is_voter = voters.iter().any(|voter| voter.matches(&own_key));
+
     match voters {
-        [_] if is_voter => Ok(()),
-        [voter] if voter.id == own.id => refuse(format!(
-            "directory.id of this node is {} in the metadata log, but {} in meta.properties",
-            uuid_to_string(voter.directory_id),
-            uuid_to_string(own.directory_id)
-        )),
-        [] if others.is_empty() => refuse(
-            "no voters: set controller.quorum.voters, or format the log directory with \
+        [_] if is_voter => return Ok(()),
+        [voter] if voter.id == own_key.id => {
+            return refuse(format!(
+                "directory.id of this node is {} in the metadata log, but {} in meta.properties",
+                uuid_to_string(voter.directory_id),
+                uuid_to_string(own_key.directory_id)
+            ));
+        }
+        [] if other_controllers.is_empty() => {
+            return refuse(
+                "no voters: set controller.quorum.voters, or format the log directory with \
              --standalone"
-                .to_owned(),
-        ),
-        _ => match controllers {
-            Ok(_) if is_voter => Ok(()),
-            Ok(_) => {
-                tracing::warn!(
-                    "this controller is not a voter; it remains an observer until \
-                     kafka-metadata-quorum add-controller adds it"
-                );
-                Ok(())
-            }
-            Err(why) => refuse(format!("cannot connect to the other controllers: {why}")),
-        },
+                    .to_owned(),
+            );
+        }
+        _ => {}
     }
+
+    if let Err(why) = peer_settings {
+        return refuse(format!("cannot connect to the other controllers: {why}"));
+    }
+    if !is_voter {
+        warn!(
+            "this controller is not a voter; it remains an observer until \
+             kafka-metadata-quorum add-controller adds it"
+        );
+    }
+    Ok(())
 }
 
 /// Returns the addresses at which to look for other controllers.
-pub(super) fn others(options: &Options) -> Vec<Address> {
-    others_of(&options.config, &options.endpoints)
+pub(super) fn other_controllers(options: &Options) -> Vec<Address> {
+    configured_controllers_except(&options.config, &options.endpoints)
 }
 
-fn others_of(config: &BrokerConfig, endpoints: &[Endpoint]) -> Vec<Address> {
-    let mut others = bootstrap(config);
+/// Returns the controller addresses in the configuration, except for `own_endpoints` and the entry
+/// of this node in `controller.quorum.voters`.
+fn configured_controllers_except(
+    config: &BrokerConfig,
+    own_endpoints: &[Endpoint],
+) -> Vec<Address> {
     let is_own = |address: &Address| {
-        let own = endpoints.iter();
-        let voters = config.voters.iter();
-        own.map(|own| (&own.host, own.port))
-            .chain(
-                voters
-                    .filter(|v| v.id == config.node_id)
-                    .map(|v| (&v.host, v.port)),
-            )
-            .any(|(host, port)| *host == address.host && port == address.port)
+        let is_at = |host: &str, port: u16| host == address.host && port == address.port;
+        let is_own_endpoint = own_endpoints
+            .iter()
+            .any(|endpoint| is_at(&endpoint.host, endpoint.port));
+        let is_own_voter = config
+            .voters
+            .iter()
+            .any(|voter| voter.id == config.node_id && is_at(&voter.host, voter.port));
+        is_own_endpoint || is_own_voter
     };
-    others.retain(|address| !is_own(address));
-    others
+
+    let mut addresses = bootstrap(config);
+    addresses.retain(|address| !is_own(address));
+    addresses
 }
 
 pub(super) fn own_key(options: &Options) -> ReplicaKey {
@@ -269,12 +303,14 @@ fn own_voter(options: &Options) -> Voter {
 
 /// Returns the name, host and port of each controller listener.
 pub(super) fn endpoints(options: &Options) -> Vec<(String, String, u16)> {
-    let endpoints = options.endpoints.iter();
-    endpoints
-        .map(|e| (e.name.clone(), e.host.clone(), e.port))
+    options
+        .endpoints
+        .iter()
+        .map(|endpoint| (endpoint.name.clone(), endpoint.host.clone(), endpoint.port))
         .collect()
 }
 
+/// Returns the lowest and the highest `kraft.version` that this build supports.
 fn kraft_versions() -> (i16, i16) {
     let kraft = SUPPORTED
         .iter()
@@ -282,6 +318,7 @@ fn kraft_versions() -> (i16, i16) {
     kraft.map_or((0, 0), |feature| (feature.min, feature.max))
 }
 
+/// Returns the registration of this process, with a new incarnation id.
 pub(super) fn registration(options: &Options) -> RegisterControllerRecord {
     RegisterControllerRecord {
         controller_id: options.config.node_id,
@@ -293,7 +330,7 @@ pub(super) fn registration(options: &Options) -> RegisterControllerRecord {
 }
 
 /// Converts the stored quorum state to the type of the consensus module.
-pub(super) fn saved(state: &QuorumState) -> PersistedState {
+pub(super) fn persisted_state(state: &QuorumState) -> PersistedState {
     let voted = ReplicaKey {
         id: state.voted_id,
         directory_id: state.voted_directory_id,
@@ -309,9 +346,9 @@ pub(super) fn saved(state: &QuorumState) -> PersistedState {
 /// those are used.
 pub(super) fn quorum_state(saved: &PersistedState, static_voters: Option<Vec<i32>>) -> QuorumState {
     QuorumState {
-        leader_id: saved.leader_id.unwrap_or(NOBODY),
+        leader_id: saved.leader_id.unwrap_or(NO_NODE),
         leader_epoch: saved.epoch,
-        voted_id: saved.voted.map_or(NOBODY, |voted| voted.id),
+        voted_id: saved.voted.map_or(NO_NODE, |voted| voted.id),
         voted_directory_id: saved
             .voted
             .map_or_else(Uuid::nil, |voted| voted.directory_id),

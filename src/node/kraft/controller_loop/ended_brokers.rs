@@ -47,7 +47,7 @@ pub(super) struct BrokerConnections {
     /// Broker epochs of the brokers that have accepted a connection of this controller.
     pub reached: Mutex<BTreeMap<i32, i64>>,
     /// Connection of the latest heartbeat.
-    heartbeats: Mutex<BTreeMap<i32, Weak<Sender>>>,
+    heartbeats: Mutex<BTreeMap<i32, Weak<HeartbeatSender>>>,
 }
 
 impl BrokerConnections {
@@ -58,14 +58,27 @@ impl BrokerConnections {
         let sends_heartbeats = latest.is_some_and(|latest| latest.strong_count() > 0);
         !sends_heartbeats && self.reached.lock().get(&broker_id) == Some(&broker_epoch)
     }
+
+    /// Removes the brokers that are no longer registered.
+    fn retain_registered(&self, image: &Image) {
+        self.reached
+            .lock()
+            .retain(|id, _| image.brokers.contains_key(id));
+        self.heartbeats
+            .lock()
+            .retain(|id, _| image.brokers.contains_key(id));
+    }
 }
 
 /// State of a connection on which a broker sends heartbeats. The broker is checked when the
 /// connection ends.
 #[derive(Default)]
-pub struct HeartbeatConnection(Option<Arc<Sender>>);
+pub struct HeartbeatConnection {
+    sender: Option<Arc<HeartbeatSender>>,
+}
 
-struct Sender {
+/// The broker at the other end of a [`HeartbeatConnection`]. Dropping it starts the check.
+struct HeartbeatSender {
     controller: ControllerHandle,
     runtime: Handle,
     broker_id: i32,
@@ -78,27 +91,32 @@ impl HeartbeatConnection {
         let Ok(runtime) = Handle::try_current() else {
             return;
         };
-        let known = self
-            .0
+
+        // The connection keeps its sender as long as the broker keeps its registration.
+        let previous = self
+            .sender
             .take()
-            .filter(|known| known.broker_epoch == broker_epoch);
-        let sender = known.unwrap_or_else(|| {
-            Arc::new(Sender {
+            .filter(|sender| sender.broker_epoch == broker_epoch);
+        let sender = previous.unwrap_or_else(|| {
+            Arc::new(HeartbeatSender {
                 controller: controller.clone(),
                 runtime,
                 broker_id,
                 broker_epoch,
             })
         });
+
         let heartbeats = &controller.broker_connections.heartbeats;
         heartbeats.lock().insert(broker_id, Arc::downgrade(&sender));
-        self.0 = Some(sender);
+        self.sender = Some(sender);
     }
 }
 
-impl Drop for Sender {
+impl Drop for HeartbeatSender {
     fn drop(&mut self) {
-        let (controller, id, epoch) = (self.controller.clone(), self.broker_id, self.broker_epoch);
+        let controller = self.controller.clone();
+        let id = self.broker_id;
+        let epoch = self.broker_epoch;
         self.runtime
             .spawn(async move { controller.fail_over_if_ended(id, epoch).await });
     }
@@ -107,35 +125,36 @@ impl Drop for Sender {
 /// Connects to each broker when it is unfenced, except for the broker `own_id` in this process.
 pub(super) async fn reach_new_brokers(controller: ControllerHandle, own_id: i32) {
     let mut published = controller.published.clone();
-    let mut known = BTreeMap::new();
+    // Broker epoch for which an attempt has been started, by broker id.
+    let mut attempted = BTreeMap::new();
     loop {
         let image = published.borrow_and_update().clone();
+
         // A broker that was fenced may not have been reached.
-        known.retain(|id, _| image.brokers.get(id).is_some_and(|broker| !broker.fenced));
-        let BrokerConnections {
-            reached,
-            heartbeats,
-        } = &*controller.broker_connections;
-        reached
-            .lock()
-            .retain(|id, _| image.brokers.contains_key(id));
-        heartbeats
-            .lock()
-            .retain(|id, _| image.brokers.contains_key(id));
-        for broker in image
-            .brokers
-            .values()
-            .filter(|b| !b.fenced && b.id != own_id)
-        {
-            if known.insert(broker.id, broker.epoch) != Some(broker.epoch) {
-                let (controller, id, epoch) = (controller.clone(), broker.id, broker.epoch);
+        attempted.retain(|id, _| image.brokers.get(id).is_some_and(|broker| !broker.fenced));
+        controller.broker_connections.retain_registered(&image);
+
+        for (id, epoch) in other_unfenced_brokers(&image, own_id) {
+            let previous_epoch = attempted.insert(id, epoch);
+            if previous_epoch != Some(epoch) {
+                let controller = controller.clone();
                 tokio::spawn(async move { controller.reach(id, epoch).await });
             }
         }
+
         if published.changed().await.is_err() {
             return;
         }
     }
+}
+
+/// Returns the id and the broker epoch of each unfenced broker except for `own_id`.
+fn other_unfenced_brokers(image: &Image, own_id: i32) -> impl Iterator<Item = (i32, i64)> {
+    image
+        .brokers
+        .values()
+        .filter(move |broker| !broker.fenced && broker.id != own_id)
+        .map(|broker| (broker.id, broker.epoch))
 }
 
 /// Returns the broker if it is unfenced and this is still its registration.
@@ -150,20 +169,18 @@ pub(super) async fn check_after_elections(controller: ControllerHandle, own_id: 
     let mut leadership = controller.known_leader.clone();
     let mut checked_epoch = None;
     while leadership.changed().await.is_ok() {
-        let (epoch, is_active) = {
+        let (leader_epoch, is_active) = {
             let leader = leadership.borrow_and_update();
             (leader.epoch, leader.led.is_some())
         };
-        if !is_active || checked_epoch.replace(epoch) == Some(epoch) {
+        if !is_active || checked_epoch == Some(leader_epoch) {
             continue;
         }
+        checked_epoch = Some(leader_epoch);
+
         let image = controller.published.borrow().clone();
-        for broker in image
-            .brokers
-            .values()
-            .filter(|b| !b.fenced && b.id != own_id)
-        {
-            let (controller, id, epoch) = (controller.clone(), broker.id, broker.epoch);
+        for (id, epoch) in other_unfenced_brokers(&image, own_id) {
+            let controller = controller.clone();
             tokio::spawn(async move { controller.fail_over_if_ended(id, epoch).await });
         }
     }
@@ -178,14 +195,14 @@ impl ControllerHandle {
             let Some(broker) = unfenced(&image, broker_id, broker_epoch) else {
                 return;
             };
+
             let connection = connect(broker, self.inter_broker_listener.as_deref()).await;
             if matches!(connection, Connection::Accepted(_)) {
-                self.broker_connections
-                    .reached
-                    .lock()
-                    .insert(broker_id, broker_epoch);
+                let reached = &self.broker_connections.reached;
+                reached.lock().insert(broker_id, broker_epoch);
                 return;
             }
+
             sleep(delay).await;
             delay *= 2;
         }
@@ -193,40 +210,41 @@ impl ControllerHandle {
 
     /// Moves partitions away from the broker if it refuses connections.
     pub(super) async fn fail_over_if_ended(&self, broker_id: i32, broker_epoch: i64) {
-        let (mut accepted, mut has_closed) = (None, false);
+        // The connection that the previous attempt has opened.
+        let mut accepted = None;
+        let mut has_closed_one = false;
         let mut delays_ms = DELAYS_MS.into_iter().peekable();
-        while let Some(delay_ms) = delays_ms.peek() {
-            let closed = closed(accepted.take());
-            if timeout(Duration::from_millis(*delay_ms), closed)
-                .await
-                .is_ok()
-            {
-                has_closed = true;
-            } else {
-                delays_ms.next();
+        while let Some(&delay_ms) = delays_ms.peek() {
+            // If the broker closes the connection, the next attempt starts at once and uses up no
+            // delay.
+            let closing = closed(accepted.take());
+            match timeout(Duration::from_millis(delay_ms), closing).await {
+                Ok(()) => has_closed_one = true,
+                Err(_) => {
+                    delays_ms.next();
+                }
             }
-            if !self
-                .broker_connections
-                .may_have_ended(broker_id, broker_epoch)
-            {
+
+            let connections = &self.broker_connections;
+            if !connections.may_have_ended(broker_id, broker_epoch) {
                 return;
             }
             let image = self.published.borrow().clone();
             let Some(broker) = unfenced(&image, broker_id, broker_epoch) else {
                 return;
             };
+
             match connect(broker, self.inter_broker_listener.as_deref()).await {
-                Connection::Accepted(stream) => {
-                    // A broker with too many connections also closes new ones.
-                    accepted = Some(stream).filter(|_| !has_closed);
-                    continue;
-                }
-                Connection::Failed => continue,
+                // Only the first close skips a delay, because a broker with too many connections
+                // also closes new ones.
+                Connection::Accepted(stream) if !has_closed_one => accepted = Some(stream),
+                Connection::Accepted(_) | Connection::Failed => {}
                 Connection::Refused => return self.suspect(broker_id, broker_epoch).await,
             }
         }
     }
 
+    /// Reports to the active controller that the broker refuses connections.
     async fn suspect(&self, broker_id: i32, broker_epoch: i64) {
         let failover = self.try_commit(move |controller, image, _now_ms| {
             controller.suspect_broker(image, broker_id, broker_epoch)
@@ -240,14 +258,19 @@ impl ControllerHandle {
                  expires"
             ),
             Err(problem) => {
-                return debug!(broker_id, %problem, "failed to move the partitions of a broker");
+                debug!(broker_id, %problem, "failed to move the partitions of a broker");
+                return;
             }
         }
+
+        // The broker may still run. The next refusal counts only after it has accepted a connection
+        // again.
         self.broker_connections.reached.lock().remove(&broker_id);
         self.reach(broker_id, broker_epoch).await;
     }
 }
 
+/// Result of an attempt to connect to a broker.
 #[derive(Debug)]
 enum Connection {
     Accepted(TcpStream),
@@ -268,8 +291,13 @@ async fn closed(connection: Option<TcpStream>) {
 /// Connects to the listener for connections between brokers. If it is unknown, all listeners are
 /// tried, because the addresses of some may be valid for clients only.
 async fn connect(broker: &Broker, inter_broker_listener: Option<&str>) -> Connection {
-    let known = inter_broker_listener.and_then(|name| broker.endpoint(name));
-    let endpoints = known.map_or(&broker.endpoints[..], std::slice::from_ref);
+    let inter_broker = inter_broker_listener.and_then(|name| broker.endpoint(name));
+    let endpoints = match inter_broker {
+        Some(endpoint) => std::slice::from_ref(endpoint),
+        None => &broker.endpoints[..],
+    };
+
+    // The result is a refusal only if there is an endpoint, and all of them refuse.
     let mut has_failed = endpoints.is_empty();
     for endpoint in endpoints {
         let connecting = TcpStream::connect((endpoint.host.as_str(), endpoint.port));
@@ -279,6 +307,7 @@ async fn connect(broker: &Broker, inter_broker_listener: Option<&str>) -> Connec
             _ => has_failed = true,
         }
     }
+
     if has_failed {
         Connection::Failed
     } else {
@@ -321,6 +350,7 @@ mod tests {
         // A port that is bound, but not served, refuses connections.
         let refused = TcpSocket::new_v4().unwrap();
         refused.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+
         let mut broker = Broker {
             id: 1,
             epoch: 1,
@@ -337,10 +367,12 @@ mod tests {
             directories: Vec::new(),
             cordoned_directories: None,
         };
+
         let accepts =
             async |listener| matches!(connect(&broker, listener).await, Connection::Accepted(_));
         assert!(accepts(Some("BROKERS")).await);
         assert!(accepts(None).await);
+
         broker.endpoints.truncate(1);
         assert!(matches!(connect(&broker, None).await, Connection::Refused));
     }

@@ -20,24 +20,32 @@ use crate::metadata_publisher::Publisher;
 
 /// Requests from other nodes, and responses to the requests of this node.
 pub(super) enum Event {
+    /// A Vote request of a candidate.
     Vote(VoteRequest, oneshot::Sender<PartitionResponse>),
-    Begin(LeaderAnnouncement, oneshot::Sender<PartitionResponse>),
-    End(
+    /// Another voter has become leader.
+    BeginQuorumEpoch(LeaderAnnouncement, oneshot::Sender<PartitionResponse>),
+    /// The leader resigns and names its preferred successors.
+    EndQuorumEpoch(
         LeaderAnnouncement,
         Vec<ReplicaKey>,
         oneshot::Sender<PartitionResponse>,
     ),
     /// A voter sends its endpoints and supported versions to the leader of this epoch.
-    Update(i32, Voter, oneshot::Sender<PartitionResponse>),
+    UpdateVoter(i32, Voter, oneshot::Sender<PartitionResponse>),
     /// Request to change the voters.
-    Change(VoterChange, oneshot::Sender<Result<(), Problem>>),
-    /// Response of the prospective voter with its supported `kraft.version` levels.
-    Levels(ReplicaKey, Levels),
-    Response(Call, Response),
+    ChangeVoters(VoterChange, oneshot::Sender<Result<(), Problem>>),
     /// A follower has confirmed, in this leader epoch, that it has all records before this offset;
     /// `None` if it has no log yet.
     Confirmed(i32, ReplicaKey, Option<i64>),
+
+    /// Response of the prospective voter with its supported `kraft.version` levels.
+    Levels(ReplicaKey, Levels),
+    /// Response of a voter to a request of the consensus module.
+    Response(Call, Response),
+    /// Result of a request that this node has sent as a follower.
     Followed(FetchOutcome),
+
+    /// The subscribers of this node are ready to receive metadata.
     Publish(Publisher),
     /// This node is about to stop.
     Resign,
@@ -46,6 +54,7 @@ pub(super) enum Event {
 impl QuorumMember {
     pub(super) fn handle_event(&mut self, event: Event) -> Result<(), OpenError> {
         let now = self.now();
+
         // Responses are sent only after the new quorum state is durable. A failure to send is
         // ignored, because the requester may have disconnected.
         match event {
@@ -59,36 +68,41 @@ impl QuorumMember {
                 self.perform(actions)?;
                 let _ = response_sender.send(response);
             }
-            Event::Begin(claim, response_sender) => {
-                let (response, actions) = self.quorum.begin_quorum_epoch(now, &claim);
+            Event::BeginQuorumEpoch(announcement, response_sender) => {
+                let (response, actions) = self.quorum.begin_quorum_epoch(now, &announcement);
                 self.perform(actions)?;
                 let _ = response_sender.send(response);
             }
-            Event::End(claim, preferred, response_sender) => {
-                let _ = response_sender.send(self.end_quorum_epoch(&claim, &preferred)?);
+            Event::EndQuorumEpoch(announcement, preferred, response_sender) => {
+                let response = self.end_quorum_epoch(&announcement, &preferred)?;
+                let _ = response_sender.send(response);
             }
-            Event::Update(epoch, voter, response_sender) => {
+            Event::UpdateVoter(epoch, voter, response_sender) => {
                 let response = self.update_voter(epoch, voter)?;
                 let _ = response_sender.send(response);
             }
-            Event::Change(voter_change, response_sender) => {
-                self.change_voters(voter_change, response_sender)?
+            Event::ChangeVoters(voter_change, response_sender) => {
+                self.change_voters(voter_change, response_sender)?;
             }
+
             Event::Levels(key, levels) => self.handle_levels(key, levels)?,
             Event::Response(call, response) => {
-                self.calls_under_way = self.calls_under_way.saturating_sub(1);
+                self.calls_in_flight = self.calls_in_flight.saturating_sub(1);
                 let actions = self.quorum.call_completed(now, &call, response);
                 self.perform(actions)?;
             }
-            Event::Confirmed(epoch, replica, offset) if epoch == self.quorum.leader().0 => {
+
+            Event::Confirmed(epoch, replica, offset) if epoch == self.leader_epoch() => {
                 let actions = match offset {
                     Some(offset) => self.quorum.follower_fetched(now, replica, offset),
                     None => self.quorum.follower_fetched_snapshot(now, replica),
                 };
                 self.perform(actions)?;
             }
+            // The fetch was served in an earlier epoch.
             Event::Confirmed(..) => {}
-            Event::Followed(followed) => self.handle_outcome(followed)?,
+            Event::Followed(outcome) => self.handle_outcome(outcome)?,
+
             Event::Resign => {
                 if !self.is_only_voter() {
                     let actions = self.quorum.resign(now);
@@ -105,7 +119,7 @@ impl QuorumMember {
 
     fn end_quorum_epoch(
         &mut self,
-        claim: &LeaderAnnouncement,
+        announcement: &LeaderAnnouncement,
         preferred: &[ReplicaKey],
     ) -> Result<PartitionResponse, OpenError> {
         if !has_spare_descriptors() && preferred.is_empty() {
@@ -113,7 +127,10 @@ impl QuorumMember {
             // vote, so it keeps rejecting pre-votes until its fetch timeout.
             return Ok(self.quorum.partition_response(ErrorCode::None));
         }
-        let (response, actions) = self.quorum.end_quorum_epoch(self.now(), claim, preferred);
+
+        let (response, actions) = self
+            .quorum
+            .end_quorum_epoch(self.now(), announcement, preferred);
         if self.quorum.fetch_from() == FetchFrom::Nowhere {
             // The response to the fetch in flight would end the pre-vote.
             self.following.restart();

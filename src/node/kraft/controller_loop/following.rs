@@ -9,16 +9,18 @@ use std::time::{Duration, Instant};
 use ottla_base::ErrorCode;
 use ottla_config::Address;
 use ottla_metadata::Problem;
-use ottla_metadata::raft::{FetchFrom, PartitionResponse, QuorumHistory};
+use ottla_metadata::raft::{FetchFrom, PartitionResponse};
 use ottla_peers::PeerError;
 use ottla_peers::active_controller::ActiveController;
 use ottla_peers::failure_log::{FailureLog, explain};
 use ottla_peers::fetch::{Fetched, FetchedPartition};
 use ottla_tasks::{critical, critical_blocking, spawn_blocking};
+use tokio::sync::mpsc;
 use tracing::{debug, info, warn};
 
 use super::events::Event;
 use super::quorum_member::QuorumMember;
+use super::voters::voter_ids;
 use super::{OpenError, election};
 use crate::metadata_log::fetching::{FETCH_FAILED, MetadataFetcher, SnapshotFetchError};
 use crate::metadata_log::history::LeaderCheck;
@@ -41,29 +43,46 @@ const WAIT_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// Result of a request. Fetch results contain the `generation` in which the request was sent;
 /// results of earlier generations are ignored.
 pub(super) enum FetchOutcome {
-    Fetched(u64, Address, Result<Fetched, PeerError>),
+    Fetched {
+        generation: u64,
+        sender: Address,
+        response: Result<Fetched, PeerError>,
+    },
     /// A part of a snapshot or of a large response has arrived, so the leader is alive.
-    Progress(u64),
-    Snapshot(u64, SnapshotId, Result<(), SnapshotFetchError>),
+    Progress {
+        generation: u64,
+    },
+    /// The download of a snapshot has ended.
+    Snapshot {
+        generation: u64,
+        id: SnapshotId,
+        result: Result<(), SnapshotFetchError>,
+    },
     Registered(Result<(), Problem>),
 }
 
+/// State of the requests that this node sends while it is not the leader.
 #[derive(Default)]
 pub(super) struct Following {
     /// Incremented whenever the leader changes.
     generation: u64,
-    is_pending: bool,
+    /// Whether a Fetch request or the download of a snapshot is in flight.
+    is_fetching: bool,
     leader_check: LeaderCheck,
+    /// End of the backoff after a failed request.
     not_before: Option<Instant>,
+
     /// Index of the controller that receives the next request to find the leader.
-    next: usize,
+    next_controller: usize,
     /// Whether the leader did not respond. A node that cannot start an election then looks for a
     /// new leader.
-    is_silent: bool,
+    is_leader_silent: bool,
     /// Address to which the last request was sent.
     target: Option<Address>,
     failures: FailureLog,
+
     is_registering: bool,
+    /// Earliest time of the next check of this controller's registration.
     register_after: Option<Instant>,
     /// When to log that this node is still waiting for other voters.
     report_wait_at: Option<Instant>,
@@ -75,15 +94,20 @@ impl Following {
     pub fn restart(&mut self) {
         self.generation += 1;
         self.leader_check = LeaderCheck::Due;
-        self.is_pending = false;
+        self.is_fetching = false;
+        self.is_leader_silent = false;
+
         // Without this reset, the deadline would expire if this node becomes leader, because a
         // leader sends no fetches, and would wake this thread again and again.
         self.not_before = None;
-        self.is_silent = false;
     }
 
+    /// Returns the time until the backoff ends; `None` if no request waits for it.
     pub fn wait(&self) -> Option<Duration> {
-        let not_before = self.not_before.filter(|_| !self.is_pending)?;
+        if self.is_fetching {
+            return None;
+        }
+        let not_before = self.not_before?;
         Some(not_before.saturating_duration_since(Instant::now()))
     }
 
@@ -92,17 +116,18 @@ impl Following {
     }
 
     /// Logs why the last request failed, and switches to the next controller.
-    fn switch_controller(&mut self, why: &dyn Display) {
+    fn switch_controller(&mut self, reason: &dyn Display) {
         if let Some(address) = &self.target {
-            self.failures.report(FETCH_FAILED, address, why);
+            self.failures.report(FETCH_FAILED, address, reason);
         }
         self.fetch_from_next();
     }
 
+    /// Makes the next request go to another controller, after a backoff.
     fn fetch_from_next(&mut self) {
-        self.is_silent = true;
+        self.is_leader_silent = true;
         self.leader_check = LeaderCheck::Due;
-        self.next = self.next.wrapping_add(1);
+        self.next_controller = self.next_controller.wrapping_add(1);
         self.pause(PAUSE);
     }
 }
@@ -112,38 +137,44 @@ impl QuorumMember {
     pub(super) fn follow(&mut self) {
         self.register();
         self.report_wait();
-        let is_early = |not_before: Instant| Instant::now() < not_before;
+
         if self.active.is_some()
-            || self.following.is_pending
-            || self.following.not_before.is_some_and(is_early)
+            || self.following.is_fetching
+            || is_in_future(self.following.not_before)
         {
             return;
         }
         self.following.not_before = None;
+
         let Some(address) = self.fetch_target() else {
             return;
         };
         let Some(peer) = self.connections.log(&self.options, &address) else {
             return;
         };
-        self.following.target = Some(address.clone());
+
         let fetcher = self.fetcher();
-        let epoch = self.quorum.leader().0;
+        let epoch = self.leader_epoch();
         let request = fetcher.next_request(&self.metadata, epoch, &mut self.following.leader_check);
-        let (generation, events) = (self.following.generation, self.events.clone());
-        self.following.is_pending = true;
-        self.options
-            .runtime
-            .spawn(critical("metadata fetch", async move {
-                let on_progress =
-                    || drop(events.try_send(Event::Followed(FetchOutcome::Progress(generation))));
-                let response = peer
-                    .reporting_progress(peer.fetch(&request, fetcher.limit()), on_progress)
-                    .await;
-                let followed = FetchOutcome::Fetched(generation, address, response);
-                // If the controller has stopped, the result is not needed.
-                let _ = events.send(Event::Followed(followed)).await;
-            }));
+        self.following.target = Some(address.clone());
+        self.following.is_fetching = true;
+
+        let generation = self.following.generation;
+        let events = self.events.clone();
+        let task = async move {
+            let on_progress = || report_progress(&events, generation);
+            let fetch = peer.fetch(&request, fetcher.limit());
+            let response = peer.reporting_progress(fetch, on_progress).await;
+
+            let outcome = FetchOutcome::Fetched {
+                generation,
+                sender: address,
+                response,
+            };
+            // If the controller has stopped, the result is not needed.
+            let _ = events.send(Event::Followed(outcome)).await;
+        };
+        self.options.runtime.spawn(critical("metadata fetch", task));
     }
 
     /// Explains at intervals why this node cannot be elected.
@@ -152,11 +183,15 @@ impl QuorumMember {
         if !self.quorum.needs_all_voters() && lost_end.is_none() {
             return;
         }
-        let next = Instant::now() + WAIT_REPORT_INTERVAL;
-        if *self.following.report_wait_at.get_or_insert(next) > Instant::now() {
+
+        // The first report follows one interval after the wait has begun.
+        let next_report_at = Instant::now() + WAIT_REPORT_INTERVAL;
+        let report_at = *self.following.report_wait_at.get_or_insert(next_report_at);
+        if report_at > Instant::now() {
             return;
         }
-        self.following.report_wait_at = Some(next);
+        self.following.report_wait_at = Some(next_report_at);
+
         match lost_end {
             Some(lost_end) => warn!(
                 end_offset = self.now().end_offset,
@@ -167,39 +202,36 @@ impl QuorumMember {
                 repair::command(&self.options.config, "--accept-loss")
             ),
             None if self.quorum.is_restoring() => warn!(
-                voters = ?self.quorum.voters().iter().map(|voter| voter.id).collect::<Vec<_>>(),
+                voters = ?voter_ids(self.quorum.voters()),
                 "metadata log was restored; waiting until all voters are running, because one of \
                  them may have a later backup. To continue without one, delete the file \
                  __cluster_metadata-0/{RESTORED} on the others, and restart them"
             ),
             None => warn!(
-                voters = ?self.quorum.voters().iter().map(|voter| voter.id).collect::<Vec<_>>(),
+                voters = ?voter_ids(self.quorum.voters()),
                 "metadata log is empty; waiting until all voters are running, because one of them \
                  may have the data of this cluster (ottla.first.election.requires.all.voters)"
             ),
         }
     }
 
-    fn fetch_target(&mut self) -> Option<Address> {
+    /// Returns the address for the next Fetch request: that of the leader, or of the next
+    /// controller that may know the leader.
+    fn fetch_target(&self) -> Option<Address> {
+        // A voter stays with a silent leader until its fetch timeout starts an election. Other
+        // nodes have to look for a new leader.
         let starts_elections = self.quorum.is_voter() && self.quorum.lost_end().is_none();
+        let stays_with_leader = starts_elections || !self.following.is_leader_silent;
         match self.quorum.fetch_from() {
-            FetchFrom::Leader { address, .. } if starts_elections || !self.following.is_silent => {
-                return Some(address);
-            }
+            FetchFrom::Leader { address, .. } if stays_with_leader => return Some(address),
             FetchFrom::Nowhere => return None,
             _ => {}
         }
-        let mut others = election::others(&self.options);
-        let own_id = self.options.config.node_id;
-        let voters = self
-            .quorum
-            .voters()
-            .iter()
-            .filter(|voter| voter.id != own_id);
-        let voters = voters.filter_map(|voter| self.quorum.address_of(voter.id));
-        others.extend(voters);
-        let next = self.following.next % others.len().max(1);
-        others.get(next).cloned()
+
+        let mut controllers = election::other_controllers(&self.options);
+        controllers.extend(self.other_voter_addresses());
+        let index = self.following.next_controller % controllers.len().max(1);
+        controllers.get(index).cloned()
     }
 
     fn fetcher(&self) -> MetadataFetcher {
@@ -210,27 +242,33 @@ impl QuorumMember {
         }
     }
 
-    pub(super) fn handle_outcome(&mut self, followed: FetchOutcome) -> Result<(), OpenError> {
-        let is_old = |generation: u64| generation != self.following.generation;
-        match followed {
-            FetchOutcome::Fetched(generation, ..)
-            | FetchOutcome::Progress(generation)
-            | FetchOutcome::Snapshot(generation, ..)
-                if is_old(generation) => {}
-            FetchOutcome::Fetched(_, sender, response) => {
-                self.following.is_pending = false;
+    pub(super) fn handle_outcome(&mut self, outcome: FetchOutcome) -> Result<(), OpenError> {
+        match outcome {
+            // The request was sent before the leader changed.
+            FetchOutcome::Fetched { generation, .. }
+            | FetchOutcome::Progress { generation }
+            | FetchOutcome::Snapshot { generation, .. }
+                if generation != self.following.generation => {}
+
+            FetchOutcome::Fetched {
+                sender, response, ..
+            } => {
+                self.following.is_fetching = false;
                 match response {
                     Ok(fetched) => self.handle_fetched(&sender, fetched)?,
                     Err(error) => self.handle_failure(&sender, &error)?,
                 }
             }
-            FetchOutcome::Progress(_) => {
+            FetchOutcome::Progress { .. } => {
                 let actions = self.quorum.fetch_progressed(self.now());
                 self.perform(actions)?;
             }
-            FetchOutcome::Snapshot(_, id, result) => {
-                self.following.is_pending = false;
-                self.install_snapshot(id, result)?;
+            FetchOutcome::Snapshot { id, result, .. } => {
+                self.following.is_fetching = false;
+                match result {
+                    Ok(()) => self.install_snapshot(id)?,
+                    Err(error) => self.handle_snapshot_failure(id, error)?,
+                }
             }
             FetchOutcome::Registered(result) => {
                 self.following.is_registering = false;
@@ -243,6 +281,7 @@ impl QuorumMember {
         Ok(())
     }
 
+    /// Handles a Fetch request that got no response.
     fn handle_failure(&mut self, sender: &Address, error: &PeerError) -> Result<(), OpenError> {
         self.following.switch_controller(error);
         if error.is_refusal() {
@@ -252,7 +291,11 @@ impl QuorumMember {
             // Connect again immediately, to find out whether the process has ended.
             self.following.pause(Duration::ZERO);
         }
-        let is_leader = matches!(self.quorum.fetch_from(), FetchFrom::Leader { address, .. } if address == *sender);
+
+        let is_leader = match self.quorum.fetch_from() {
+            FetchFrom::Leader { address, .. } => address == *sender,
+            _ => false,
+        };
         if error.is_connection_refused() && is_leader {
             let actions = self.quorum.leader_refused(self.now());
             self.perform(actions)?;
@@ -260,6 +303,7 @@ impl QuorumMember {
         Ok(())
     }
 
+    /// Handles a Fetch response: first the leader and the epoch that it names, then its records.
     pub(super) fn handle_fetched(
         &mut self,
         sender: &Address,
@@ -276,7 +320,8 @@ impl QuorumMember {
             self.following.switch_controller(&partition.error);
             return Ok(());
         };
-        let at = fetched
+
+        let leader_endpoint = fetched
             .endpoints
             .into_iter()
             .find(|(id, _)| *id == leader_id);
@@ -284,14 +329,15 @@ impl QuorumMember {
             error: partition.error,
             epoch,
             leader_id: (leader_id >= 0).then_some(leader_id),
-            address: at.map(|(_, address)| address),
+            address: leader_endpoint.map(|(_, address)| address),
             vote_granted: false,
         };
         let generation = self.following.generation;
-        let (counts, actions) = self.quorum.update_leader(self.now(), &response);
+        let (is_from_leader, actions) = self.quorum.update_leader(self.now(), &response);
         self.perform(actions)?;
+
         match partition.error {
-            ErrorCode::None if counts => self.append_fetched(sender, partition),
+            ErrorCode::None if is_from_leader => self.append_fetched(sender, partition),
             // The response named a new leader, which receives the next request immediately.
             _ if self.following.generation != generation => Ok(()),
             // All controllers respond with this while no leader is elected.
@@ -306,75 +352,101 @@ impl QuorumMember {
         }
     }
 
+    /// Handles a successful response of the leader. It has records, a diverging epoch or the id of
+    /// a snapshot.
     fn append_fetched(
         &mut self,
         sender: &Address,
         partition: FetchedPartition,
     ) -> Result<(), OpenError> {
-        self.following.is_silent = false;
-        if !self
-            .following
-            .leader_check
-            .admits(&self.metadata, &partition)?
-        {
+        self.following.is_leader_silent = false;
+        let leader_check = &mut self.following.leader_check;
+        if !leader_check.admits(&self.metadata, &partition)? {
             return Ok(());
         }
+
         if let Some((end_offset, epoch)) = partition.snapshot {
             self.fetch_snapshot(sender, SnapshotId { end_offset, epoch });
             return Ok(());
         }
         if let Some((epoch, end_offset)) = partition.diverging_epoch {
-            self.metadata.truncate_diverging(epoch, end_offset)?;
-            let actions = self.quorum.truncated(self.now());
-            self.perform(actions)?;
-            let actions = self.quorum.fetched(self.now(), None);
-            return self.perform(actions);
+            return self.truncate_diverging(epoch, end_offset);
         }
-        if !self.append(&partition.records)? {
+
+        let is_intact = self.append(&partition.records)?;
+        if !is_intact {
             return Ok(());
         }
         self.following.failures.clear();
-        let high_watermark = Some(partition.high_watermark).filter(|offset| *offset >= 0);
-        let actions = self.quorum.fetched(self.now(), high_watermark);
+
+        // A new leader sends -1 until it has committed a record.
+        let high_watermark = partition.high_watermark;
+        let known_high_watermark = (high_watermark >= 0).then_some(high_watermark);
+        let actions = self.quorum.fetched(self.now(), known_high_watermark);
         self.perform(actions)?;
-        if high_watermark.is_some_and(|offset| offset > 0 && self.metadata.offset() + 1 >= offset) {
+
+        if high_watermark > 0 && self.metadata.offset() + 1 >= high_watermark {
             self.signal_caught_up();
         }
         Ok(())
     }
 
+    /// Truncates the records that the leader does not have: its `epoch` ended at `end_offset`.
+    fn truncate_diverging(&mut self, epoch: i32, end_offset: i64) -> Result<(), OpenError> {
+        self.metadata.truncate_diverging(epoch, end_offset)?;
+        let actions = self.quorum.truncated(self.now());
+        self.perform(actions)?;
+
+        let actions = self.quorum.fetched(self.now(), None);
+        self.perform(actions)
+    }
+
     /// Appends the fetched records to the log and syncs it. Returns `false` if they are damaged and
     /// must be fetched again.
     fn append(&mut self, records: &[u8]) -> Result<bool, OpenError> {
-        let (epoch, now_ms) = (self.quorum.leader().0, self.options.clock.now_ms());
-        let before = self.metadata.log.log().log_end_offset();
-        let appended = self.metadata.log.append_fetched(records, epoch, now_ms);
-        let is_as_before = self.metadata.log.log().log_end_offset() == before;
+        let epoch = self.leader_epoch();
+        let now_ms = self.options.clock.now_ms();
+        let log = &self.metadata.log;
+
+        let previous_end = log.log().log_end_offset();
+        let appended = log.append_fetched(records, epoch, now_ms);
+        let is_unchanged = log.log().log_end_offset() == previous_end;
         match appended {
-            Err(error) if error.is_bad_response() && is_as_before => {
+            Ok(()) if is_unchanged => return Ok(true),
+            Ok(()) => {}
+            Err(error) if error.is_bad_response() && is_unchanged => {
                 self.following.switch_controller(&error);
                 return Ok(false);
             }
-            appended => appended?,
+            Err(error) => return Err(error.into()),
         }
-        if is_as_before {
-            return Ok(true);
-        }
-        let end = self.metadata.log.sync()?;
+
+        let durable_end = log.sync()?;
+        self.apply_quorum_changes(records, durable_end)?;
+        Ok(true)
+    }
+
+    /// Passes the changes of the voters and of `kraft.version` in `records` to the consensus
+    /// module. They take effect before they are committed. Records from `end_offset` on were not
+    /// appended, and are fetched again.
+    fn apply_quorum_changes(&mut self, records: &[u8], end_offset: i64) -> Result<(), OpenError> {
         let (changes, _) = quorum_changes(records)?;
-        for (offset, change) in changes.into_iter().filter(|(offset, _)| *offset < end) {
+        for (offset, change) in changes
+            .into_iter()
+            .filter(|(offset, _)| *offset < end_offset)
+        {
             match change {
                 QuorumChange::KRaftVersion(version) => {
-                    self.quorum.kraft_version_appended(offset, version)
+                    self.quorum.kraft_version_appended(offset, version);
                 }
                 QuorumChange::Voters(voters) => {
-                    info!(offset, voters = ?voters.iter().map(|voter| voter.id).collect::<Vec<_>>(), "voter set changed");
+                    info!(offset, voters = ?voter_ids(&voters), "voter set changed");
                     let actions = self.quorum.voters_appended(self.now(), offset, voters);
                     self.perform(actions)?;
                 }
             }
         }
-        Ok(true)
+        Ok(())
     }
 
     /// Fetches a snapshot, because the leader has deleted the log segments that this node needs
@@ -384,55 +456,70 @@ impl QuorumMember {
             return;
         };
         info!(?id, "fetching metadata snapshot from the quorum leader");
-        let (fetcher, epoch) = (self.fetcher(), self.quorum.leader().0);
+        self.following.is_fetching = true;
+
+        let fetcher = self.fetcher();
+        let epoch = self.leader_epoch();
         let path = self.metadata.log.snapshot_part(id);
-        let (generation, events) = (self.following.generation, self.events.clone());
-        self.following.is_pending = true;
+        let generation = self.following.generation;
+        let events = self.events.clone();
+        let download = async move {
+            let on_piece = || report_progress(&events, generation);
+            let result = fetcher
+                .fetch_snapshot(&peer, epoch, id, &path, on_piece)
+                .await;
+
+            let outcome = FetchOutcome::Snapshot {
+                generation,
+                id,
+                result,
+            };
+            let _ = events.send(Event::Followed(outcome)).await;
+        };
+
+        // The download writes to the disk, which must not block a thread that handles requests.
         let runtime = self.options.runtime.clone();
-        // Writes to the disk, which must not block a thread that handles requests.
-        let _runtime = self.options.runtime.enter();
+        let _runtime_context = self.options.runtime.enter();
         spawn_blocking(critical_blocking("metadata snapshot fetch", move || {
-            runtime.block_on(async {
-                let on_piece =
-                    || drop(events.try_send(Event::Followed(FetchOutcome::Progress(generation))));
-                let fetched = fetcher.fetch_snapshot(&peer, epoch, id, &path, on_piece);
-                let followed = FetchOutcome::Snapshot(generation, id, fetched.await);
-                let _ = events.send(Event::Followed(followed)).await;
-            });
+            runtime.block_on(download)
         }));
     }
 
-    fn install_snapshot(
+    /// Handles a failed download. Only a permanent error of the local disk stops the controller.
+    fn handle_snapshot_failure(
         &mut self,
         id: SnapshotId,
-        result: Result<(), SnapshotFetchError>,
+        error: SnapshotFetchError,
     ) -> Result<(), OpenError> {
-        match result {
-            Ok(()) => {}
-            Err(SnapshotFetchError::Io(source)) => {
+        match error {
+            SnapshotFetchError::Io(source) => {
                 let path = self.metadata.log.snapshot_part(id);
                 return Err(MetadataLogError::Io { path, source }.into());
             }
-            Err(error @ SnapshotFetchError::Transient(_)) => {
+            SnapshotFetchError::Transient(_) => {
                 self.following.switch_controller(&error);
                 self.following.pause(REFUSED_PAUSE);
-                return Ok(());
             }
-            Err(error) => {
-                self.following.switch_controller(&error);
-                return Ok(());
-            }
+            _ => self.following.switch_controller(&error),
         }
+        Ok(())
+    }
+
+    /// Replaces the log, the metadata and the known voters with a downloaded snapshot.
+    fn install_snapshot(&mut self, id: SnapshotId) -> Result<(), OpenError> {
         let delta = match self.metadata.install(id) {
+            Ok(delta) => delta,
             Err(error) if error.is_bad_response() => {
                 self.following.switch_controller(&error);
                 return Ok(());
             }
-            installed => installed?,
+            Err(error) => return Err(error.into()),
         };
+
         let image = self.metadata.image();
-        let history: QuorumHistory = election::history(&self.options, &image, Vec::new());
+        let history = election::history(&self.options, &image, Vec::new());
         self.publish(Some((image, delta)), Vec::new());
+
         let actions = self.quorum.snapshot_loaded(self.now(), history);
         self.perform(actions)?;
         let actions = self.quorum.fetched(self.now(), None);
@@ -442,42 +529,53 @@ impl QuorumMember {
     /// Registers this controller with the active one, unless the log already contains its current
     /// registration.
     fn register(&mut self) {
-        let is_early = |after: Instant| Instant::now() < after;
-        let following = &self.following;
-        if self.active.is_some()
-            || !self.is_caught_up()
-            || following.is_registering
-            || following.register_after.is_some_and(is_early)
-        {
+        if self.active.is_some() || !self.is_caught_up() {
             return;
         }
-        let image = self.metadata.loaded.replay.image();
-        let is_known = image.has_registration(&self.registration);
+        if self.following.is_registering || is_in_future(self.following.register_after) {
+            return;
+        }
+
         // Check the registration again only after a delay, not on every event.
         self.following.register_after = Some(Instant::now() + REFUSED_PAUSE);
-        if is_known
-            || !image
-                .features
-                .metadata_version()
-                .has_controller_registration()
-        {
+
+        let image = self.metadata.loaded.replay.image();
+        let is_supported = image
+            .features
+            .metadata_version()
+            .has_controller_registration();
+        if !is_supported || image.has_registration(&self.registration) {
             return;
         }
         let Ok(settings) = &self.options.controllers else {
             return;
         };
-        let controller = ActiveController::new(self.leader.subscribe(), settings.clone());
-        let (registration, events) = (self.registration.clone(), self.events.clone());
+
         self.following.is_registering = true;
+        let controller = ActiveController::new(self.leader.subscribe(), settings.clone());
+        let registration = self.registration.clone();
+        let events = self.events.clone();
+        let task = async move {
+            let result = controller
+                .register_controller(&registration, REGISTRATION_WAIT_MAX)
+                .await;
+            let outcome = FetchOutcome::Registered(result);
+            let _ = events.send(Event::Followed(outcome)).await;
+        };
         self.options
             .runtime
-            .spawn(critical("controller registration", async move {
-                let registered =
-                    controller.register_controller(&registration, REGISTRATION_WAIT_MAX);
-                let followed = FetchOutcome::Registered(registered.await);
-                let _ = events.send(Event::Followed(followed)).await;
-            }));
+            .spawn(critical("controller registration", task));
     }
+}
+
+/// Notifies the controller thread that data is still arriving. The event is dropped if the queue is
+/// full.
+fn report_progress(events: &mpsc::Sender<Event>, generation: u64) {
+    let _ = events.try_send(Event::Followed(FetchOutcome::Progress { generation }));
+}
+
+fn is_in_future(time: Option<Instant>) -> bool {
+    time.is_some_and(|time| Instant::now() < time)
 }
 
 #[cfg(test)]

@@ -2,9 +2,13 @@
 //! ([`ottla_metadata::raft`]), and runs [`ottla_metadata::Controller`] while it is the leader.
 //!
 //! ```text
-//! handlers -> ControllerHandle::write(closure) -> queue -> closure(&mut Controller, &Image, now) -> records, response
-//!          -> append -> (other queued commands) -> one fsync -> replicated to a majority = commit -> [publish thread: new image -> responses]
+//! handlers -> ControllerHandle::write(closure) -> queue
+//!          -> closure(&mut Controller, &Image, now) -> records, response
+//!          -> append -> (other queued commands) -> one fsync
+//!          -> replicated to a majority = commit
+//!          -> [publish thread: new image -> responses]
 //! ```
+//!
 //! All commands that are queued when a round starts share one fsync. Each closure sees an image
 //! that includes all earlier records, also the uncommitted ones, so that operations cannot
 //! conflict. A response is sent only when its records are committed and, where the caller requires
@@ -32,9 +36,6 @@ mod tests;
 mod voter_connections;
 mod voters;
 
-pub use self::election::check_stored_voters;
-use crate::metadata_log::metrics::RaftMetrics;
-
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -45,21 +46,22 @@ use ottla_config::{Address, BrokerConfig, SettingError, Settings as _, keys};
 use ottla_metadata::image::{Endpoint, Voter};
 use ottla_metadata::raft::{LeaderAnnouncement, PartitionResponse, ReplicaKey, VoteRequest};
 use ottla_metadata::{Controller, Image, Outcome, Problem, Record};
+use ottla_peers::PeerSettings;
+use ottla_peers::active_controller::Leader;
 use ottla_storage::Log;
 use ottla_tasks::critical;
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 
+pub use self::election::check_stored_voters;
 pub(crate) use self::election::supported_features;
-use ottla_peers::PeerSettings;
-use ottla_peers::active_controller::Leader;
-
 use self::ended_brokers::BrokerConnections;
 use self::events::Event;
 use self::quorum_member::QuorumMember;
 use self::voters::VoterChange;
 use super::metadata_log::leading::LeaderLog;
+use super::metadata_log::metrics::RaftMetrics;
 use super::metadata_log::snapshot_file::SnapshotError;
 use super::metadata_log::store::{MetadataLog, MetadataLogError};
 use super::metadata_publisher::Publisher;
@@ -111,17 +113,20 @@ pub enum OpenError {
 /// when they are committed or have failed.
 type Job = Box<dyn FnOnce(&mut Controller, &Image, i64) -> (Vec<Record>, Responder) + Send>;
 
+/// Work for the active controller. Each `Instant` is the time at which the command was submitted.
 enum Command {
-    /// An operation, with the time at which it was submitted.
+    /// An operation that runs in queue order.
     Write(Job, RespondAfter, Instant),
     /// An operation of a client. Those of brokers, such as heartbeats and ISR changes, overtake it.
     AdminWrite(Job, Instant),
+    /// Stops the controller. The sender is notified when the log is closed.
     Stop(oneshot::Sender<()>),
 }
 
 /// When the response to an operation is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RespondAfter {
+    /// The records are committed.
     Committed,
     /// The records are committed and this node's subscribers have applied them, so that its clients
     /// can use the result.
@@ -163,12 +168,15 @@ pub struct KnownLeader {
 pub struct ControllerHandle {
     commands: mpsc::Sender<Command>,
     events: mpsc::Sender<Event>,
+
     log: MetadataLog,
     endpoints: Arc<[Endpoint]>,
+
     known_leader: watch::Receiver<KnownLeader>,
     leader: watch::Receiver<Option<Leader>>,
     caught_up: watch::Receiver<Option<Arc<Image>>>,
     published: watch::Receiver<Arc<Image>>,
+
     /// Name of the listener for connections between brokers, if it is known. The configuration of a
     /// controller without a broker does not have to contain it.
     inter_broker_listener: Option<Arc<str>>,
@@ -182,11 +190,8 @@ impl ControllerHandle {
         &self,
         operation: impl FnOnce(&mut Controller, &Image, i64) -> Outcome<T> + Send + 'static,
     ) -> Result<T, ErrorCode> {
-        self.ask(
-            |job, now| Command::Write(job, RespondAfter::Published, now),
-            operation,
-        )
-        .await
+        let command = |job, now| Command::Write(job, RespondAfter::Published, now);
+        self.submit(command, operation).await
     }
 
     /// Like [`Self::write`], with a lower priority, for requests of clients.
@@ -194,7 +199,7 @@ impl ControllerHandle {
         &self,
         operation: impl FnOnce(&mut Controller, &Image, i64) -> Outcome<T> + Send + 'static,
     ) -> Result<T, ErrorCode> {
-        self.ask(Command::AdminWrite, operation).await
+        self.submit(Command::AdminWrite, operation).await
     }
 
     /// Like [`Self::admin_write`], for an operation that can fail as a whole.
@@ -204,10 +209,13 @@ impl ControllerHandle {
         + Send
         + 'static,
     ) -> Result<T, Problem> {
-        flatten(self.admin_write(refusable(operation)).await)
+        flatten(self.admin_write(error_as_response(operation)).await)
     }
 
-    async fn ask<T: Send + 'static>(
+    /// Queues `operation` as a `command` for the controller thread, and waits for its response. The
+    /// thread drops the commands that it cannot complete as leader; their callers get
+    /// NOT_CONTROLLER.
+    async fn submit<T: Send + 'static>(
         &self,
         command: fn(Job, Instant) -> Command,
         operation: impl FnOnce(&mut Controller, &Image, i64) -> Outcome<T> + Send + 'static,
@@ -221,6 +229,7 @@ impl ControllerHandle {
             };
             (records, Box::new(respond))
         });
+
         let sent = self.commands.send(command(job, Instant::now())).await;
         sent.map_err(|_| ErrorCode::NotController)?;
         receiver.await.unwrap_or(Err(ErrorCode::NotController))
@@ -233,7 +242,7 @@ impl ControllerHandle {
         + Send
         + 'static,
     ) -> Result<T, Problem> {
-        flatten(self.write(refusable(operation)).await)
+        flatten(self.write(error_as_response(operation)).await)
     }
 
     /// Like [`Self::try_write`], for requests of other nodes. They receive committed records from
@@ -245,7 +254,7 @@ impl ControllerHandle {
         + 'static,
     ) -> Result<T, Problem> {
         let command = |job, now| Command::Write(job, RespondAfter::Committed, now);
-        flatten(self.ask(command, refusable(operation)).await)
+        flatten(self.submit(command, error_as_response(operation)).await)
     }
 
     /// Returns whether this node is the only voter, and therefore the leader.
@@ -296,20 +305,22 @@ impl ControllerHandle {
     /// Handles a BeginQuorumEpoch request: another voter has become leader.
     pub async fn begin_quorum_epoch(
         &self,
-        claim: LeaderAnnouncement,
+        announcement: LeaderAnnouncement,
     ) -> Result<PartitionResponse, ErrorCode> {
-        self.send_event(|response_sender| Event::Begin(claim, response_sender))
+        self.send_event(|response_sender| Event::BeginQuorumEpoch(announcement, response_sender))
             .await
     }
 
     /// Handles an EndQuorumEpoch request: the leader resigns and names its preferred successors.
     pub async fn end_quorum_epoch(
         &self,
-        claim: LeaderAnnouncement,
+        announcement: LeaderAnnouncement,
         preferred: Vec<ReplicaKey>,
     ) -> Result<PartitionResponse, ErrorCode> {
-        self.send_event(|response_sender| Event::End(claim, preferred, response_sender))
-            .await
+        self.send_event(|response_sender| {
+            Event::EndQuorumEpoch(announcement, preferred, response_sender)
+        })
+        .await
     }
 
     /// Handles an UpdateRaftVoter request, in which a voter sends its endpoints and versions to the
@@ -319,14 +330,18 @@ impl ControllerHandle {
         epoch: i32,
         voter: Voter,
     ) -> Result<PartitionResponse, ErrorCode> {
-        self.send_event(|response_sender| Event::Update(epoch, voter, response_sender))
+        self.send_event(|response_sender| Event::UpdateVoter(epoch, voter, response_sender))
             .await
     }
 
     /// Adds a controller to the voters. If `may_wait` is set, waits until the change is committed,
     /// and otherwise only until it is in the log and takes effect.
     pub async fn add_voter(&self, voter: Voter, may_wait: bool) -> Result<(), Problem> {
-        self.change_voters(VoterChange::Add(voter, may_wait)).await
+        self.change_voters(VoterChange::Add {
+            voter,
+            waits_for_commit: may_wait,
+        })
+        .await
     }
 
     /// Removes a controller from the voters. A leader that removes itself resigns afterwards.
@@ -342,13 +357,15 @@ impl ControllerHandle {
     }
 
     async fn change_voters(&self, voter_change: VoterChange) -> Result<(), Problem> {
-        let stopped = || Problem::new(ErrorCode::BrokerNotAvailable, "");
-        let changed = self
-            .send_event(|response_sender| Event::Change(voter_change, response_sender))
-            .await;
-        changed.unwrap_or_else(|_| Err(stopped()))
+        let event = |response_sender| Event::ChangeVoters(voter_change, response_sender);
+        match self.send_event(event).await {
+            Ok(result) => result,
+            Err(_) => Err(Problem::new(ErrorCode::BrokerNotAvailable, "")),
+        }
     }
 
+    /// Sends an event to the controller thread and waits for its response. Returns
+    /// BROKER_NOT_AVAILABLE if the controller has stopped.
     async fn send_event<T>(
         &self,
         event: impl FnOnce(oneshot::Sender<T>) -> Event,
@@ -394,6 +411,7 @@ impl ControllerHandle {
     /// Stops the controller and closes its log. Later commands are rejected.
     pub async fn stop(&self) {
         self.log.set_waits_for_resources(false);
+
         let (sender, receiver) = oneshot::channel();
         if self.commands.send(Command::Stop(sender)).await.is_ok() {
             let _ = receiver.await;
@@ -401,7 +419,8 @@ impl ControllerHandle {
     }
 }
 
-fn refusable<T>(
+/// Turns an operation that can fail into one that responds with its error and writes no records.
+fn error_as_response<T>(
     operation: impl FnOnce(&mut Controller, &Image, i64) -> Result<Outcome<T>, Problem>,
 ) -> impl FnOnce(&mut Controller, &Image, i64) -> Outcome<Result<T, Problem>> {
     move |controller, image, now_ms| match operation(controller, image, now_ms) {
@@ -410,6 +429,7 @@ fn refusable<T>(
     }
 }
 
+/// Merges the error of the commit with the error of the operation.
 fn flatten<T>(response: Result<Result<T, Problem>, ErrorCode>) -> Result<T, Problem> {
     response.unwrap_or_else(|code| Err(Problem::new(code, code.name())))
 }
@@ -435,11 +455,16 @@ impl ControllerLoop {
     pub fn open(options: Options) -> Result<(Self, ControllerHandle), OpenError> {
         let (command_sender, commands) = mpsc::channel(QUEUED_MAX);
         let (event_sender, events) = mpsc::channel(QUEUED_MAX);
+
         let config = &options.config;
-        let is_known = config.is_broker || config.get(keys::INTER_BROKER_LISTENER_NAME).is_some();
-        let inter_broker_listener = is_known.then(|| config.listeners.inter_broker.as_str().into());
+        let knows_listener =
+            config.is_broker || config.get(keys::INTER_BROKER_LISTENER_NAME).is_some();
+        let inter_broker_listener =
+            knows_listener.then(|| config.listeners.inter_broker.as_str().into());
         let fences_early = config.get(keys::OTTLA_BROKER_EARLY_FENCING_ENABLE);
-        let (runtime, own_id) = (options.runtime.clone(), options.config.node_id);
+        let own_id = config.node_id;
+        let runtime = options.runtime.clone();
+
         let member = QuorumMember::open(options, event_sender.clone())?;
         let handle = ControllerHandle {
             commands: command_sender,
@@ -453,6 +478,7 @@ impl ControllerLoop {
             inter_broker_listener,
             broker_connections: Arc::default(),
         };
+
         // Connect to each new broker once. A refused connection triggers a failover only after a
         // successful one.
         if fences_early {
@@ -465,6 +491,7 @@ impl ControllerLoop {
                 ended_brokers::check_after_elections(handle.clone(), own_id),
             ));
         }
+
         let this = Self {
             member,
             commands,
@@ -505,6 +532,7 @@ impl ControllerLoop {
             mut events,
         } = self;
         member.metadata.log.set_waits_for_resources(true);
+
         std::thread::Builder::new()
             .name("controller".into())
             .spawn(move || {

@@ -3,12 +3,16 @@
 //!
 //! The thread only blocks on the disk. Requests to other nodes run elsewhere, and their results
 //! come back as an [`Event`].
+//!
+//! [`QuorumMember::process`] is one iteration of the thread. Further methods of [`QuorumMember`]
+//! are in `events`, `following`, `voters` and `descriptors`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_base::ErrorCode;
+use ottla_config::Address;
 use ottla_metadata::raft::{
     Action, Call, EpochStart, Now, PartitionResponse, PersistedState, Quorum,
 };
@@ -24,7 +28,7 @@ use super::election;
 use super::events::Event;
 use super::following::Following;
 use super::voter_connections::VoterConnections;
-use super::voters::{Change, not_leader};
+use super::voters::{PendingChange, not_leader};
 use super::{Command, KnownLeader, OpenError, Options};
 use crate::metadata_log::committed::CommittedMetadata;
 use crate::metadata_log::leading::Confirmations;
@@ -38,56 +42,64 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 /// How long a shutdown waits until the other voters know that this node has resigned.
 const RESIGNATION_MAX: Duration = Duration::from_secs(1);
 
+/// All state of the controller thread.
 pub(super) struct QuorumMember {
     pub(super) options: Options,
+    /// The consensus module.
     pub(super) quorum: Quorum,
+    /// Start time of the monotonic clock that the consensus module uses.
+    started: Instant,
     /// The committed metadata.
     pub(super) metadata: CommittedMetadata,
-    /// `Some` while this node leads.
-    pub(super) active: Option<Active>,
-    pub(super) following: Following,
-    pub(super) connections: VoterConnections,
-    pub(super) descriptors: DescriptorCheck,
-    pub(super) events: mpsc::Sender<Event>,
-    pub(super) registration: RegisterControllerRecord,
-    /// Voter change with a pending response.
-    pub(super) change: Option<Change>,
     /// Whether the log directory still records a loss of records.
     is_repairing: bool,
     /// Whether the log directory is still marked as restored.
     is_restoring: bool,
+
+    /// `Some` while this node leads.
+    pub(super) active: Option<Active>,
+    pub(super) pending_change: Option<PendingChange>,
+    pub(super) descriptors: DescriptorCheck,
+    pub(super) following: Following,
+    pub(super) registration: RegisterControllerRecord,
     /// Leader ids by epoch, starting with the epoch of the last committed record.
     recent_leaders: BTreeMap<i32, i32>,
-    /// Start time of the monotonic clock that the consensus module uses.
-    since: Instant,
-    pub(super) calls_under_way: usize,
+
+    pub(super) connections: VoterConnections,
+    /// Number of requests of the consensus module whose result has not arrived yet.
+    pub(super) calls_in_flight: usize,
+    /// Queue of this thread, for the tasks that send its requests.
+    pub(super) events: mpsc::Sender<Event>,
+
     known_leader: watch::Sender<KnownLeader>,
     pub(super) leader: watch::Sender<Option<Leader>>,
     caught_up: watch::Sender<Option<Arc<Image>>>,
     /// Image at startup, from which the subscribers have been initialized.
-    first: Arc<Image>,
+    initial_image: Arc<Image>,
     published: watch::Sender<Arc<Image>>,
+    /// The publish thread; `None` until the subscribers are ready.
     publishing: Option<Publishing>,
 }
 
 /// Event that wakes the thread.
 enum Wakeup {
     Event(Event),
+    /// `None` if the queue is closed.
     Command(Option<Command>),
-    Nothing,
+    Timer,
 }
 
 /// Next step of the thread.
 pub(super) enum Next {
-    Turn,
+    Continue,
     /// The thread stops and notifies the sender that requested it.
     Stop(Option<oneshot::Sender<()>>),
 }
 
-/// A requested stop.
+/// A requested stop. The thread runs on until the other voters have responded to its resignation.
 struct Stopping {
     stopped: Option<oneshot::Sender<()>>,
-    at_last: Instant,
+    deadline: Instant,
 }
 
 impl QuorumMember {
@@ -95,51 +107,60 @@ impl QuorumMember {
     pub fn open(options: Options, events: mpsc::Sender<Event>) -> Result<Self, OpenError> {
         let (log, at_snapshot) = MetadataLog::open_to_follow(Arc::clone(&options.log))?;
         let image = at_snapshot.replay.image();
-        let history = election::history(&options, image, log.quorum_changes(image.offset + 1)?);
+        let quorum_changes = log.quorum_changes(image.offset + 1)?;
+        let history = election::history(&options, image, quorum_changes);
         election::check_voters(&options, history.voters())?;
+
         if history.voters().len() > 1 {
             // Sync the log before the first Fetch request, which confirms that all its records are
             // durable. After a process crash, the last records may only be in the page cache.
             log.sync()?;
         }
-        let saved = QuorumState::read(log.dir()).map_err(MetadataLogError::from)?;
+
+        let stored_state = QuorumState::read(log.dir()).map_err(MetadataLogError::from)?;
+        let persisted = stored_state.as_ref().map(election::persisted_state);
         let metadata =
             CommittedMetadata::new(&options.config, log, at_snapshot, options.clock.now_ms());
-        let since = Instant::now();
-        let saved = saved.as_ref().map(election::saved);
+
+        let started = Instant::now();
         let settings = election::settings(&options, &metadata.log);
-        let (is_repairing, is_restoring) = (settings.lost_end.is_some(), settings.is_restored);
-        let (quorum, actions) = Quorum::start(settings, saved, history, now(since, &metadata));
+        let is_repairing = settings.lost_end.is_some();
+        let is_restoring = settings.is_restored;
+        let (quorum, actions) =
+            Quorum::start(settings, persisted, history, now(started, &metadata));
+
         let mut this = Self {
             following: Following::default(),
             connections: VoterConnections::new(metadata.log.meters.traffic.clone()),
             descriptors: DescriptorCheck::default(),
             registration: election::registration(&options),
-            change: None,
+            pending_change: None,
             is_repairing,
             is_restoring,
             recent_leaders: BTreeMap::new(),
             quorum,
             active: None,
             events,
-            since,
-            calls_under_way: 0,
+            started,
+            calls_in_flight: 0,
             known_leader: watch::Sender::new(KnownLeader::default()),
             leader: watch::Sender::new(None),
             caught_up: watch::Sender::new(None),
-            first: metadata.image(),
+            initial_image: metadata.image(),
             published: watch::Sender::new(metadata.image()),
             publishing: None,
             metadata,
             options,
         };
+
+        // The only voter is elected here and commits its whole log, which changes the image.
         this.perform(actions)?;
-        this.first = this.metadata.image();
+        this.initial_image = this.metadata.image();
         Ok(this)
     }
 
     pub fn image(&self) -> Arc<Image> {
-        self.first.clone()
+        self.initial_image.clone()
     }
 
     pub fn known_leader(&self) -> watch::Receiver<KnownLeader> {
@@ -158,27 +179,32 @@ impl QuorumMember {
         self.published.subscribe()
     }
 
-    /// Subscribers first receive the changes since their initial image, then each new change.
+    /// Starts the publish thread. Subscribers first receive the changes since their initial image,
+    /// then each new change.
     pub fn publish_to(&mut self, publisher: Publisher) -> std::io::Result<()> {
         let published = self.published.clone();
         let publisher = publisher.then(move |image: &Arc<Image>, _: &Delta| {
             published.send_replace(image.clone());
         });
         let mut publishing = Publishing::start(publisher)?;
+
         let now_ms = self.options.clock.monotonic_ms();
         let image = self.metadata.image();
+
         // The controller listener is already open, so permissions that were revoked during the
         // recovery must not apply.
-        let first = Arc::new(Image {
+        let initial = Arc::new(Image {
             acls: image.acls.clone(),
-            ..Image::clone(&self.first)
+            ..Image::clone(&self.initial_image)
         });
-        let everything = Delta::from_empty(&first);
-        publishing.publish(Some((first.clone(), everything)), Vec::new(), now_ms);
-        if image.offset > first.offset {
-            let since = Delta::between(&first, &image);
-            publishing.publish(Some((image, since)), Vec::new(), now_ms);
+        let everything = Delta::from_empty(&initial);
+        publishing.publish(Some((initial.clone(), everything)), Vec::new(), now_ms);
+
+        if image.offset > initial.offset {
+            let delta = Delta::between(&initial, &image);
+            publishing.publish(Some((image, delta)), Vec::new(), now_ms);
         }
+
         self.publishing = Some(publishing);
         Ok(())
     }
@@ -192,11 +218,12 @@ impl QuorumMember {
         if let Some(active) = &mut self.active {
             active.activate();
         }
+
         let mut stopping: Option<Stopping> = None;
         loop {
             match self.process(commands, events) {
                 Ok(Next::Stop(stopped)) if stopping.is_none() => {
-                    stopping = Some(self.resign(stopped))
+                    stopping = Some(self.resign(stopped));
                 }
                 Ok(_) => {}
                 Err(error) => {
@@ -204,15 +231,17 @@ impl QuorumMember {
                     return;
                 }
             }
+
             if self.publishing.as_ref().is_some_and(Publishing::has_died) {
                 error!("metadata publisher failed; controller stopped");
                 return self.close(None);
             }
-            let is_over = |stopping: &Stopping| {
-                self.calls_under_way == 0 || Instant::now() >= stopping.at_last
+
+            let is_over = |stopping: &mut Stopping| {
+                self.calls_in_flight == 0 || Instant::now() >= stopping.deadline
             };
-            if stopping.as_ref().is_some_and(is_over) {
-                return self.close(stopping.and_then(|stopping| stopping.stopped));
+            if let Some(Stopping { stopped, .. }) = stopping.take_if(is_over) {
+                return self.close(stopped);
             }
         }
     }
@@ -224,33 +253,30 @@ impl QuorumMember {
         commands: &mut mpsc::Receiver<Command>,
         events: &mut mpsc::Receiver<Event>,
     ) -> Result<Next, OpenError> {
-        let wait = self.wait();
-        let happened = self.options.runtime.block_on(async {
+        let wait = self.time_to_next_deadline();
+        let wakeup = self.options.runtime.block_on(async {
             tokio::select! {
                 Some(event) = events.recv() => Wakeup::Event(event),
                 command = commands.recv() => Wakeup::Command(command),
-                () = tokio::time::sleep(wait) => Wakeup::Nothing,
+                () = tokio::time::sleep(wait) => Wakeup::Timer,
             }
         });
-        let next = match happened {
+
+        let next = match wakeup {
             Wakeup::Event(event) => {
                 self.handle_event(event)?;
-                // Periodic tasks run on time even when events arrive without a pause.
-                if self
-                    .active
-                    .as_ref()
-                    .is_some_and(|active| active.wait_ms() == 0)
-                {
-                    self.round(None, commands)?
-                } else {
-                    Next::Turn
+                match &self.active {
+                    // Periodic tasks run on time even when events arrive without a pause.
+                    Some(active) if active.wait_ms() == 0 => self.round(None, commands)?,
+                    _ => Next::Continue,
                 }
             }
             // Every handle has been dropped, so no more commands can arrive.
             Wakeup::Command(None) => Next::Stop(None),
             Wakeup::Command(command) => self.round(command, commands)?,
-            Wakeup::Nothing => self.round(None, commands)?,
+            Wakeup::Timer => self.round(None, commands)?,
         };
+
         // Each fetch of another node is an event. With one event per round, a busy leader would
         // commit late, and would resign because it had not seen the fetches of the voters.
         for _ in 0..events.len() {
@@ -260,26 +286,46 @@ impl QuorumMember {
                 self.handle_event(event)?;
             }
         }
+
+        self.run_due_work()?;
+        Ok(next)
+    }
+
+    /// Does the work that depends on the time or on the state of the quorum. It runs at the end of
+    /// each iteration, and each step checks whether it is due.
+    fn run_due_work(&mut self) -> Result<(), OpenError> {
         let actions = self.quorum.tick(self.now());
         self.perform(actions)?;
-        if self.is_repairing && self.quorum.lost_end().is_none() {
-            self.metadata
-                .log
-                .complete_repair(self.quorum.may_give_up_lost())?;
-            self.is_repairing = false;
-        }
-        if self.is_restoring && !self.quorum.is_restoring() {
-            self.metadata.log.complete_restore()?;
-            self.is_restoring = false;
-        }
+
+        self.complete_repair_and_restore()?;
         self.check_descriptors_if_due()?;
         self.extend_leadership();
         self.follow();
         self.time_out_change();
+
+        if let Some(publishing) = &mut self.publishing {
+            publishing.send_overdue_responses(self.options.clock.monotonic_ms());
+        }
         self.write_snapshot_if_due();
         self.metadata
             .fill_reserve_if_due(self.options.clock.now_ms());
-        Ok(next)
+        Ok(())
+    }
+
+    /// Removes the files that mark a repair or a restore, once the consensus module has completed
+    /// it.
+    fn complete_repair_and_restore(&mut self) -> Result<(), MetadataLogError> {
+        if self.is_repairing && self.quorum.lost_end().is_none() {
+            let keeps_copies = self.quorum.may_give_up_lost();
+            self.metadata.log.complete_repair(keeps_copies)?;
+            self.is_repairing = false;
+        }
+
+        if self.is_restoring && !self.quorum.is_restoring() {
+            self.metadata.log.complete_restore()?;
+            self.is_restoring = false;
+        }
+        Ok(())
     }
 
     /// Runs the queued commands if this node leads. Otherwise the commands are dropped, which
@@ -299,7 +345,11 @@ impl QuorumMember {
             (None, Some(Command::Stop(stopped))) => Some(stopped),
             (None, _) => None,
         };
-        Ok(stop.map_or(Next::Turn, |stopped| Next::Stop(Some(stopped))))
+
+        match stop {
+            Some(stopped) => Ok(Next::Stop(Some(stopped))),
+            None => Ok(Next::Continue),
+        }
     }
 
     /// Makes the records written by this leader durable and available to the followers.
@@ -308,12 +358,14 @@ impl QuorumMember {
         let Some(active) = &mut self.active else {
             return Ok(Vec::new());
         };
+
         let durable_end = active.sync(is_only_voter)?;
         let now = self.now();
         let actions = match durable_end {
             Some(end) => self.quorum.synced(now, end),
             None => Vec::new(),
         };
+
         if let Some(active) = &self.active {
             active.serve(self.quorum.high_watermark());
         }
@@ -321,13 +373,17 @@ impl QuorumMember {
         Ok(actions)
     }
 
+    /// Carries out the actions of the consensus module in order, and then the actions that result
+    /// from them.
     pub(super) fn perform(&mut self, actions: Vec<Action>) -> Result<(), OpenError> {
         if actions.is_empty() {
             return Ok(());
         }
-        let is_about_leaders =
+
+        let affects_leader =
             |action: &Action| !matches!(action, Action::HighWatermark(_) | Action::Send(_));
-        let is_news = actions.iter().any(is_about_leaders);
+        let may_change_leader = actions.iter().any(affects_leader);
+
         let mut actions = VecDeque::from(actions);
         while let Some(action) = actions.pop_front() {
             match action {
@@ -339,7 +395,10 @@ impl QuorumMember {
                     }
                     self.save(&saved)?;
                 }
-                Action::Lead(start) => actions.extend(self.lead(start)?),
+                Action::Lead(start) => {
+                    let further_actions = self.lead(start)?;
+                    actions.extend(further_actions);
+                }
                 Action::Follow {
                     epoch, leader_id, ..
                 } => {
@@ -354,36 +413,43 @@ impl QuorumMember {
                 Action::Send(call) => self.send(call),
             }
         }
-        if is_news || self.known_leader.borrow().state != self.quorum.state_name() {
+
+        if may_change_leader || self.known_leader.borrow().state != self.quorum.state_name() {
             self.publish_leader();
         }
         Ok(())
     }
 
+    /// Makes this node the active controller, and writes the first records of its epoch. Returns
+    /// the resulting actions.
     fn lead(&mut self, start: EpochStart) -> Result<Vec<Action>, OpenError> {
         info!(epoch = start.epoch, "became quorum leader");
         self.following.restart();
-        let (confirmations, registration) =
-            (self.confirmations(start.epoch), self.registration.clone());
-        let taken = election::become_active(
+
+        let (active, first_offset) = election::become_active(
             &self.options,
             &self.metadata,
             &start,
             self.recent_leaders.values().copied(),
-            registration,
-            confirmations,
-        );
-        let (active, first) = taken?;
+            self.registration.clone(),
+            self.confirmations(start.epoch),
+        )?;
         self.active = Some(active);
         self.extend_leadership();
+
         let mut actions = Vec::new();
         if let Some((kraft_version, voters)) = start.quorum {
-            // The KRaftVersion record follows the LeaderChange record, which is at offset `first`.
-            self.quorum.kraft_version_appended(first + 1, kraft_version);
-            let now = self.now();
-            actions.extend(self.quorum.voters_appended(now, first + 2, voters));
+            // The first batch has the records LeaderChange, KRaftVersion and KRaftVoters, in this
+            // order.
+            self.quorum
+                .kraft_version_appended(first_offset + 1, kraft_version);
+            actions = self
+                .quorum
+                .voters_appended(self.now(), first_offset + 2, voters);
         }
-        actions.extend(self.sync()?);
+
+        let sync_actions = self.sync()?;
+        actions.extend(sync_actions);
         Ok(actions)
     }
 
@@ -393,11 +459,12 @@ impl QuorumMember {
         if let Some(active) = &self.active {
             let until_ms = self.quorum.leads_until_ms();
             let until = until_ms
-                .map(|ms| self.since + Duration::from_millis(u64::try_from(ms).unwrap_or(0)));
+                .map(|ms| self.started + Duration::from_millis(u64::try_from(ms).unwrap_or(0)));
             active.served().lead_until(until);
         }
     }
 
+    /// Writes the `quorum-state` file. Blocks.
     fn save(&mut self, saved: &PersistedState) -> Result<(), MetadataLogError> {
         let voters = &self.options.config.voters;
         let is_static = self.quorum.kraft_version() == 0 && !voters.is_empty();
@@ -413,24 +480,29 @@ impl QuorumMember {
         self.end_change(Err(not_leader()));
     }
 
+    /// Applies and publishes the records before a new high watermark.
     fn commit(&mut self, high_watermark: i64) -> Result<(), MetadataLogError> {
-        match &self.active {
-            Some(active) => {
-                self.metadata.log.commit_appended(high_watermark);
-                active.serve(self.quorum.high_watermark());
-                self.publish_committed();
-                // The records of earlier epochs are applied with the first proposal, of which only
-                // a part may be committed.
-                if self.metadata.loaded.replay.image().epoch == self.quorum.leader().0 {
-                    self.signal_caught_up();
-                }
-                self.complete_change();
-            }
-            None => {
-                if let Some(delta) = self.metadata.commit(high_watermark)? {
-                    self.publish(Some((self.metadata.image(), delta)), Vec::new());
-                }
-            }
+        let Some(active) = &self.active else {
+            return self.commit_as_follower(high_watermark);
+        };
+
+        self.metadata.log.commit_appended(high_watermark);
+        active.serve(self.quorum.high_watermark());
+        self.publish_committed();
+
+        // The records of earlier epochs are applied with the first proposal, of which only
+        // a part may be committed.
+        if self.metadata.loaded.replay.image().epoch == self.leader_epoch() {
+            self.signal_caught_up();
+        }
+        self.complete_change();
+        Ok(())
+    }
+
+    /// A follower has no proposals, so it reads the committed records from its log.
+    fn commit_as_follower(&mut self, high_watermark: i64) -> Result<(), MetadataLogError> {
+        if let Some(delta) = self.metadata.commit(high_watermark)? {
+            self.publish(Some((self.metadata.image(), delta)), Vec::new());
         }
         Ok(())
     }
@@ -438,45 +510,49 @@ impl QuorumMember {
     /// Publishes the committed proposals to the subscribers and notifies their callers.
     fn publish_committed(&mut self) {
         let high_watermark = self.metadata.log.log().high_watermark();
-        while let Some(done) = self
-            .active
-            .as_mut()
-            .and_then(|active| active.take_committed(high_watermark))
+        while let Some(active) = &mut self.active
+            && let Some(proposal) = active.take_committed(high_watermark)
         {
             let now_ms = self.options.clock.now_ms();
-            let change = done.changes.map(|(replay, delta)| {
+            let mut change = None;
+            if let Some((replay, delta)) = proposal.changes {
                 self.metadata
-                    .commit_applied(replay, done.size_bytes, now_ms);
-                (self.metadata.image(), delta)
-            });
-            for (respond, result) in done.early_responses {
+                    .commit_applied(replay, proposal.size_bytes, now_ms);
+                change = Some((self.metadata.image(), delta));
+            }
+
+            for (respond, result) in proposal.early_responses {
                 respond(result);
             }
-            self.publish(change, done.responses);
+            self.publish(change, proposal.responses);
         }
     }
 
+    /// Passes a change to the subscribers, and sends the responses once they have applied it.
     pub(super) fn publish(&mut self, change: MetadataChange, responses: PendingResponses) {
-        match &mut self.publishing {
-            Some(publishing) if change.is_some() || !responses.is_empty() => {
-                publishing.publish(change, responses, self.options.clock.monotonic_ms());
+        let Some(publishing) = &mut self.publishing else {
+            // There are no subscribers yet. They receive the change in `publish_to`.
+            for (respond, result) in responses {
+                respond(result);
             }
-            Some(_) => {}
-            None => responses
-                .into_iter()
-                .for_each(|(respond, result)| respond(result)),
+            return;
+        };
+
+        if change.is_some() || !responses.is_empty() {
+            publishing.publish(change, responses, self.options.clock.monotonic_ms());
         }
     }
 
     /// Signals that this node has all metadata that was committed when it started.
     pub(super) fn signal_caught_up(&mut self) {
         if self.caught_up.borrow().is_none() {
-            self.first = self.metadata.image();
+            self.initial_image = self.metadata.image();
             debug_assert!(
-                self.first.offset + 1 >= self.metadata.committed_end(),
+                self.initial_image.offset + 1 >= self.metadata.committed_end(),
                 "the first image must contain the records that were committed before the start"
             );
-            self.caught_up.send_replace(Some(self.first.clone()));
+            self.caught_up
+                .send_replace(Some(self.initial_image.clone()));
         }
     }
 
@@ -484,6 +560,7 @@ impl QuorumMember {
         self.caught_up.borrow().is_some()
     }
 
+    /// Makes the current leader and the state of this node visible to the handles.
     pub(super) fn publish_leader(&mut self) {
         let PartitionResponse {
             epoch,
@@ -491,22 +568,29 @@ impl QuorumMember {
             address,
             ..
         } = self.quorum.partition_response(ErrorCode::None);
-        self.recent_leaders.extend(leader_id.map(|id| (epoch, id)));
+
+        if let Some(leader_id) = leader_id {
+            self.recent_leaders.insert(epoch, leader_id);
+        }
         let committed_epoch = self.metadata.loaded.replay.image().epoch;
         self.recent_leaders
             .retain(|epoch, _| *epoch >= committed_epoch);
+
         // The broker of this node may also connect over the network, so the address is needed even
         // if this node is the leader.
         let address = leader_id
             .and_then(|id| self.quorum.address_of(id))
             .or(address);
-        let leader = leader_id.zip(address.clone());
-        let leader = leader.map(|(id, address)| Leader { id, epoch, address });
+        let leader = match (leader_id, address.clone()) {
+            (Some(id), Some(address)) => Some(Leader { id, epoch, address }),
+            _ => None,
+        };
         self.leader.send_if_modified(|current| {
             let is_new = *current != leader;
             *current = leader;
             is_new
         });
+
         self.known_leader.send_replace(KnownLeader {
             epoch,
             leader_id,
@@ -526,11 +610,29 @@ impl QuorumMember {
             && self.quorum.lost_end().is_none()
     }
 
+    pub(super) fn leader_epoch(&self) -> i32 {
+        let (epoch, _leader_id) = self.quorum.leader();
+        epoch
+    }
+
+    /// Returns the known addresses of the voters, except for that of this node.
+    pub(super) fn other_voter_addresses(&self) -> Vec<Address> {
+        let own_id = self.options.config.node_id;
+        self.quorum
+            .voters()
+            .iter()
+            .filter(|voter| voter.id != own_id)
+            .filter_map(|voter| self.quorum.address_of(voter.id))
+            .collect()
+    }
+
+    /// Returns the callback through which request handlers report the fetches of followers to this
+    /// thread.
     fn confirmations(&self, epoch: i32) -> Confirmations {
         let events = self.events.clone();
         // If the queue is full, the event is dropped; the next fetch confirms the offset again.
         Box::new(move |replica, offset| {
-            drop(events.try_send(Event::Confirmed(epoch, replica, offset)))
+            let _ = events.try_send(Event::Confirmed(epoch, replica, offset));
         })
     }
 
@@ -539,32 +641,35 @@ impl QuorumMember {
             error!(voter = call.to.id, "no known endpoint for voter");
             return;
         };
-        self.calls_under_way += 1;
+
+        self.calls_in_flight += 1;
         self.connections
             .call(&self.options, &self.events, &address, call);
     }
 
     /// Resigns if this node leads, so that the other voters need not wait for a timeout.
     fn resign(&mut self, stopped: Option<oneshot::Sender<()>>) -> Stopping {
-        let mut at_last = Instant::now();
+        let mut deadline = Instant::now();
         if self.active.is_some() && !self.is_only_voter() {
             let actions = self.quorum.resign(self.now());
-            at_last += RESIGNATION_MAX;
+            deadline += RESIGNATION_MAX;
             if let Err(error) = self.perform(actions) {
                 error!(%error, "failed to announce resignation to the other voters");
             }
         }
-        Stopping { stopped, at_last }
+        Stopping { stopped, deadline }
     }
 
     fn write_snapshot_if_due(&mut self) {
         let now_ms = self.options.clock.now_ms();
-        if let Some(publishing) = &mut self.publishing {
-            publishing.send_overdue_responses(self.options.clock.monotonic_ms());
-        }
         let log = self.metadata.log.clone();
-        let only_voter = self.active.as_ref().filter(|_| self.is_only_voter());
-        let served = only_voter.map(|active| active.served().clone());
+
+        // On the only voter, a sync also commits the records.
+        let served = match &self.active {
+            Some(active) if self.is_only_voter() => Some(active.served().clone()),
+            _ => None,
+        };
+
         self.metadata.write_snapshot_if_due(now_ms, || {
             let end = log.sync()?;
             // Advance the high watermark before the snapshot is written: a follower that loads a
@@ -577,36 +682,38 @@ impl QuorumMember {
         });
     }
 
-    /// Returns the time until the next deadline.
-    fn wait(&self) -> Duration {
-        let of_quorum = self.quorum.next_due_ms().map(|due_ms| {
+    /// Returns how long the thread may sleep if no event and no command arrives.
+    fn time_to_next_deadline(&self) -> Duration {
+        let quorum_wait = self.quorum.next_due_ms().map(|due_ms| {
             let wait_ms = due_ms.saturating_sub(self.now().ms).max(1);
             Duration::from_millis(u64::try_from(wait_ms).unwrap_or(1))
         });
-        let of_controller = self
+        let round_wait = self
             .active
             .as_ref()
             .map(|active| Duration::from_millis(active.wait_ms().max(1)));
-        let of_change = self.change.as_ref().map(Change::wait);
-        let waits = [of_quorum, of_controller, of_change, self.following.wait()];
-        waits
-            .into_iter()
-            .flatten()
-            .min()
-            .unwrap_or(WAIT_MAX)
-            .min(WAIT_MAX)
+        let change_wait = self.pending_change.as_ref().map(PendingChange::time_left);
+        let fetch_wait = self.following.wait();
+
+        let waits = [quorum_wait, round_wait, change_wait, fetch_wait];
+        let shortest = waits.into_iter().flatten().min();
+        shortest.unwrap_or(WAIT_MAX).min(WAIT_MAX)
     }
 
+    /// Returns the time and the end of the log, which each call of the consensus module needs.
     pub(super) fn now(&self) -> Now {
-        now(self.since, &self.metadata)
+        now(self.started, &self.metadata)
     }
 
+    /// Fails the uncommitted proposals, publishes the remaining changes, closes the log and
+    /// notifies `stopped`.
     fn close(mut self, stopped: Option<oneshot::Sender<()>>) {
         self.active = None;
         if let Some(publishing) = self.publishing.take() {
             publishing.finish();
         }
         self.metadata.close();
+
         if let Some(stopped) = stopped {
             let _ = stopped.send(());
         }
@@ -621,9 +728,9 @@ impl Drop for QuorumMember {
     }
 }
 
-fn now(since: Instant, metadata: &CommittedMetadata) -> Now {
+fn now(started: Instant, metadata: &CommittedMetadata) -> Now {
     Now {
-        ms: i64::try_from(since.elapsed().as_millis()).unwrap_or(i64::MAX),
+        ms: i64::try_from(started.elapsed().as_millis()).unwrap_or(i64::MAX),
         end_offset: metadata.log.log().log_end_offset(),
         last_epoch: metadata.last_epoch(),
     }

@@ -12,23 +12,31 @@ const RECORD_OVERHEAD_BYTES: usize = 32;
 
 /// Splits the records into batches. If there is more than one, they must be written as a metadata
 /// transaction. Fails if a record cannot be encoded, before anything is appended.
-pub(super) fn cut(
+pub(super) fn split_into_batches(
     records: &[Record],
     version: MetadataVersion,
 ) -> Result<Vec<&[Record]>, RecordError> {
     let mut batches = Vec::new();
-    let (mut rest, mut count, mut size_bytes) = (records, 0, 0);
+    // The current batch consists of the first `count` records of `rest`.
+    let mut rest = records;
+    let mut count = 0;
+    let mut size_bytes = 0;
+
     for record in records {
         let record_bytes = record.encode(version)?.len() + RECORD_OVERHEAD_BYTES;
         let is_full =
             count == RECORDS_PER_BATCH_MAX || size_bytes + record_bytes > BATCH_BYTES_MAX / 2;
-        if is_full && let Some((batch, behind)) = rest.split_at_checked(count) {
+        if is_full && let Some((batch, remaining)) = rest.split_at_checked(count) {
             batches.push(batch);
-            (rest, count, size_bytes) = (behind, 0, 0);
+            rest = remaining;
+            count = 0;
+            size_bytes = 0;
         }
+
         count += 1;
         size_bytes += record_bytes;
     }
+
     if !rest.is_empty() {
         batches.push(rest);
     }
@@ -50,7 +58,7 @@ mod tests {
     }
 
     fn lengths(records: &[Record]) -> Vec<usize> {
-        let batches = cut(records, MetadataVersion::LATEST).unwrap();
+        let batches = split_into_batches(records, MetadataVersion::LATEST).unwrap();
         assert_eq!(batches.concat(), records);
         batches.iter().map(|batch| batch.len()).collect()
     }
@@ -58,10 +66,12 @@ mod tests {
     #[test]
     fn batches_are_limited_by_records_and_by_bytes() {
         assert_eq!(lengths(&[]), Vec::<usize>::new());
+
         let no_ops = |count| vec![Record::from(NoOpRecord {}); count];
         assert_eq!(lengths(&no_ops(1)), vec![1]);
         assert_eq!(lengths(&no_ops(10_000)), vec![10_000]);
         assert_eq!(lengths(&no_ops(20_001)), vec![10_000, 10_000, 1]);
+
         let large = vec![config(30_000); 300];
         let cut = lengths(&large);
         assert!(
@@ -72,7 +82,7 @@ mod tests {
 
     #[test]
     fn oversized_values_are_rejected() {
-        assert!(cut(&[config(32_767)], MetadataVersion::LATEST).is_ok());
-        assert!(cut(&[config(32_768)], MetadataVersion::LATEST).is_err());
+        assert!(split_into_batches(&[config(32_767)], MetadataVersion::LATEST).is_ok());
+        assert!(split_into_batches(&[config(32_768)], MetadataVersion::LATEST).is_err());
     }
 }

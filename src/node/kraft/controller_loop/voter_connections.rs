@@ -18,10 +18,12 @@ use super::{Options, election};
 
 /// Maximum number of cached connections, reached only if voters often change their address. A
 /// removed connection is opened again when it is needed.
-const LINES_MAX: usize = 64;
+const CONNECTIONS_MAX: usize = 64;
 
 pub(super) struct VoterConnections {
+    /// Connections for the requests of the consensus module, by address.
     voters: HashMap<String, Arc<Peer>>,
+    /// Connection for Fetch and FetchSnapshot requests.
     log: Option<Arc<Peer>>,
     traffic: Arc<TrafficCounters>,
 }
@@ -43,27 +45,27 @@ impl VoterConnections {
         address: &Address,
         call: Call,
     ) {
-        let (events, limit) = (events.clone(), limit(options));
+        let events = events.clone();
+        let timeout = request_timeout(options);
         let Some(peer) = self.voter(options, address) else {
             // Should not happen: a controller does not start without connection settings if there
             // are other voters.
-            options
-                .runtime
-                .spawn(async move { events.send(Event::Response(call, Response::Failed)).await });
+            let failure = async move { events.send(Event::Response(call, Response::Failed)).await };
+            options.runtime.spawn(failure);
             return;
         };
-        let me = Caller {
+
+        let caller = Caller {
             cluster_id: options.cluster_id.clone(),
             key: election::own_key(options),
             endpoints: election::endpoints(options),
         };
-        options
-            .runtime
-            .spawn(critical("quorum request", async move {
-                let response = peer.call_voter(&me, &call, limit).await;
-                // If the controller has stopped, the result is not needed.
-                let _ = events.send(Event::Response(call, response)).await;
-            }));
+        let request = async move {
+            let response = peer.call_voter(&caller, &call, timeout).await;
+            // If the controller has stopped, the result is not needed.
+            let _ = events.send(Event::Response(call, response)).await;
+        };
+        options.runtime.spawn(critical("quorum request", request));
     }
 
     /// Requests the `kraft.version` levels that a prospective voter supports.
@@ -77,44 +79,49 @@ impl VoterConnections {
         let Some(peer) = self.voter(options, address) else {
             return;
         };
-        let (events, limit) = (events.clone(), limit(options));
-        options
-            .runtime
-            .spawn(critical("quorum request", async move {
-                let levels = peer.feature_levels(KRAFT_VERSION, limit).await;
-                let _ = events.send(Event::Levels(key, levels)).await;
-            }));
+
+        let events = events.clone();
+        let timeout = request_timeout(options);
+        let request = async move {
+            let levels = peer.feature_levels(KRAFT_VERSION, timeout).await;
+            let _ = events.send(Event::Levels(key, levels)).await;
+        };
+        options.runtime.spawn(critical("quorum request", request));
     }
 
     /// Sends an ApiVersions request, so that the connection to a voter exists and is not closed as
     /// idle.
     pub fn keep_open(&mut self, options: &Options, address: &Address) {
         if let Some(peer) = self.voter(options, address) {
-            let limit = limit(options);
-            let request = async move { drop(peer.feature_levels(KRAFT_VERSION, limit).await) };
+            let timeout = request_timeout(options);
+            let request = async move { drop(peer.feature_levels(KRAFT_VERSION, timeout).await) };
             options.runtime.spawn(critical("quorum request", request));
         }
     }
 
+    /// Returns the cached connection to a voter, or a new one. `None` if this node has no
+    /// connection settings.
     fn voter(&mut self, options: &Options, address: &Address) -> Option<Arc<Peer>> {
         let key = address.to_string();
-        if !self.voters.contains_key(&key) {
-            if self.voters.len() >= LINES_MAX {
-                self.voters.clear();
-            }
-            self.voters
-                .insert(key.clone(), self.connect(options, address)?);
+        if let Some(peer) = self.voters.get(&key) {
+            return Some(peer.clone());
         }
-        self.voters.get(&key).cloned()
+
+        if self.voters.len() >= CONNECTIONS_MAX {
+            self.voters.clear();
+        }
+        let peer = self.connect(options, address)?;
+        self.voters.insert(key, peer.clone());
+        Some(peer)
     }
 
     /// Returns the connection for the log. It is kept as long as the address stays the same.
     pub fn log(&mut self, options: &Options, address: &Address) -> Option<Arc<Peer>> {
-        if self
+        let is_connected = self
             .log
             .as_ref()
-            .is_none_or(|peer| peer.address() != address)
-        {
+            .is_some_and(|peer| peer.address() == address);
+        if !is_connected {
             self.log = self.connect(options, address);
         }
         self.log.clone()
@@ -127,10 +134,10 @@ impl VoterConnections {
     }
 }
 
-/// Request timeout.
-pub(super) fn limit(options: &Options) -> Duration {
-    let limit_ms = options
+/// Returns the timeout of a request to another controller.
+pub(super) fn request_timeout(options: &Options) -> Duration {
+    let timeout_ms = options
         .config
         .get(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS);
-    Duration::from_millis(u64::try_from(limit_ms).unwrap_or(0))
+    Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0))
 }

@@ -23,9 +23,14 @@ use crate::metadata_log::store::control_voters;
 /// respond.
 pub(super) type Levels = Result<(i16, i16), Problem>;
 
+/// A requested change of the voter set.
 pub(super) enum VoterChange {
-    /// Add this voter. The flag is true if the response waits until the change is committed.
-    Add(Voter, bool),
+    /// Add this voter. Without `waits_for_commit`, the response is sent as soon as the change is in
+    /// the log.
+    Add {
+        voter: Voter,
+        waits_for_commit: bool,
+    },
     Remove(ReplicaKey),
     /// Write the voters from the settings to the log.
     Upgrade {
@@ -34,23 +39,40 @@ pub(super) enum VoterChange {
 }
 
 /// A voter change with a pending response.
-pub(super) struct Change {
+pub(super) struct PendingChange {
     step: Step,
-    until: Instant,
+    deadline: Instant,
     response_sender: oneshot::Sender<Result<(), Problem>>,
 }
 
 enum Step {
     /// Waiting for the new voter to return its supported versions.
-    AwaitingVersions(Voter, bool),
+    AwaitingVersions {
+        voter: Voter,
+        waits_for_commit: bool,
+    },
     /// The new voters have been written to the log at this offset.
     Written(i64),
 }
 
-impl Change {
+impl PendingChange {
     /// Returns the time until the change times out.
-    pub fn wait(&self) -> Duration {
-        self.until.saturating_duration_since(Instant::now())
+    pub fn time_left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+
+    fn awaits_versions_of(&self, key: ReplicaKey) -> bool {
+        match &self.step {
+            Step::AwaitingVersions { voter, .. } => ReplicaKey::of(voter) == key,
+            Step::Written(_) => false,
+        }
+    }
+
+    fn is_committed(&self, high_watermark: Option<i64>) -> bool {
+        match (&self.step, high_watermark) {
+            (Step::Written(offset), Some(high_watermark)) => *offset < high_watermark,
+            _ => false,
+        }
     }
 }
 
@@ -61,52 +83,63 @@ impl QuorumMember {
         voter_change: VoterChange,
         response_sender: oneshot::Sender<Result<(), Problem>>,
     ) -> Result<(), OpenError> {
-        let others = match voter_change {
-            VoterChange::Add(voter, may_wait) => {
-                let result = self.request_voter_levels(&voter);
-                self.start_change(
-                    result.map(|()| Step::AwaitingVersions(voter, may_wait)),
-                    response_sender,
-                );
-                return Ok(());
+        let first_step = match voter_change {
+            VoterChange::Add {
+                voter,
+                waits_for_commit,
+            } => {
+                let requested = self.request_voter_levels(&voter);
+                requested.map(|()| Step::AwaitingVersions {
+                    voter,
+                    waits_for_commit,
+                })
             }
-            VoterChange::Remove(key) => self.quorum.remove_voter(key).map(|voters| (None, voters)),
+            VoterChange::Remove(key) => {
+                let voters = self.quorum.remove_voter(key);
+                self.write_change(None, voters)?.map(Step::Written)
+            }
             VoterChange::Upgrade { validate_only } => {
                 let voters = self.quorum.upgrade();
                 if validate_only {
                     let _ = response_sender.send(voters.map(drop));
                     return Ok(());
                 }
-                voters.map(|voters| (Some(VOTERS_IN_LOG), voters))
+                self.write_change(Some(VOTERS_IN_LOG), voters)?
+                    .map(Step::Written)
             }
         };
-        let written = match self.check_no_change().and(others) {
-            Ok((kraft_version, voters)) => self.write_voters(kraft_version, voters)?,
-            Err(problem) => Err(problem),
-        };
-        self.start_change(written.map(Step::Written), response_sender);
-        Ok(())
-    }
 
-    fn start_change(
-        &mut self,
-        first_step: Result<Step, Problem>,
-        response_sender: oneshot::Sender<Result<(), Problem>>,
-    ) {
         match first_step {
-            Ok(step) => {
-                let until = Instant::now() + voter_connections::limit(&self.options);
-                self.change = Some(Change {
-                    step,
-                    until,
-                    response_sender,
-                });
-                // If only one voter remains, the change is already committed.
-                self.complete_change();
-            }
+            Ok(step) => self.start_change(step, response_sender),
             // The caller may have stopped waiting.
             Err(problem) => drop(response_sender.send(Err(problem))),
         }
+        Ok(())
+    }
+
+    /// Like [`Self::write_voters`], unless another change is pending or the consensus module has
+    /// rejected this one.
+    fn write_change(
+        &mut self,
+        kraft_version: Option<i16>,
+        voters: Result<Vec<Voter>, Problem>,
+    ) -> Result<Result<i64, Problem>, OpenError> {
+        match self.check_no_change().and(voters) {
+            Ok(voters) => self.write_voters(kraft_version, voters),
+            Err(problem) => Ok(Err(problem)),
+        }
+    }
+
+    fn start_change(&mut self, step: Step, response_sender: oneshot::Sender<Result<(), Problem>>) {
+        let deadline = Instant::now() + voter_connections::request_timeout(&self.options);
+        self.pending_change = Some(PendingChange {
+            step,
+            deadline,
+            response_sender,
+        });
+
+        // If only one voter remains, the change is already committed.
+        self.complete_change();
     }
 
     /// Handles the response of the prospective voter, or its failure.
@@ -115,13 +148,21 @@ impl QuorumMember {
         key: ReplicaKey,
         levels: Levels,
     ) -> Result<(), OpenError> {
-        let is_waiting = |change: &mut Change| matches!(&change.step, Step::AwaitingVersions(voter, _) if ReplicaKey::of(voter) == key);
-        let Some(mut change) = self.change.take_if(is_waiting) else {
+        // The change may have timed out, and another one may have begun.
+        let awaiting = self
+            .pending_change
+            .take_if(|change| change.awaits_versions_of(key));
+        let Some(mut change) = awaiting else {
             return Ok(());
         };
-        let Step::AwaitingVersions(voter, may_wait) = change.step else {
+        let Step::AwaitingVersions {
+            voter,
+            waits_for_commit,
+        } = change.step
+        else {
             return Ok(());
         };
+
         let voters = levels.and_then(|kraft_versions| {
             let voter = Voter {
                 kraft_versions,
@@ -133,13 +174,15 @@ impl QuorumMember {
             Ok(voters) => self.write_voters(None, voters)?,
             Err(problem) => Err(problem),
         };
+
         match written {
-            Ok(offset) if may_wait => {
+            Ok(offset) if waits_for_commit => {
                 change.step = Step::Written(offset);
-                self.change = Some(change);
+                self.pending_change = Some(change);
                 self.complete_change();
             }
-            done => drop(change.response_sender.send(done.map(drop))),
+            // The caller may have stopped waiting.
+            result => drop(change.response_sender.send(result.map(drop))),
         }
         Ok(())
     }
@@ -147,31 +190,32 @@ impl QuorumMember {
     /// Completes the pending voter change if it is committed.
     pub(super) fn complete_change(&mut self) {
         let high_watermark = self.quorum.high_watermark();
-        let is_committed = |change: &Change| matches!(change.step, Step::Written(offset) if Some(offset) < high_watermark);
-        if self.change.as_ref().is_some_and(is_committed) {
+        if let Some(change) = &self.pending_change
+            && change.is_committed(high_watermark)
+        {
             self.end_change(Ok(()));
         }
     }
 
+    /// Fails the pending voter change if its deadline has passed.
     pub(super) fn time_out_change(&mut self) {
-        if self
-            .change
-            .as_ref()
-            .is_some_and(|change| change.wait().is_zero())
+        if let Some(change) = &self.pending_change
+            && change.time_left().is_zero()
         {
             self.end_change(Err(Problem::new(ErrorCode::RequestTimedOut, "")));
         }
     }
 
+    /// Sends the response to the pending voter change, if there is one.
     pub(super) fn end_change(&mut self, result: Result<(), Problem>) {
-        if let Some(change) = self.change.take() {
+        if let Some(change) = self.pending_change.take() {
             // The caller may have stopped waiting.
             let _ = change.response_sender.send(result);
         }
     }
 
     fn check_no_change(&self) -> Result<(), Problem> {
-        match &self.change {
+        match &self.pending_change {
             None => Ok(()),
             Some(_) => Err(Problem::new(
                 ErrorCode::RequestTimedOut,
@@ -180,6 +224,8 @@ impl QuorumMember {
         }
     }
 
+    /// Checks that the voter can be added, and requests its `kraft.version` levels.
+    /// [`Self::handle_levels`] continues the change.
     fn request_voter_levels(&mut self, voter: &Voter) -> Result<(), Problem> {
         self.quorum.check_new_voter(voter)?;
         self.check_no_change()?;
@@ -187,6 +233,7 @@ impl QuorumMember {
             let message = format!("Failed to connect to the controller: {why}");
             return Err(Problem::new(ErrorCode::InvalidRequest, message));
         }
+
         if let Some(address) = self.quorum.listener_of(voter) {
             let key = ReplicaKey::of(voter);
             self.connections
@@ -205,28 +252,31 @@ impl QuorumMember {
         if let Err(error) = self.quorum.check_leader(epoch) {
             return Ok(self.quorum.partition_response_to(id, error));
         }
-        let updated = self.check_no_change();
-        let error = match updated.and_then(|()| self.quorum.update_voter(self.now(), voter)) {
-            Ok((voters, actions)) => {
-                self.perform(actions)?;
-                match voters
-                    .map(|voters| self.write_voters(None, voters))
-                    .transpose()?
-                {
-                    None | Some(Ok(_)) => ErrorCode::None,
-                    Some(Err(problem)) => problem.code,
-                }
-            }
+
+        let update = self
+            .check_no_change()
+            .and_then(|()| self.quorum.update_voter(self.now(), voter));
+        let (voters_to_write, actions) = match update {
+            Ok(update) => update,
             Err(Problem { code, message }) => {
                 info!(id, message, "voter update rejected");
-                code
+                return Ok(self.quorum.partition_response_to(id, code));
             }
         };
+        self.perform(actions)?;
+
+        let mut error = ErrorCode::None;
+        if let Some(voters) = voters_to_write
+            && let Err(problem) = self.write_voters(None, voters)?
+        {
+            error = problem.code;
+        }
         Ok(self.quorum.partition_response_to(id, error))
     }
 
     /// Writes the voters, preceded by the `kraft.version` if it changes. Returns the offset of the
-    /// voters record.
+    /// voters record. The inner error is the response to the request; the outer one stops the
+    /// controller.
     fn write_voters(
         &mut self,
         kraft_version: Option<i16>,
@@ -235,24 +285,35 @@ impl QuorumMember {
         let Some(active) = &mut self.active else {
             return Ok(Err(not_leader()));
         };
-        let ids: Vec<i32> = voters.iter().map(|voter| voter.id).collect();
-        let version = kraft_version.map(ControlRecord::KRaftVersion);
-        let record = ControlRecord::KRaftVoters(control_voters(&voters));
-        let records: Vec<_> = version.into_iter().chain([record]).collect();
+
+        let mut records = Vec::new();
+        if let Some(version) = kraft_version {
+            records.push(ControlRecord::KRaftVersion(version));
+        }
+        records.push(ControlRecord::KRaftVoters(control_voters(&voters)));
         let mut offset = active.append_control(&records, self.options.clock.now_ms())?;
+
         if let Some(version) = kraft_version {
             self.quorum.kraft_version_appended(offset, version);
             offset += 1;
         }
-        info!(offset, voters = ?ids, "voter set changed");
+        info!(offset, voters = ?voter_ids(&voters), "voter set changed");
         active.propose(Vec::new(), Vec::new());
+
+        // The consensus module gets the new voters before the sync, because their majority commits
+        // the change.
         let actions = self.quorum.voters_appended(self.now(), offset, voters);
         self.perform(actions)?;
         let actions = self.sync()?;
         self.perform(actions)?;
+
         self.publish_leader();
         Ok(Ok(offset))
     }
+}
+
+pub(super) fn voter_ids(voters: &[Voter]) -> Vec<i32> {
+    voters.iter().map(|voter| voter.id).collect()
 }
 
 /// Like Apache Kafka, returns only the error code, without a message.

@@ -1,7 +1,7 @@
 //! Feature levels of a new cluster.
 
 use ottla_metadata::MetadataVersion;
-use ottla_metadata::features::{KRAFT_VERSION, METADATA_VERSION, SUPPORTED};
+use ottla_metadata::features::{KRAFT_VERSION, METADATA_VERSION, SUPPORTED, SupportedFeature};
 
 use super::{FormatError, FormatOptions};
 
@@ -17,24 +17,27 @@ pub struct Levels {
 }
 
 impl Levels {
+    /// Selects the requested level of each feature, or its default for the `metadata.version`.
     pub fn choose(options: &FormatOptions) -> Result<Self, FormatError> {
         check_names(options)?;
         let metadata_version = metadata_version(options)?;
-        let mut others = Vec::new();
-        for feature in SUPPORTED
+
+        let features = SUPPORTED
             .iter()
-            .filter(|f| f.name != METADATA_VERSION && f.name != KRAFT_VERSION)
-        {
+            .filter(|feature| feature.name != METADATA_VERSION && feature.name != KRAFT_VERSION);
+        let mut others = Vec::new();
+        for feature in features {
+            let SupportedFeature { name, min, max, .. } = *feature;
             let default = feature.default_level(metadata_version);
-            let level = requested_level(options, feature.name).unwrap_or(default);
-            if !(feature.min..=feature.max).contains(&level) {
-                let (name, min, max) = (feature.name, feature.min, feature.max);
+            let level = requested_level(options, name).unwrap_or(default);
+            if !(min..=max).contains(&level) {
                 return Err(FormatError::Levels(format!(
                     "No feature {name} with level {level}: it is supported from {min} to {max}."
                 )));
             }
-            others.push((feature.name, level));
+            others.push((name, level));
         }
+
         Ok(Self {
             metadata_version,
             kraft_version: kraft_version(options)?,
@@ -53,11 +56,10 @@ impl Levels {
             .map(|(name, level)| (name.to_owned(), level))
     }
 
+    /// Returns the finalized levels, followed by `kraft.version`.
     pub fn all(&self) -> impl Iterator<Item = (String, i16)> {
-        self.finalized().chain(std::iter::once((
-            KRAFT_VERSION.to_owned(),
-            self.kraft_version,
-        )))
+        let kraft_version = (KRAFT_VERSION.to_owned(), self.kraft_version);
+        self.finalized().chain([kraft_version])
     }
 }
 
@@ -69,21 +71,30 @@ fn requested_level(options: &FormatOptions, name: &str) -> Option<i16> {
         .map(|(_, level)| *level)
 }
 
+/// Rejects features that this build does not know.
 fn check_names(options: &FormatOptions) -> Result<(), FormatError> {
-    for (name, _) in &options.features {
-        if !SUPPORTED.iter().any(|feature| feature.name == name) {
-            let mut supported: Vec<&str> = SUPPORTED.iter().map(|feature| feature.name).collect();
-            supported.retain(|name| *name != METADATA_VERSION);
-            supported.sort_unstable();
-            let supported = supported.join(", ");
-            return Err(FormatError::Levels(format!(
-                "Unsupported feature: {name}. Supported features are: {supported}"
-            )));
-        }
-    }
-    Ok(())
+    let is_supported = |name: &str| SUPPORTED.iter().any(|feature| feature.name == name);
+    let Some((name, _)) = options
+        .features
+        .iter()
+        .find(|(name, _)| !is_supported(name))
+    else {
+        return Ok(());
+    };
+
+    let mut supported: Vec<&str> = SUPPORTED
+        .iter()
+        .map(|feature| feature.name)
+        .filter(|name| *name != METADATA_VERSION)
+        .collect();
+    supported.sort_unstable();
+    let supported = supported.join(", ");
+    Err(FormatError::Levels(format!(
+        "Unsupported feature: {name}. Supported features are: {supported}"
+    )))
 }
 
+/// Returns the version from `--release-version` or `--feature metadata.version`, or the latest one.
 fn metadata_version(options: &FormatOptions) -> Result<MetadataVersion, FormatError> {
     let level = requested_level(options, METADATA_VERSION).map(|level| level.to_string());
     let text = match (&options.release_version, &level) {
@@ -95,6 +106,7 @@ fn metadata_version(options: &FormatOptions) -> Result<MetadataVersion, FormatEr
         (Some(text), None) | (None, Some(text)) => text,
         (None, None) => return Ok(MetadataVersion::LATEST),
     };
+
     MetadataVersion::parse(text).ok_or_else(|| {
         let supported: Vec<String> = MetadataVersion::RANGE
             .map(|level| MetadataVersion(level).to_string())
@@ -114,6 +126,7 @@ fn kraft_version(options: &FormatOptions) -> Result<i16, FormatError> {
     } else {
         0
     };
+
     match requested_level(options, KRAFT_VERSION) {
         Some(level) if level != required && options.is_dynamic_quorum => {
             Err(FormatError::Levels(format!(

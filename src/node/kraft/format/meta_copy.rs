@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use ottla_base::Uuid;
 use ottla_config::BrokerConfig;
+use ottla_metadata::Image;
 use ottla_storage::StorageError;
 use ottla_storage::dirs::{ClusterIdentity, MetaProperties, new_directory_id};
 use ottla_storage::disk::Disk;
@@ -28,14 +29,17 @@ pub fn save(dir: &Path) {
     let Ok(mut bytes) = fs::read(dir.join(FILE_NAME)) else {
         return;
     };
+
     // Without a final line break, the two halves of the copy would share a line.
     if !bytes.ends_with(b"\n") {
         bytes.push(b'\n');
     }
-    if doubled_file::read(&path).as_ref() != Some(&bytes)
-        // A separate `Disk` keeps a failed write from taking the directory offline.
-        && let Err(error) = doubled_file::replace(&Disk::new(dir), &path, &bytes)
-    {
+    if doubled_file::read(&path).as_ref() == Some(&bytes) {
+        return;
+    }
+
+    // A separate `Disk` keeps a failed write from taking the directory offline.
+    if let Err(error) = doubled_file::replace(&Disk::new(dir), &path, &bytes) {
         debug!(%error, "failed to write the copy of meta.properties");
     }
 }
@@ -49,47 +53,54 @@ pub fn check_against_copies(config: &BrokerConfig) -> Result<(), StorageError> {
 
 /// Ignores the copy of another node, because a directory may be cloned for a new node.
 fn check_against_copy(config: &BrokerConfig, dir: &Path) -> Result<(), StorageError> {
-    let own = ["node", "broker"].map(|key| format!("{key}.id={}", config.node_id));
-    let is_own = |copy: Vec<u8>| {
-        String::from_utf8_lossy(&copy)
-            .lines()
-            .any(|line| own.iter().any(|own| own == line))
+    let Some(error) = content_error(dir) else {
+        return Ok(());
     };
 
     let copy_path = dir.join(COPY_NAME);
-    if let Some(error) = invalid(dir)
-        && doubled_file::read(&copy_path).is_some_and(is_own)
-    {
-        return Err(StorageError::Directory(format!(
+    match doubled_file::read(&copy_path) {
+        Some(copy) if has_node_id(&copy, config.node_id) => Err(StorageError::Directory(format!(
             "{error}. To restore the file, run: cp {} {}",
             copy_path.display(),
             dir.join(FILE_NAME).display()
-        )));
+        ))),
+        _ => Ok(()),
     }
-    Ok(())
+}
+
+/// Returns whether the contents of a `meta.properties` file belong to this node. Version 0 of the
+/// file has the key `broker.id`.
+fn has_node_id(contents: &[u8], node_id: i32) -> bool {
+    let id_lines = ["node", "broker"].map(|key| format!("{key}.id={node_id}"));
+    String::from_utf8_lossy(contents)
+        .lines()
+        .any(|line| id_lines.iter().any(|id_line| id_line == line))
 }
 
 /// Returns the errors of [`check`] for the directories without the metadata log. They stay offline,
 /// and the node starts. Blocks.
 pub fn data_dir_errors(config: &BrokerConfig) -> Vec<StorageError> {
-    let dirs = config
+    config
         .log_dirs
         .iter()
-        .filter(|dir| **dir != config.metadata_log_dir);
-    dirs.filter_map(|dir| check(config, dir).err()).collect()
+        .filter(|dir| **dir != config.metadata_log_dir)
+        .filter_map(|dir| check(config, dir).err())
+        .collect()
 }
 
 /// Fails with the command that repairs the file in `dir`, if it is damaged. Blocks.
 pub fn check(config: &BrokerConfig, dir: &Path) -> Result<(), StorageError> {
     check_against_copy(config, dir)?;
-    let Some(error) = invalid(dir) else {
+    let Some(error) = content_error(dir) else {
         return Ok(());
     };
-    let advice = match intact(config).next() {
-        Some(meta) => command(
-            config,
-            &format!("--cluster-id {}", meta.identity.cluster_id),
-        ),
+
+    // Without a copy, the cluster id has to come from another directory or another node.
+    let advice = match intact_files(config).next() {
+        Some(meta) => {
+            let option = format!("--cluster-id {}", meta.identity.cluster_id);
+            command(config, &option)
+        }
         None => {
             command(config, "--cluster-id ID")
                 + ", with the cluster.id in meta.properties of another node"
@@ -103,6 +114,32 @@ pub fn check(config: &BrokerConfig, dir: &Path) -> Result<(), StorageError> {
 /// Writes the invalid files again, and returns their directories. The directory ids come from the
 /// metadata log if it identifies them. Blocks.
 pub fn rewrite(config: &BrokerConfig, cluster_id: &str) -> Result<Vec<PathBuf>, StorageError> {
+    check_cluster_id(config, cluster_id)?;
+
+    let stored =
+        StoredMetadata::read(config).map_err(|error| StorageError::Directory(error.to_string()))?;
+    let damaged: Vec<PathBuf> = directories(config)
+        .into_iter()
+        .filter(|dir| content_error(dir).is_some())
+        .cloned()
+        .collect();
+
+    for dir in &damaged {
+        let previous_id = previous_directory_id(config, &stored.image, dir, damaged.len());
+        let meta = MetaProperties {
+            identity: ClusterIdentity {
+                cluster_id: cluster_id.to_owned(),
+                node_id: config.node_id,
+            },
+            directory_id: previous_id.unwrap_or_else(new_directory_id),
+        };
+        meta.write(&Disk::new(dir))?;
+    }
+    Ok(damaged)
+}
+
+/// Fails if an intact file of this node has another cluster id.
+fn check_cluster_id(config: &BrokerConfig, cluster_id: &str) -> Result<(), StorageError> {
     for dir in directories(config) {
         if let Ok(Some(meta)) = MetaProperties::read(dir)
             && meta.identity.cluster_id != cluster_id
@@ -115,54 +152,50 @@ pub fn rewrite(config: &BrokerConfig, cluster_id: &str) -> Result<Vec<PathBuf>, 
             )));
         }
     }
-    let stored =
-        StoredMetadata::read(config).map_err(|error| StorageError::Directory(error.to_string()))?;
-    let voter = stored
-        .image
-        .voters
-        .iter()
-        .find(|voter| voter.id == config.node_id);
-    let broker = stored.image.brokers.get(&config.node_id);
-    let damaged = directories(config)
-        .into_iter()
-        .filter(|dir| invalid(dir).is_some());
-    let damaged: Vec<PathBuf> = damaged.cloned().collect();
-    for dir in &damaged {
-        let mut unused: Vec<Uuid> = broker
-            .map(|broker| broker.directories.clone())
-            .unwrap_or_default();
-        unused.retain(|id| intact(config).all(|meta| meta.directory_id != *id));
-        let directory_id = match (voter, unused.as_slice()) {
-            (Some(voter), _) if *dir == config.metadata_log_dir => voter.directory_id,
-            (_, [id]) if damaged.len() == 1 && config.log_dirs.contains(dir) => *id,
-            _ => new_directory_id(),
-        };
-        let identity = ClusterIdentity {
-            cluster_id: cluster_id.to_owned(),
-            node_id: config.node_id,
-        };
-        let meta = MetaProperties {
-            identity,
-            directory_id,
-        };
-        meta.write(&Disk::new(dir))?;
+    Ok(())
+}
+
+/// Returns the id that `dir` had before its file was damaged, if the metadata identifies it.
+fn previous_directory_id(
+    config: &BrokerConfig,
+    image: &Image,
+    dir: &PathBuf,
+    damaged_count: usize,
+) -> Option<Uuid> {
+    // The registration of the broker lists its directory ids without their paths.
+    let broker = image.brokers.get(&config.node_id);
+    let mut unused_ids = broker
+        .map(|broker| broker.directories.clone())
+        .unwrap_or_default();
+    unused_ids.retain(|id| intact_files(config).all(|meta| meta.directory_id != *id));
+
+    let voter = image.voters.iter().find(|voter| voter.id == config.node_id);
+    match (voter, unused_ids.as_slice()) {
+        // A voter is identified by the id of its metadata log directory.
+        (Some(voter), _) if *dir == config.metadata_log_dir => Some(voter.directory_id),
+        // The only unused id belongs to the only damaged log directory.
+        (_, [id]) if damaged_count == 1 && config.log_dirs.contains(dir) => Some(*id),
+        _ => None,
     }
-    Ok(damaged)
 }
 
 /// Returns the error if the file is readable but invalid.
-fn invalid(dir: &Path) -> Option<StorageError> {
-    MetaProperties::read(dir).err().filter(|error| match error {
-        StorageError::Io { source, .. } => source.kind() == ErrorKind::InvalidData,
-        _ => true,
-    })
+fn content_error(dir: &Path) -> Option<StorageError> {
+    match MetaProperties::read(dir) {
+        Ok(_) => None,
+        Err(StorageError::Io { source, .. }) if source.kind() != ErrorKind::InvalidData => None,
+        Err(error) => Some(error),
+    }
 }
 
-fn intact(config: &BrokerConfig) -> impl Iterator<Item = MetaProperties> {
-    let dirs = directories(config).into_iter();
-    dirs.filter_map(|dir| MetaProperties::read(dir).ok().flatten())
+/// Reads the valid `meta.properties` files of this node.
+fn intact_files(config: &BrokerConfig) -> impl Iterator<Item = MetaProperties> {
+    directories(config)
+        .into_iter()
+        .filter_map(|dir| MetaProperties::read(dir).ok().flatten())
 }
 
+/// Returns the log directories and the metadata log directory, each once.
 fn directories(config: &BrokerConfig) -> BTreeSet<&PathBuf> {
     config
         .log_dirs

@@ -28,6 +28,7 @@ use self::levels::Levels;
 pub use super::metadata_log::snapshot_file::BOOTSTRAP_FILE;
 use super::metadata_log::snapshot_file::{self, Head, Quorum, SnapshotError, SnapshotId};
 
+/// The snapshot with the initial voters, which precedes all records.
 const FIRST_SNAPSHOT: SnapshotId = SnapshotId {
     end_offset: 0,
     epoch: 0,
@@ -41,16 +42,21 @@ pub struct FormatOptions {
     pub node_id: i32,
     pub log_dirs: Vec<PathBuf>,
     pub metadata_log_dir: PathBuf,
+
     /// Name of the first controller listener, which is used for the endpoints of the voters.
     pub controller_listener: String,
     /// Store the voters in the log, without `controller.quorum.voters`.
     pub is_dynamic_quorum: bool,
     /// Empty for a node that joins a quorum later.
     pub initial_voters: Vec<InitialVoter>,
+
     /// A release (`4.3`) or a metadata version (`4.3-IV0`); `None` selects the newest.
     pub release_version: Option<String>,
+    /// Levels that override the defaults of the release.
     pub features: Vec<(String, i16)>,
+    /// Initial SCRAM users, each as `SCRAM-SHA-256=[name=alice,password=secret]`.
     pub scram: Vec<String>,
+
     /// Skip directories that are already formatted, and format the others.
     pub ignore_formatted: bool,
 }
@@ -76,11 +82,16 @@ pub struct Formatted {
     pub directories: Vec<(PathBuf, DirectoryKind)>,
 }
 
+/// Role of a directory, which determines the files that it gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DirectoryKind {
+    /// A log directory without the metadata log.
     Data,
+    /// Contains the metadata log, and gets no initial voters.
     StaticMetadata,
+    /// Contains the metadata log and the initial voters. This node is not one of them.
     DynamicMetadata,
+    /// Contains the metadata log and the initial voters, including this node.
     DynamicMetadataVoter,
 }
 
@@ -112,6 +123,15 @@ pub enum FormatError {
     Snapshot(#[from] SnapshotError),
 }
 
+impl FormatOptions {
+    /// Returns the entry of this node in the initial voters.
+    fn own_voter(&self) -> Option<&InitialVoter> {
+        self.initial_voters
+            .iter()
+            .find(|voter| voter.id == self.node_id)
+    }
+}
+
 impl DirectoryKind {
     /// Returns the name of this kind of directory in the output of `kafka-storage.sh`.
     pub fn description(self) -> &'static str {
@@ -128,20 +148,23 @@ impl DirectoryKind {
 pub fn format(options: &FormatOptions) -> Result<Formatted, FormatError> {
     let levels = Levels::choose(options)?;
     let records = bootstrap_records(options, &levels)?;
+
     let mut formatted = Formatted {
         features: levels.all().collect(),
         release_version: levels.metadata_version.to_string(),
         directories: Vec::new(),
     };
-    for path in in_order(options) {
+    for path in directories_in_order(options) {
         if let Some(meta) = MetaProperties::read(&path)? {
             check_formatted(options, &path, &meta)?;
             continue;
         }
+
         let kind = kind_of(options, &path);
         format_dir(options, &path, kind, levels.metadata_version, &records)?;
         formatted.directories.push((path, kind));
     }
+
     Ok(formatted)
 }
 
@@ -152,6 +175,7 @@ pub fn is_from_formatting(entry: &Path) -> bool {
         let complete = path.with_file_name(name);
         path == complete || path == snapshot_file::part_path(&complete)
     };
+
     if !entry.ends_with(format!("{METADATA_TOPIC}-0")) {
         return is_snapshot(entry, BOOTSTRAP_FILE)
             || entry.ends_with("meta.properties")
@@ -159,13 +183,14 @@ pub fn is_from_formatting(entry: &Path) -> bool {
     }
 
     let first = FIRST_SNAPSHOT.file_name();
-    fs::read_dir(entry).is_ok_and(|mut files| {
-        files.all(|file| file.is_ok_and(|file| is_snapshot(&file.path(), &first)))
-    })
+    let Ok(mut files) = fs::read_dir(entry) else {
+        return false;
+    };
+    files.all(|file| file.is_ok_and(|file| is_snapshot(&file.path(), &first)))
 }
 
 /// Returns the data directories first and the metadata log directory last.
-fn in_order(options: &FormatOptions) -> Vec<PathBuf> {
+fn directories_in_order(options: &FormatOptions) -> Vec<PathBuf> {
     let mut paths: Vec<PathBuf> = options
         .log_dirs
         .iter()
@@ -177,6 +202,7 @@ fn in_order(options: &FormatOptions) -> Vec<PathBuf> {
     paths
 }
 
+/// Checks whether a directory that is already formatted may be skipped.
 fn check_formatted(
     options: &FormatOptions,
     path: &Path,
@@ -185,13 +211,12 @@ fn check_formatted(
     if !options.ignore_formatted {
         return Err(FormatError::AlreadyFormatted(path.to_owned()));
     }
-    let found = &meta.identity.cluster_id;
-    if *found != options.cluster_id {
-        let (path, found, expected) = (path.to_owned(), found.clone(), options.cluster_id.clone());
+
+    if meta.identity.cluster_id != options.cluster_id {
         return Err(FormatError::OtherCluster {
-            path,
-            found,
-            expected,
+            path: path.to_owned(),
+            found: meta.identity.cluster_id.clone(),
+            expected: options.cluster_id.clone(),
         });
     }
     Ok(())
@@ -202,30 +227,28 @@ fn kind_of(options: &FormatOptions, path: &Path) -> DirectoryKind {
         DirectoryKind::Data
     } else if !options.is_dynamic_quorum || options.initial_voters.is_empty() {
         DirectoryKind::StaticMetadata
-    } else if options
-        .initial_voters
-        .iter()
-        .any(|voter| voter.id == options.node_id)
-    {
+    } else if options.own_voter().is_some() {
         DirectoryKind::DynamicMetadataVoter
     } else {
         DirectoryKind::DynamicMetadata
     }
 }
 
+/// Returns the records for `bootstrap.checkpoint`: the feature levels, then the SCRAM users.
 fn bootstrap_records(options: &FormatOptions, levels: &Levels) -> Result<Vec<Record>, FormatError> {
-    let features = levels.finalized();
-    let features = features.map(|(name, feature_level)| {
-        FeatureLevelRecord {
-            name,
-            feature_level,
-        }
-        .into()
-    });
-    let mut records: Vec<Record> = features.collect();
     if !options.scram.is_empty() && !levels.metadata_version.has_scram() {
         return Err(FormatError::ScramTooEarly);
     }
+
+    let mut records = Vec::new();
+    for (name, feature_level) in levels.finalized() {
+        let record = FeatureLevelRecord {
+            name,
+            feature_level,
+        };
+        records.push(record.into());
+    }
+
     for text in &options.scram {
         // The 122 random bits of a UUID are sufficient: a salt must be unique for each user, but
         // not secret.
@@ -240,9 +263,11 @@ fn bootstrap_records(options: &FormatOptions, levels: &Levels) -> Result<Vec<Rec
         };
         records.push(record.into());
     }
+
     Ok(records)
 }
 
+/// Writes the files of one directory. It can be repeated after an interruption.
 fn format_dir(
     options: &FormatOptions,
     path: &Path,
@@ -255,20 +280,11 @@ fn format_dir(
         source,
     };
     fs::create_dir_all(path).map_err(io_error)?;
+
     let disk = Disk::new(path);
     let now_ms = SystemClock.now_ms();
-    let own_voter = options
-        .initial_voters
-        .iter()
-        .find(|voter| voter.id == options.node_id);
-    let directory_id = match own_voter {
-        Some(voter)
-            if kind == DirectoryKind::DynamicMetadataVoter && !voter.directory_id.is_nil() =>
-        {
-            voter.directory_id
-        }
-        _ => new_directory_id(),
-    };
+    let directory_id = directory_id_for(options, kind);
+
     let bootstrap = Head {
         epoch: 0,
         quorum: None,
@@ -277,10 +293,12 @@ fn format_dir(
         now_ms,
     };
     write_snapshot(&disk, &path.join(BOOTSTRAP_FILE), &bootstrap, records)?;
-    if matches!(
+
+    let has_initial_voters = matches!(
         kind,
         DirectoryKind::DynamicMetadata | DirectoryKind::DynamicMetadataVoter
-    ) {
+    );
+    if has_initial_voters {
         let dir = path.join(format!("{METADATA_TOPIC}-0"));
         fs::create_dir_all(&dir).map_err(io_error)?;
         let quorum = Some(first_quorum(options, directory_id));
@@ -291,18 +309,32 @@ fn format_dir(
         };
         write_snapshot(&disk, &dir.join(FIRST_SNAPSHOT.file_name()), &first, &[])?;
     }
+
+    // A remaining copy describes the previous use of this directory.
+    disk.remove(&path.join(meta_copy::COPY_NAME))?;
+
+    // Write `meta.properties` last, because a directory that contains it counts as formatted.
     let identity = ClusterIdentity {
         cluster_id: options.cluster_id.clone(),
         node_id: options.node_id,
     };
-    disk.remove(&path.join(meta_copy::COPY_NAME))?;
-    // Write `meta.properties` last, because a directory that contains it counts as formatted.
-    MetaProperties {
+    let meta = MetaProperties {
         identity,
         directory_id,
-    }
-    .write(&disk)?;
+    };
+    meta.write(&disk)?;
     Ok(())
+}
+
+/// Returns a new `directory.id`, unless the initial voters specify the id of this directory.
+fn directory_id_for(options: &FormatOptions, kind: DirectoryKind) -> Uuid {
+    if kind == DirectoryKind::DynamicMetadataVoter
+        && let Some(voter) = options.own_voter()
+        && !voter.directory_id.is_nil()
+    {
+        return voter.directory_id;
+    }
+    new_directory_id()
 }
 
 fn write_snapshot(
@@ -316,9 +348,15 @@ fn write_snapshot(
     Ok(snapshot_file::write(path, head, records.iter().cloned())?)
 }
 
+/// Returns the initial voters in the form of a snapshot header.
 fn first_quorum(options: &FormatOptions, own_directory_id: Uuid) -> Quorum {
     let voters = options.initial_voters.iter().map(|voter| {
-        let is_own = voter.id == options.node_id && voter.directory_id.is_nil();
+        let is_placeholder = voter.id == options.node_id && voter.directory_id.is_nil();
+        let directory_id = if is_placeholder {
+            own_directory_id
+        } else {
+            voter.directory_id
+        };
         let endpoint = VoterEndpoint {
             name: options.controller_listener.clone(),
             host: voter.host.clone(),
@@ -326,16 +364,13 @@ fn first_quorum(options: &FormatOptions, own_directory_id: Uuid) -> Quorum {
         };
         Voter {
             id: voter.id,
-            directory_id: if is_own {
-                own_directory_id
-            } else {
-                voter.directory_id
-            },
+            directory_id,
             endpoints: vec![endpoint],
             kraft_version_min: 0,
             kraft_version_max: levels::KRAFT_VERSION_MAX,
         }
     });
+
     Quorum {
         kraft_version: levels::KRAFT_VERSION_MAX,
         voters: voters.collect(),
@@ -368,6 +403,7 @@ mod tests {
     fn a_standalone_node_is_the_voter_of_its_own_quorum() {
         let root = tempfile::tempdir().unwrap();
         let formatted = format(&options(root.path())).unwrap();
+
         let kinds: Vec<DirectoryKind> = formatted
             .directories
             .iter()
@@ -378,6 +414,7 @@ mod tests {
             [DirectoryKind::Data, DirectoryKind::DynamicMetadataVoter]
         );
         assert_eq!(formatted.release_version, "4.4-IV2");
+
         let meta = MetaProperties::read(&root.path().join("a"))
             .unwrap()
             .unwrap();
@@ -387,6 +424,7 @@ mod tests {
         let quorum = snapshot_file::read(&first).unwrap().quorum.unwrap();
         assert_eq!(quorum.kraft_version, 1);
         assert_eq!(quorum.voters[0].directory_id, meta.directory_id);
+
         let bootstrap = snapshot_file::read(&root.path().join("b").join(BOOTSTRAP_FILE)).unwrap();
         assert_eq!(bootstrap.records.len(), 6);
     }
@@ -397,11 +435,13 @@ mod tests {
         format(&options(root.path())).unwrap();
         let error = format(&options(root.path())).unwrap_err();
         assert!(matches!(error, FormatError::AlreadyFormatted(_)));
+
         let again = FormatOptions {
             ignore_formatted: true,
             ..options(root.path())
         };
         assert!(format(&again).unwrap().directories.is_empty());
+
         let other = FormatOptions {
             cluster_id: "other".into(),
             ..again
@@ -427,6 +467,7 @@ mod tests {
                 ..base.clone()
             }
         };
+
         let cases = [
             (
                 with(Some("3.0"), None, None),
@@ -450,6 +491,7 @@ mod tests {
             ),
             (with(None, None, Some("SCRAM-SHA-256=[name=a]")), "password"),
         ];
+
         for (options, text) in cases {
             let error = format(&options).unwrap_err().to_string();
             assert!(error.contains(text), "{error}");

@@ -40,6 +40,7 @@ pub fn decode_first(bytes: &[u8]) -> Result<Option<(BatchHeader, Vec<Entry>)>, M
     if bytes.is_empty() {
         return Ok(None);
     }
+
     let header = BatchHeader::parse(bytes)?;
     let batch = bytes
         .get(..header.size_bytes())
@@ -47,26 +48,26 @@ pub fn decode_first(bytes: &[u8]) -> Result<Option<(BatchHeader, Vec<Entry>)>, M
     if !ottla_storage::batch::crc_is_valid(batch) {
         return Err(MetadataBatchError::Checksum(header.base_offset));
     }
-    let entries = records(batch, BATCH_BYTES_MAX)?.map(|record| {
+
+    let mut entries = Vec::new();
+    for record in records(batch, BATCH_BYTES_MAX)? {
         let record = record?;
-        let value = record
-            .value
-            .as_deref()
-            .ok_or(MetadataBatchError::NoValue(record.offset))?;
-        if header.is_control() {
+        let offset = record.offset;
+        let Some(value) = record.value.as_deref() else {
+            return Err(MetadataBatchError::NoValue(offset));
+        };
+
+        let entry = if header.is_control() {
             let key = record.key.as_deref().unwrap_or_default();
-            return Ok(Entry::Control(ControlRecord::parse(key, value)?));
-        }
-        let decoded = Record::decode(value);
-        decoded
-            .map(Entry::Record)
-            .map_err(|source| MetadataBatchError::Record {
-                offset: record.offset,
-                source,
-            })
-    });
-    let entries: Result<Vec<Entry>, MetadataBatchError> = entries.collect();
-    Ok(Some((header, entries?)))
+            Entry::Control(ControlRecord::parse(key, value)?)
+        } else {
+            let decoded = Record::decode(value)
+                .map_err(|source| MetadataBatchError::Record { offset, source })?;
+            Entry::Record(decoded)
+        };
+        entries.push(entry);
+    }
+    Ok(Some((header, entries)))
 }
 
 /// Encodes all `records` as one batch, which is applied completely or not at all.

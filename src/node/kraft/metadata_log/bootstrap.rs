@@ -21,7 +21,7 @@ use ottla_storage::ReadBound;
 
 use super::batches::Entry;
 use super::snapshot_file::{self, Snapshot, SnapshotError, SnapshotId};
-use super::store::{MetadataLog, MetadataLogError, batches, read_slice};
+use super::store::{MetadataLog, MetadataLogError, batches};
 
 /// The snapshot that formatting writes.
 const FIRST_SNAPSHOT: SnapshotId = SnapshotId {
@@ -34,6 +34,7 @@ const FIRST_SNAPSHOT: SnapshotId = SnapshotId {
 #[derive(PartialEq, Eq, Hash)]
 enum Subject {
     Feature(String),
+    /// User name and mechanism.
     ScramUser(String, i8),
 }
 
@@ -71,6 +72,8 @@ impl MetadataLog {
         if missing.is_empty() || !self.begins_without_levels()? {
             return Ok(Vec::new());
         }
+
+        // Remove each subject that the log sets. The remaining ones are missing.
         let mut subjects: HashSet<Subject> = missing.iter().filter_map(Subject::of).collect();
         self.for_each_record(|record| {
             if let Some(subject) = Subject::of(record) {
@@ -82,6 +85,7 @@ impl MetadataLog {
                 ControlFlow::Continue(())
             }
         })?;
+
         missing.retain(|record| {
             Subject::of(record).is_some_and(|subject| subjects.contains(&subject))
         });
@@ -90,10 +94,11 @@ impl MetadataLog {
 
     /// Returns whether the log has records, and the first of them is not a feature level.
     pub(super) fn begins_without_levels(&self) -> Result<bool, MetadataLogError> {
-        let mut has_other_first = false;
         if self.log().log_start_offset() > 0 {
             return Ok(false);
         }
+
+        let mut has_other_first = false;
         self.for_each_record(|record| match record {
             Record::NoOp(_) | Record::BeginTransaction(_) | Record::AbortTransaction(_) => {
                 ControlFlow::Continue(())
@@ -109,25 +114,26 @@ impl MetadataLog {
     /// Refuses bootstrap records with levels that this build does not support, before anything is
     /// written to the log.
     pub(super) fn check_levels(dir: &Path, records: &[Record]) -> Result<(), MetadataLogError> {
-        let levels = records.iter().filter_map(|record| match record {
-            Record::FeatureLevel(record) => Some(record),
-            _ => None,
-        });
-        let is_supported = |record: &&FeatureLevelRecord| {
-            let feature = features::find(&record.name);
-            feature
-                .is_some_and(|feature| (feature.min..=feature.max).contains(&record.feature_level))
+        let is_supported = |level: &FeatureLevelRecord| match features::find(&level.name) {
+            Some(feature) => (feature.min..=feature.max).contains(&level.feature_level),
+            None => false,
         };
-        match levels.into_iter().find(|record| !is_supported(record)) {
-            None => Ok(()),
-            Some(record) => Err(MetadataLogError::FormattedForNewerRelease {
-                dir: dir.parent().unwrap_or(dir).to_owned(),
-                feature: record.name.clone(),
-                level: record.feature_level,
-            }),
+
+        for record in records {
+            if let Record::FeatureLevel(level) = record
+                && !is_supported(level)
+            {
+                return Err(MetadataLogError::FormattedForNewerRelease {
+                    dir: dir.parent().unwrap_or(dir).to_owned(),
+                    feature: level.name.clone(),
+                    level: level.feature_level,
+                });
+            }
         }
+        Ok(())
     }
 
+    /// Reads the snapshot that formatting has written. Returns an empty one if it does not exist.
     fn first_snapshot(&self) -> Result<Snapshot, SnapshotError> {
         let path = self.dir().join(FIRST_SNAPSHOT.file_name());
         if path.exists() {
@@ -137,31 +143,28 @@ impl MetadataLog {
         }
     }
 
-    /// Calls `f` for each metadata record from the log start, including uncommitted ones, until it
-    /// breaks.
+    /// Calls `visit` for each metadata record from the log start, including uncommitted ones, until
+    /// it breaks.
     fn for_each_record(
         &self,
-        mut f: impl FnMut(&Record) -> ControlFlow<()>,
+        mut visit: impl FnMut(&Record) -> ControlFlow<()>,
     ) -> Result<(), MetadataLogError> {
         let mut offset = self.log().log_start_offset();
         while offset < self.log().log_end_offset() {
             let from = offset;
-            let read = self.read_at(offset, ReadBound::LogEnd)?;
-            let slice = read
-                .slice
-                .as_ref()
-                .ok_or(MetadataLogError::Stuck { from })?;
-            for batch in batches(&read_slice(slice, self.dir())?) {
+            let bytes = self.read_bytes(offset, ReadBound::LogEnd)?;
+            for batch in batches(&bytes) {
                 let (header, entries) = batch?;
                 for entry in &entries {
                     if let Entry::Record(record) = entry
-                        && f(record).is_break()
+                        && visit(record).is_break()
                     {
                         return Ok(());
                     }
                 }
                 offset = header.next_offset();
             }
+
             if offset <= from {
                 return Err(MetadataLogError::Stuck { from });
             }

@@ -16,13 +16,16 @@ use super::snapshot_file::{self, SnapshotError, SnapshotId};
 use super::snapshots::{CLEANING_INTERVAL_MS, Snapshots};
 use super::store::{Loaded, MetadataLog, MetadataLogError};
 
+/// The metadata log together with the state that its committed records produce.
 pub(crate) struct CommittedMetadata {
     pub log: MetadataLog,
+    /// State after the last committed and applied record.
     pub loaded: Loaded,
     node_id: i32,
     /// End offset of the records that were committed before the start. They are applied only when a
     /// leader reports them as committed again.
     committed_at_start: i64,
+
     snapshots: Snapshots,
     next_cleaning_ms: i64,
     next_reserve_ms: i64,
@@ -80,15 +83,18 @@ impl CommittedMetadata {
 
     /// Applies the newly committed records and returns the changes, if there are any.
     pub fn commit(&mut self, high_watermark: i64) -> Result<Option<Delta>, MetadataLogError> {
-        let (before, bytes_before) = (self.offset(), self.loaded.bytes_since_snapshot);
+        let previous_offset = self.offset();
+        let previous_bytes = self.loaded.bytes_since_snapshot;
         self.log
             .replay_committed(high_watermark, &mut self.loaded)?;
-        let size_bytes = self.loaded.bytes_since_snapshot - bytes_before;
+
+        let size_bytes = self.loaded.bytes_since_snapshot - previous_bytes;
         self.snapshots
             .record_commit(size_bytes, self.loaded.last_timestamp_ms);
-        if self.offset() == before {
+        if self.offset() == previous_offset {
             return Ok(None);
         }
+
         self.log.meters.applied(self.loaded.last_timestamp_ms);
         self.store_committed_end(false);
         Ok(Some(self.loaded.replay.take_delta()))
@@ -100,22 +106,30 @@ impl CommittedMetadata {
             replay.image().offset >= self.offset(),
             "the committed metadata offset must not decrease"
         );
+
         self.loaded.replay = replay;
         self.snapshots.record_commit(size_bytes, written_ms);
         self.log.meters.applied(written_ms);
         self.store_committed_end(false);
     }
 
-    /// Omits the NoOpRecords at the end, so that the node can follow a quorum that was restored
-    /// from a slightly older backup. A failure is not fatal, and the next commit repeats the write.
+    /// Writes the file `committed-offset`, and syncs it if `is_durable` is set. A failure is not
+    /// fatal, and the next commit repeats the write.
     fn store_committed_end(&self, is_durable: bool) {
+        // This omits the NoOpRecords at the end, so that the node can follow a quorum that was
+        // restored from a slightly older backup.
         let end = self.loaded.replay.changes_end();
         if end.end_offset < self.committed_at_start {
+            // The node is still applying the records of its previous run.
             return;
         }
-        let file = self.log.write_committed_end(end.end_offset, end.epoch);
-        if let Err(error) = file.and_then(|file| if is_durable { file.sync_data() } else { Ok(()) })
-        {
+
+        let stored = match self.log.write_committed_end(end.end_offset, end.epoch) {
+            Ok(file) if is_durable => file.sync_data(),
+            Ok(_) => Ok(()),
+            Err(error) => Err(error),
+        };
+        if let Err(error) = stored {
             debug!(%error, "failed to store the committed offset of the metadata log");
         }
     }
@@ -130,19 +144,23 @@ impl CommittedMetadata {
     /// Fails if a fetched snapshot conflicts with the metadata that this node has committed.
     fn check_snapshot(&self, id: SnapshotId) -> Result<(), MetadataLogError> {
         let committed = self.committed_end();
+
         // Replay the whole log, because committed records are not yet applied after a restart. If
         // that fails, use the loaded state: the snapshot may repair the damaged log.
         let whole_log = self.log.read_to_end(&self.loaded);
-        let known = whole_log.as_ref().unwrap_or(&self.loaded).replay.image();
-        // An unreadable snapshot is reported later, when it is installed.
-        let mut has_other_history = true;
-        let snapshot = self.log.retry(|| {
+        let local_image = whole_log.as_ref().unwrap_or(&self.loaded).replay.image();
+
+        let mut all_batches_unrelated = true;
+        let read = self.log.retry(|| {
             snapshot_file::read_batches(&self.log.snapshot_part(id), |records| {
-                has_other_history &= is_unrelated(known, &records, self.node_id);
+                all_batches_unrelated &= is_unrelated(local_image, &records, self.node_id);
                 Ok::<_, SnapshotError>(())
             })
         });
-        if id.end_offset < committed || (snapshot.is_ok() && has_other_history) {
+        // An unreadable snapshot is reported later, when it is installed.
+        let has_other_history = read.is_ok() && all_batches_unrelated;
+
+        if id.end_offset < committed || has_other_history {
             return Err(MetadataLogError::OtherHistory { committed });
         }
         Ok(())
@@ -151,6 +169,7 @@ impl CommittedMetadata {
     /// Replaces the state with a fetched snapshot and returns the changes.
     pub fn install(&mut self, id: SnapshotId) -> Result<Delta, MetadataLogError> {
         self.check_snapshot(id)?;
+
         let before = self.image();
         self.loaded = self.log.install_snapshot(id)?;
         Ok(Delta::between(&before, self.loaded.replay.image()))
@@ -165,6 +184,7 @@ impl CommittedMetadata {
     ) {
         self.snapshots
             .maintain(&self.log, &self.loaded.replay, now_ms, sync);
+
         // Setting the clock back must not delay the cleanup for long.
         self.next_cleaning_ms = self.next_cleaning_ms.min(now_ms + CLEANING_INTERVAL_MS);
         if now_ms >= self.next_cleaning_ms {
@@ -188,6 +208,7 @@ impl CommittedMetadata {
         self.log.set_waits_for_resources(false);
         self.snapshots.wait();
         self.store_committed_end(true);
+
         match self.log.sync().and_then(|_| self.log.close()) {
             Ok(()) => info!(offset = self.offset(), "metadata log closed"),
             Err(error) => error!(%error, "failed to close metadata log"),
@@ -224,16 +245,19 @@ mod tests {
         };
         let config = BrokerConfig::load(&source).unwrap();
         let mut metadata = CommittedMetadata::new(&config, log, loaded, 0);
+
         let golden = Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("../../../tests/golden/kafka-4.3.1-metadata");
         let snapshot = golden.join(SNAPSHOT.file_name());
         fs::copy(snapshot, metadata.log.snapshot_part(SNAPSHOT)).unwrap();
         metadata.install(SNAPSHOT).unwrap();
+
         let image = metadata.image();
         let topic_id = image.topics.iter().next().unwrap().id;
         let version = image.features.metadata_version();
         let deletion = [RemoveTopicRecord { topic_id }.into()];
         metadata.log.append(&deletion, version, 1, 0).unwrap();
+
         let delta = metadata.commit(50).unwrap().unwrap();
         assert!(delta.deleted_topics.contains_key(&topic_id));
         assert!(delta.topics.is_empty(), "the others have not changed");

@@ -72,18 +72,18 @@ impl MetadataFetcher {
         check: &mut LeaderCheck,
     ) -> Fetch {
         let log = metadata.log.log();
-        let (replica_id, offset, last_fetched_epoch, max_wait_ms) = match check.next_batch(metadata)
-        {
-            // Without a replica id, the request does not acknowledge the records before its offset.
-            Some(batch) => (-1, batch.base_offset, batch.leader_epoch, 0),
-            None => (
-                self.config.node_id,
-                log.log_end_offset(),
-                metadata.last_epoch(),
-                WAIT_MS,
-            ),
+        let checked_batch = check.next_batch(metadata);
+        let (offset, last_fetched_epoch) = match checked_batch {
+            Some(batch) => (batch.base_offset, batch.leader_epoch),
+            None => (log.log_end_offset(), metadata.last_epoch()),
         };
-        let from = From {
+        let (replica_id, max_wait_ms) = match checked_batch {
+            // Without a replica id, the request does not acknowledge the records before its offset.
+            Some(_) => (-1, 0),
+            None => (self.config.node_id, WAIT_MS),
+        };
+
+        let partition = From {
             partition: TopicIdPartition {
                 topic_id: METADATA_TOPIC_ID,
                 partition: 0,
@@ -105,7 +105,7 @@ impl MetadataFetcher {
             max_wait_ms,
             min_bytes: 0,
             max_bytes: self.config.get(keys::CONTROLLER_QUORUM_FETCH_MAX_BYTES),
-            partitions: vec![from],
+            partitions: vec![partition],
         }
     }
 
@@ -129,14 +129,16 @@ impl MetadataFetcher {
         let mut file = create(path)?;
         let mut position = 0;
         loop {
-            let piece = self.piece(peer, epoch, id, position);
-            let piece = peer.reporting_progress(piece, &on_piece).await?;
+            let request = self.fetch_piece(peer, epoch, id, position);
+            let piece = peer.reporting_progress(request, &on_piece).await?;
+
             if let Err(error) = file.write_all(&piece.bytes) {
                 // Free the space, because the next attempt may fetch a snapshot with another name.
                 let _ = file.set_len(0);
                 return Err(error.into());
             }
             on_piece();
+
             position += i64::try_from(piece.bytes.len()).unwrap_or(i64::MAX);
             if position >= piece.size_bytes {
                 return Ok(());
@@ -144,7 +146,8 @@ impl MetadataFetcher {
         }
     }
 
-    async fn piece(
+    /// Sends one FetchSnapshot request. The returned part is not empty and begins at `position`.
+    async fn fetch_piece(
         &self,
         peer: &Peer,
         epoch: i32,
@@ -163,6 +166,7 @@ impl MetadataFetcher {
                 .config
                 .get(keys::CONTROLLER_QUORUM_FETCH_SNAPSHOT_MAX_BYTES),
         };
+
         match peer.fetch_snapshot(&request, self.limit()).await? {
             Ok(piece) if piece.position == position && !piece.bytes.is_empty() => Ok(piece),
             Ok(_) => Err(SnapshotFetchError::UnexpectedPosition),
@@ -178,6 +182,7 @@ fn create(path: &Path) -> io::Result<File> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
+
     OpenOptions::new()
         .write(true)
         .create(true)

@@ -9,7 +9,7 @@ use ottla_metadata::raft::ReplicaKey;
 const FORGOTTEN_AFTER_MS: i64 = 300_000;
 /// More than the number of nodes in any cluster. Prevents requests with invented ids from
 /// exhausting the memory.
-const KNOWN_MAX: usize = 10_000;
+const FOLLOWERS_MAX: usize = 10_000;
 
 /// Progress of a follower as returned by DescribeQuorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub struct Progress {
     /// -1 until the follower has caught up with the leader for the first time.
     pub last_caught_up_ms: i64,
     /// Log end offset of the leader at the last fetch.
-    leader_end_then: i64,
+    leader_end_at_last_fetch: i64,
 }
 
 #[derive(Debug, Default)]
@@ -30,32 +30,34 @@ pub(super) struct Followers {
 impl Followers {
     /// Records a fetch from `offset` while the leader's log ends at `leader_end`.
     pub fn record_fetch(&mut self, key: ReplicaKey, offset: i64, leader_end: i64, now_ms: i64) {
-        let before = self.progress.get(&key).copied();
-        if before.is_none() {
+        let previous = self.progress.get(&key).copied();
+        if previous.is_none() {
             self.remove_inactive(now_ms);
-            if self.progress.len() >= KNOWN_MAX {
+            if self.progress.len() >= FOLLOWERS_MAX {
                 return;
             }
         }
-        let caught_up_ms = match before {
+
+        let previous_caught_up_ms = previous.map_or(-1, |previous| previous.last_caught_up_ms);
+        let caught_up_ms = match previous {
             _ if offset >= leader_end => now_ms,
             // The follower has reached the log end offset that the leader had at the previous
             // fetch.
-            Some(before) if offset >= before.leader_end_then => before.last_fetch_ms,
-            Some(before) => before.last_caught_up_ms,
-            None => -1,
+            Some(previous) if offset >= previous.leader_end_at_last_fetch => previous.last_fetch_ms,
+            _ => previous_caught_up_ms,
         };
+
         let progress = Progress {
             log_end_offset: offset,
             last_fetch_ms: now_ms,
-            last_caught_up_ms: caught_up_ms
-                .max(before.map_or(-1, |before| before.last_caught_up_ms)),
-            leader_end_then: leader_end,
+            last_caught_up_ms: caught_up_ms.max(previous_caught_up_ms),
+            leader_end_at_last_fetch: leader_end,
         };
         self.progress.insert(key, progress);
     }
 
-    pub fn now(&mut self, now_ms: i64) -> &BTreeMap<ReplicaKey, Progress> {
+    /// Removes the followers that have stopped fetching, and returns the others.
+    pub fn active(&mut self, now_ms: i64) -> &BTreeMap<ReplicaKey, Progress> {
         self.remove_inactive(now_ms);
         &self.progress
     }
@@ -84,8 +86,9 @@ mod tests {
         let mut followers = Followers::default();
         let mut caught_up = |offset, leader_end, now_ms| {
             followers.record_fetch(key(2), offset, leader_end, now_ms);
-            followers.now(now_ms)[&key(2)].last_caught_up_ms
+            followers.active(now_ms)[&key(2)].last_caught_up_ms
         };
+
         assert_eq!(caught_up(0, 50, 100), -1);
         assert_eq!(caught_up(40, 60, 200), -1);
         assert_eq!(caught_up(60, 70, 300), 200);
@@ -98,11 +101,12 @@ mod tests {
         let mut followers = Followers::default();
         followers.record_fetch(key(2), 1, 1, 0);
         followers.record_fetch(key(3), 1, 1, 1000);
-        assert_eq!(followers.now(FORGOTTEN_AFTER_MS - 1).len(), 2);
-        assert!(followers.now(FORGOTTEN_AFTER_MS).keys().eq([&key(3)]));
-        for id in 0..=i32::try_from(KNOWN_MAX).unwrap() {
+        assert_eq!(followers.active(FORGOTTEN_AFTER_MS - 1).len(), 2);
+        assert!(followers.active(FORGOTTEN_AFTER_MS).keys().eq([&key(3)]));
+
+        for id in 0..=i32::try_from(FOLLOWERS_MAX).unwrap() {
             followers.record_fetch(key(id), 1, 1, 2000);
         }
-        assert_eq!(followers.now(2000).len(), KNOWN_MAX);
+        assert_eq!(followers.active(2000).len(), FOLLOWERS_MAX);
     }
 }

@@ -19,16 +19,18 @@ impl MetadataLog {
     pub fn open_to_follow(log: Arc<Log>) -> Result<(Self, Loaded), MetadataLogError> {
         let this = Self::of(log);
         let mut loaded = this.load_snapshot()?;
-        let end = loaded.replay.image().offset + 1;
+
+        let snapshot_end = loaded.replay.image().offset + 1;
         let is_of_earlier_epoch = this
             .log()
             .latest_epoch()
             .is_some_and(|epoch| epoch < loaded.epoch);
-        if this.log().log_end_offset() < end || is_of_earlier_epoch {
+        if this.log().log_end_offset() < snapshot_end || is_of_earlier_epoch {
             // The node stopped after it had fetched the snapshot, but before it had truncated the
             // log. Records of an earlier epoch after the end of the snapshot were never committed.
-            this.log().truncate_fully_and_start_at(end)?;
+            this.log().truncate_fully_and_start_at(snapshot_end)?;
         }
+
         loaded.epoch = loaded.epoch.max(this.log().latest_epoch().unwrap_or(0));
         if let Some(state) = QuorumState::read(this.dir())? {
             loaded.epoch = loaded.epoch.max(state.leader_epoch);
@@ -54,11 +56,13 @@ impl MetadataLog {
         if records.len() < HEADER_BYTES {
             return Ok(());
         }
+
         let end = self.log().log_end_offset();
         let first = BatchHeader::parse(records)?.base_offset;
         if first != end {
             return Err(MetadataLogError::Gap { end, first });
         }
+
         self.retry(|| self.log().append_as_follower(records, leader_epoch, now_ms))?;
         self.meters.fetched(self.log().log_end_offset() - end);
         Ok(())
@@ -85,13 +89,16 @@ impl MetadataLog {
     ) -> Result<(), MetadataLogError> {
         let log = self.log();
         let to = match log.end_offset_for_epoch(epoch) {
-            Some((local_epoch, end)) if local_epoch == epoch => end.min(end_offset),
-            Some((_, end)) => end,
+            // Both logs have this epoch, and agree up to the earlier of its two ends.
+            Some((local_epoch, local_end)) if local_epoch == epoch => local_end.min(end_offset),
+            // This log lacks the epoch, so the logs agree at most up to the end of the one before.
+            Some((_, local_end)) => local_end,
             None => log.log_start_offset(),
         };
         if to < committed {
             return Err(MetadataLogError::OtherHistory { committed });
         }
+
         tracing::info!(
             from = log.log_end_offset(),
             to,
@@ -115,6 +122,7 @@ impl MetadataLog {
                 _ => MetadataLogError::FetchedSnapshot(error),
             })
         })?;
+
         self.retry(|| self.log().truncate_fully_and_start_at(id.end_offset))?;
         self.retry(|| self.load_snapshot())
     }
@@ -157,6 +165,7 @@ mod tests {
             (log.last_epoch(&loaded), loaded.replay.image().offset),
             (0, -1)
         );
+
         let records = golden(LOG);
         log.append_fetched(&records, 2, 0).unwrap();
         log.replay_committed(49, &mut loaded).unwrap();
@@ -164,16 +173,19 @@ mod tests {
             (log.last_epoch(&loaded), loaded.replay.image().offset),
             (2, 48)
         );
+
         let again = log.append_fetched(&records, 2, 0);
         assert!(matches!(
             again,
             Err(MetadataLogError::Gap { end: 88, first: 0 })
         ));
+
         let too_far = log.truncate_diverging(1, 40, 49);
         assert!(matches!(
             too_far,
             Err(MetadataLogError::OtherHistory { committed: 49 })
         ));
+
         log.truncate_diverging(1, 49, 49).unwrap();
         assert_eq!(
             (log.log().log_end_offset(), log.last_epoch(&loaded)),
@@ -203,6 +215,7 @@ mod tests {
                 test_dirs::open_on(&[dir.path()], |path| Disk::with_faults(path, full.clone()));
             let log = MetadataLog::of(dirs.open_metadata_log(Arc::default(), 0).unwrap());
             log.fill_reserve();
+
             full.0.store(successful, Ordering::SeqCst);
             let state = QuorumState::unattached(None);
             log.write_quorum_state(&state).unwrap();
@@ -211,9 +224,11 @@ mod tests {
                 log.append_fetched(&golden(LOG)[appended_bytes..], 2, 0)
                     .unwrap();
             }
+
             assert_eq!(log.sync().unwrap(), 88);
             assert_eq!(fs::read(log.dir().join(LOG)).unwrap(), golden(LOG));
             assert_eq!(QuorumState::read(log.dir()).unwrap(), Some(state));
+
             let has_failed = full.0.load(Ordering::SeqCst) > successful;
             if !has_failed {
                 assert!(successful > 3);
@@ -227,6 +242,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (log, _) = follow(dir.path());
         log.append_fetched(&golden(LOG), 1, 0).unwrap();
+
         let later = SnapshotId {
             end_offset: 200,
             epoch: 5,
@@ -244,6 +260,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (log, _) = follow(dir.path());
         log.append_fetched(&golden(LOG), 2, 0).unwrap();
+
         let later = SnapshotId {
             epoch: 5,
             ..SNAPSHOT
@@ -254,6 +271,7 @@ mod tests {
         )
         .unwrap();
         drop(log);
+
         let (log, loaded) = follow(dir.path());
         assert_eq!(
             (log.log().log_end_offset(), log.last_epoch(&loaded)),
@@ -263,10 +281,12 @@ mod tests {
 
     #[test]
     fn a_fetched_snapshot_replaces_the_log() {
-        let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let other = tempfile::tempdir().unwrap();
         let (log, mut loaded) = follow(dir.path());
         log.append_fetched(&golden(LOG), 2, 0).unwrap();
         log.replay_committed(49, &mut loaded).unwrap();
+
         let (other, empty) = follow(other.path());
         assert_eq!(empty.replay.image().offset, -1);
         let snapshot = golden(&SNAPSHOT.file_name());
@@ -274,6 +294,7 @@ mod tests {
         fs::write(&part, &snapshot[..snapshot.len() - 1]).unwrap();
         let torn = other.install_snapshot(SNAPSHOT).err().unwrap();
         assert!(torn.is_bad_response(), "{torn}");
+
         fs::write(&part, &snapshot).unwrap();
         let installed = other.install_snapshot(SNAPSHOT).unwrap();
         assert_eq!(installed.replay.image(), loaded.replay.image());

@@ -33,25 +33,29 @@ impl MetadataLog {
     /// `None` if it is unknown.
     pub(super) fn read_committed_end(&self) -> Option<i64> {
         let LogPosition { epoch, end_offset } = positions::read(self.dir(), COMMITTED)?;
+
         // After a power failure, the file may be ahead of the log.
-        let (found, end_of_epoch) = self.log().end_offset_for_epoch(epoch)?;
-        (found == epoch).then_some(end_offset.min(end_of_epoch))
+        let (log_epoch, end_of_epoch) = self.log().end_offset_for_epoch(epoch)?;
+        (log_epoch == epoch).then_some(end_offset.min(end_of_epoch))
     }
 
     /// Returns whether this log contains the deletion of one of these topics, which proves that
     /// they belong to its history. Snapshots contain no deletions, and the search ends at a damaged
     /// batch. Blocks.
     pub(crate) fn has_deleted_any(&self, topic_ids: &BTreeSet<Uuid>) -> bool {
-        let is_deletion = |entry: &Entry| matches!(entry, Entry::Record(Record::RemoveTopic(removed)) if topic_ids.contains(&removed.topic_id));
+        let is_deletion = |entry: &Entry| match entry {
+            Entry::Record(Record::RemoveTopic(removed)) => topic_ids.contains(&removed.topic_id),
+            _ => false,
+        };
+
         let mut offset = self.log().log_start_offset();
         loop {
-            let slice = self
-                .read_at(offset, ReadBound::LogEnd)
-                .ok()
-                .and_then(|read| read.slice);
-            let bytes = slice.and_then(|slice| read_slice(&slice, self.dir()).ok());
+            let Ok(bytes) = self.read_bytes(offset, ReadBound::LogEnd) else {
+                return false;
+            };
+
             let start = offset;
-            for (header, entries) in batches(&bytes.unwrap_or_default()).flatten() {
+            for (header, entries) in batches(&bytes).flatten() {
                 if entries.iter().any(is_deletion) {
                     return true;
                 }
@@ -66,16 +70,19 @@ impl MetadataLog {
     /// Returns the header of the batch that contains `offset`; `None` if it is deleted or
     /// unreadable.
     fn batch_at(&self, offset: i64) -> Option<BatchHeader> {
-        let read = self
-            .log()
-            .read(&ReadOptions::new(offset, 1, ReadBound::LogEnd));
-        first_intact_batch(&read_slice(&read.ok()?.slice?, self.dir()).ok()?)
+        // A read returns at least one batch, whatever the size limit.
+        let options = ReadOptions::new(offset, 1, ReadBound::LogEnd);
+        let slice = self.log().read(&options).ok()?.slice?;
+        let bytes = read_slice(&slice, self.dir()).ok()?;
+        first_intact_batch(&bytes)
     }
 }
 
-fn first_intact_batch(bytes: &[u8]) -> Option<BatchHeader> {
+/// Returns the header of the first batch in `bytes`, if it is complete and its checksum is valid.
+pub(super) fn first_intact_batch(bytes: &[u8]) -> Option<BatchHeader> {
     let header = BatchHeader::parse(bytes).ok()?;
-    crc_is_valid(bytes.get(..header.size_bytes())?).then_some(header)
+    let batch = bytes.get(..header.size_bytes())?;
+    crc_is_valid(batch).then_some(header)
 }
 
 /// Check that the leader's log contains this node's last committed batch. It runs before
@@ -94,8 +101,13 @@ impl LeaderCheck {
     /// Returns the batch that the next Fetch request must read; `None` if replication can continue.
     pub fn next_batch(&mut self, metadata: &CommittedMetadata) -> Option<&BatchHeader> {
         if !matches!(self, Self::Passed) {
-            *self = last_committed_batch(metadata).map_or(Self::Passed, Self::InFlight);
+            *self = match last_committed_batch(metadata) {
+                Some(batch) => Self::InFlight(batch),
+                // There is nothing to compare.
+                None => Self::Passed,
+            };
         }
+
         match self {
             Self::InFlight(batch) => Some(batch),
             Self::Due | Self::Passed => None,
@@ -108,46 +120,57 @@ impl LeaderCheck {
         metadata: &CommittedMetadata,
         response: &FetchedPartition,
     ) -> Result<bool, MetadataLogError> {
-        let own = match self {
+        let local = match self {
             Self::Passed => return Ok(true),
             // The leader has changed since the request.
             Self::Due => return Ok(self.next_batch(metadata).is_none()),
-            Self::InFlight(own) => own,
+            Self::InFlight(local) => local,
         };
+
         // The checksum covers the records and their timestamps. If the leader has replaced the
         // batch with a snapshot, the response has no records.
-        let differs =
-            |other: BatchHeader| other.base_offset <= own.base_offset && other.crc != own.crc;
+        let differs = |fetched: BatchHeader| {
+            fetched.base_offset <= local.base_offset && fetched.crc != local.crc
+        };
         if response.diverging_epoch.is_some()
             || first_intact_batch(&response.records).is_some_and(differs)
         {
             let committed = metadata.committed_end();
             return Err(MetadataLogError::OtherHistory { committed });
         }
+
+        // The response only served the check. Replication begins with the next request.
         *self = Self::Passed;
         Ok(false)
     }
 }
 
+/// Returns the header of the last committed batch; `None` if it is not in the log or is unreadable.
 fn last_committed_batch(metadata: &CommittedMetadata) -> Option<BatchHeader> {
-    let last = metadata.committed_end() - 1;
-    let is_in_log = last >= metadata.log.log().log_start_offset();
-    is_in_log.then(|| metadata.log.batch_at(last)).flatten()
+    let last_offset = metadata.committed_end() - 1;
+    if last_offset < metadata.log.log().log_start_offset() {
+        return None;
+    }
+    metadata.log.batch_at(last_offset)
 }
 
 /// Returns whether a snapshot appears to come from a different metadata log: it has no topic in
-/// common with `known`, and lacks the known registration of `node_id`. In the same log, this
-/// happens only if all topics were deleted and the node was unregistered.
-pub(super) fn is_unrelated(known: &Image, snapshot: &[Record], node_id: i32) -> bool {
+/// common with `local`, and lacks the registration of `node_id` that `local` has. In the same log,
+/// this happens only if all topics were deleted and the node was unregistered.
+pub(super) fn is_unrelated(local: &Image, snapshot: &[Record], node_id: i32) -> bool {
     let is_registered =
-        known.brokers.contains_key(&node_id) || known.controllers.contains_key(&node_id);
+        local.brokers.contains_key(&node_id) || local.controllers.contains_key(&node_id);
+    if !is_registered || local.topics.is_empty() {
+        return false;
+    }
+
     let is_shared = |record: &Record| match record {
-        Record::Topic(topic) => known.topics.by_id(topic.topic_id).is_some(),
+        Record::Topic(topic) => local.topics.by_id(topic.topic_id).is_some(),
         Record::RegisterBroker(broker) => broker.broker_id == node_id,
         Record::RegisterController(controller) => controller.controller_id == node_id,
         _ => false,
     };
-    is_registered && !known.topics.is_empty() && !snapshot.iter().any(is_shared)
+    !snapshot.iter().any(is_shared)
 }
 
 #[cfg(test)]
@@ -186,8 +209,11 @@ mod tests {
     }
 
     fn topic(id: u128) -> Record {
-        let (name, topic_id) = ("t".to_owned(), Uuid::from_u128(id));
-        TopicRecord { name, topic_id }.into()
+        TopicRecord {
+            name: "t".to_owned(),
+            topic_id: Uuid::from_u128(id),
+        }
+        .into()
     }
 
     fn registration() -> Record {
@@ -222,6 +248,7 @@ mod tests {
                 .unwrap();
         }
         metadata.commit(COMMITTED + 1).unwrap();
+
         drop(metadata);
         open(dir)
     }
@@ -239,14 +266,17 @@ mod tests {
     fn committed_changes_are_not_truncated_after_a_restart() {
         let dir = tempfile::tempdir().unwrap();
         let mut metadata = restarted(dir.path());
+
         // The node applies the committed records again in several steps.
         metadata.commit(1).unwrap();
         drop(metadata);
+
         let metadata = open(dir.path());
         assert!(is_refused(metadata.truncate_diverging(0, 0)));
         assert!(is_refused(
             metadata.truncate_diverging(EPOCH, COMMITTED - 1)
         ));
+
         metadata.truncate_diverging(EPOCH, COMMITTED).unwrap();
         assert_eq!(metadata.log.log().log_end_offset(), COMMITTED);
     }
@@ -257,19 +287,23 @@ mod tests {
         let log = restarted(dir.path()).log;
         log.write_committed_end(9, EPOCH).unwrap();
         assert_eq!(log.read_committed_end(), Some(4));
+
         log.write_committed_end(9, EPOCH + 1).unwrap();
         assert_eq!(log.read_committed_end(), None);
+
         std::fs::write(log.dir().join(positions::COMMITTED), "4 1\n3 1\n").unwrap();
         assert_eq!(log.read_committed_end(), None);
     }
 
     /// Returns a response with the last committed change.
     fn response(timestamp_ms: i64) -> FetchedPartition {
-        let (records, options) = ([last_change()], BatchOptions::default());
+        let records = [last_change()];
+        let options = BatchOptions::default();
         let mut batch = data_batch(&records, MetadataVersion::LATEST, options, timestamp_ms)
             .unwrap()
             .to_vec();
         batch[..8].copy_from_slice(&(COMMITTED - 1).to_be_bytes());
+
         FetchedPartition {
             partition: TopicIdPartition {
                 topic_id: Uuid::nil(),
@@ -295,6 +329,7 @@ mod tests {
             check.next_batch(&metadata).unwrap().base_offset,
             COMMITTED - 1
         );
+
         assert!(is_refused(check.admits(&metadata, &response(1))));
         let diverging = FetchedPartition {
             diverging_epoch: Some((0, 0)),
@@ -302,6 +337,7 @@ mod tests {
             ..response(0)
         };
         assert!(is_refused(check.admits(&metadata, &diverging)));
+
         assert!(!check.admits(&metadata, &response(0)).unwrap());
         assert!(check.next_batch(&metadata).is_none());
         assert!(check.admits(&metadata, &response(1)).unwrap());
@@ -317,6 +353,7 @@ mod tests {
         ] {
             let dir = tempfile::tempdir().unwrap();
             let mut metadata = restarted(dir.path());
+
             let id = SnapshotId {
                 end_offset,
                 epoch: EPOCH,
@@ -330,6 +367,7 @@ mod tests {
             };
             snapshot_file::write(&metadata.log.snapshot_part(id), &head, records.into_iter())
                 .unwrap();
+
             assert_eq!(is_refused(metadata.install(id)), !is_same_history);
             let expected_end = if is_same_history { end_offset } else { 4 };
             assert_eq!(metadata.log.log().log_end_offset(), expected_end);

@@ -5,20 +5,17 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use ottla_base::TopicPartition;
-use ottla_base::ids::METADATA_TOPIC;
 use ottla_config::BrokerConfig;
-use ottla_metadata::{Image, Record, Replay};
+use ottla_metadata::{Image, Record};
 use ottla_storage::batch::{BatchHeader, HEADER_BYTES, crc_is_valid};
 use ottla_storage::names::FileKind;
 
 use super::batches::{BATCH_BYTES_MAX, decode_first};
+use super::repair::log_dir;
 use super::snapshot_file::{self, BOOTSTRAP_FILE, SnapshotId};
 use super::store::{
-    Loaded, MetadataLog, MetadataLogError, apply, apply_entry, image_voter, io_error,
-    list_snapshots,
+    Loaded, MetadataLog, MetadataLogError, apply, apply_entry, io_error, list_snapshots,
 };
 
 /// The metadata on the disk of a node. It may be outdated, and may include uncommitted records.
@@ -32,8 +29,7 @@ impl StoredMetadata {
     /// Reads the newest intact snapshot of a node, and the records after it up to the first damage.
     /// Blocks.
     pub fn read(config: &BrokerConfig) -> Result<Self, MetadataLogError> {
-        let dir =
-            (config.metadata_log_dir).join(TopicPartition::new(METADATA_TOPIC, 0).to_string());
+        let dir = log_dir(config);
         let mut snapshots = if dir.exists() {
             list_snapshots(&dir)?
         } else {
@@ -44,16 +40,19 @@ impl StoredMetadata {
         {
             snapshots.pop();
         }
+
         let (mut loaded, bootstrap) = read_snapshot(snapshots.last())?;
         if dir.exists() {
             replay(&dir, &mut loaded)?;
         }
-        let is_new =
-            loaded.replay.image().features.is_empty() && loaded.replay.image().brokers.is_empty();
+
+        let image = loaded.replay.image();
+        let is_new = image.features.is_empty() && image.brokers.is_empty();
         if is_new {
             MetadataLog::check_levels(&dir, &bootstrap)?;
             apply_bootstrap(config, bootstrap, &mut loaded)?;
         }
+
         let image = loaded.replay.image().clone();
         Ok(Self { image, is_new })
     }
@@ -63,27 +62,25 @@ impl StoredMetadata {
 pub(super) fn read_snapshot(
     snapshot: Option<&(SnapshotId, PathBuf)>,
 ) -> Result<(Loaded, Vec<Record>), MetadataLogError> {
-    let mut loaded = Loaded {
-        replay: Replay::new(Image::empty()),
-        epoch: 0,
-        last_timestamp_ms: 0,
-        bytes_since_snapshot: 0,
+    let mut loaded = Loaded::empty();
+    let Some((id, path)) = snapshot else {
+        return Ok((loaded, Vec::new()));
     };
+    let snapshot = snapshot_file::read(path)?;
+    let last_offset = id.end_offset - 1;
+
     let mut bootstrap = Vec::new();
-    if let Some((id, path)) = snapshot {
-        let mut snapshot = snapshot_file::read(path)?;
-        if id.end_offset == 0 {
-            bootstrap = std::mem::take(&mut snapshot.records);
-        }
+    if id.end_offset == 0 {
+        bootstrap = snapshot.records;
+    } else {
         for record in &snapshot.records {
-            apply(&mut loaded.replay, record, id.end_offset - 1, id.epoch)?;
+            apply(&mut loaded.replay, record, last_offset, id.epoch)?;
         }
-        loaded.replay.advance(id.end_offset - 1, id.epoch);
-        if let Some(quorum) = &snapshot.quorum {
-            let image = loaded.replay.image_mut();
-            image.features.kraft_version = quorum.kraft_version;
-            image.voters = Arc::new(quorum.voters.iter().map(image_voter).collect());
-        }
+    }
+
+    loaded.replay.advance(last_offset, id.epoch);
+    if let Some(quorum) = &snapshot.quorum {
+        loaded.set_quorum(quorum);
     }
     Ok((loaded, bootstrap))
 }
@@ -98,35 +95,42 @@ pub(super) fn apply_bootstrap(
     if records.is_empty() && file.exists() {
         records = snapshot_file::read(&file)?.records;
     }
-    (records.iter()).try_for_each(|record| apply(&mut loaded.replay, record, 0, 0))
+
+    for record in &records {
+        apply(&mut loaded.replay, record, 0, 0)?;
+    }
+    Ok(())
 }
 
 /// Applies the records after `loaded`, up to the first missing one.
 fn replay(dir: &Path, loaded: &mut Loaded) -> Result<(), MetadataLogError> {
-    let mut offset = loaded.replay.image().offset + 1;
+    let mut next_offset = loaded.replay.image().offset + 1;
     let segments = segments(dir).map_err(io_error(dir))?;
-    let first = segments
+    let first_needed = segments
         .iter()
-        .rposition(|(base_offset, _)| *base_offset <= offset);
-    for (base_offset, path) in segments.iter().skip(first.unwrap_or(0)) {
+        .rposition(|(base_offset, _)| *base_offset <= next_offset)
+        .unwrap_or(0);
+
+    for (base_offset, path) in segments.iter().skip(first_needed) {
         let mut reader = IntactBatches::open(path, *base_offset).map_err(io_error(path))?;
         while let Some(header) = reader.next_batch().map_err(io_error(path))? {
-            if header.base_offset > offset {
+            let follows_gap = header.base_offset > next_offset;
+            if follows_gap {
                 return Ok(());
             }
-            if header.next_offset() <= offset {
+            let is_applied = header.next_offset() <= next_offset;
+            if is_applied {
                 continue;
             }
+
             let Some((_, entries)) = decode_first(&reader.batch)? else {
                 continue;
             };
-            for (at, entry) in (header.base_offset..)
-                .zip(entries)
-                .filter(|(at, _)| *at >= offset)
-            {
-                apply_entry(loaded, &entry, at, header.leader_epoch)?;
+            let entries = (header.base_offset..).zip(entries);
+            for (offset, entry) in entries.filter(|(offset, _)| *offset >= next_offset) {
+                apply_entry(loaded, &entry, offset, header.leader_epoch)?;
             }
-            offset = header.next_offset();
+            next_offset = header.next_offset();
         }
     }
     Ok(())
@@ -137,12 +141,12 @@ pub(super) fn segments(dir: &Path) -> io::Result<Vec<(i64, PathBuf)>> {
     let mut segments = Vec::new();
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        if let Some((FileKind::Log, base_offset)) =
-            entry.file_name().to_str().and_then(FileKind::parse)
-        {
+        let parsed = entry.file_name().to_str().and_then(FileKind::parse);
+        if let Some((FileKind::Log, base_offset)) = parsed {
             segments.push((base_offset, entry.path()));
         }
     }
+
     segments.sort();
     Ok(segments)
 }
@@ -153,6 +157,7 @@ pub(super) struct IntactBatches {
     size_bytes: u64,
     /// Unread bytes, without those that a running node has appended since the file was opened.
     remaining_bytes: u64,
+    /// Base offset of the next batch, unless records are lost before it.
     next_offset: i64,
     /// The batch that was read last.
     batch: Vec<u8>,
@@ -187,13 +192,15 @@ impl IntactBatches {
             // Each lost record had at least one byte, which bounds the next base offset. The bound
             // rejects most false headers without computing a checksum. Skipped bytes had at least
             // one record; the damage may also have zeroed the next base offset.
-            let [min, max] = [skipped_bytes.min(1), skipped_bytes]
-                .map(|lost| self.next_offset.saturating_add(lost));
-            if let Some(header) = self.read_candidate(min..=max)? {
+            let offset_min = self.next_offset.saturating_add(skipped_bytes.min(1));
+            let offset_max = self.next_offset.saturating_add(skipped_bytes);
+            if let Some(header) = self.read_candidate(offset_min..=offset_max)? {
                 self.remaining_bytes -= self.batch.len() as u64;
                 self.next_offset = header.next_offset();
                 return Ok(Some(header));
             }
+
+            // No intact batch starts here. Try again one byte after the start of this attempt.
             self.file.seek_relative(1 - self.batch.len() as i64)?;
             self.remaining_bytes -= 1;
             skipped_bytes += 1;
@@ -211,12 +218,17 @@ impl IntactBatches {
         let file = &mut self.file;
         file.take(HEADER_BYTES as u64)
             .read_to_end(&mut self.batch)?;
-        let Some(header) = BatchHeader::parse(&self.batch).ok().filter(|header| {
-            base_offsets.contains(&header.base_offset)
-                && header.size_bytes() as u64 <= self.remaining_bytes.min(BATCH_BYTES_MAX as u64)
-        }) else {
+        let Ok(header) = BatchHeader::parse(&self.batch) else {
             return Ok(None);
         };
+
+        let size_max_bytes = self.remaining_bytes.min(BATCH_BYTES_MAX as u64);
+        let is_plausible = base_offsets.contains(&header.base_offset)
+            && header.size_bytes() as u64 <= size_max_bytes;
+        if !is_plausible {
+            return Ok(None);
+        }
+
         let rest_bytes = header.size_bytes() - HEADER_BYTES;
         file.take(rest_bytes as u64).read_to_end(&mut self.batch)?;
         Ok(crc_is_valid(&self.batch).then_some(header))

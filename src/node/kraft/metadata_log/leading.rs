@@ -6,11 +6,12 @@
 //! has records that this node could lose in a power failure, and no follower ever has to truncate
 //! records that it considers committed: Apache Kafka nodes stop when that happens.
 
+use std::cmp;
 use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
@@ -18,7 +19,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use ottla_base::ErrorCode;
 use ottla_metadata::raft::ReplicaKey;
-use ottla_storage::batch::{BatchHeader, crc_is_valid};
 use ottla_storage::{Log, ReadBound, ReadError, ReadOptions};
 use ottla_tasks::spawn_blocking;
 use parking_lot::Mutex;
@@ -28,6 +28,7 @@ use tracing::warn;
 
 use super::batches::BATCH_BYTES_MAX;
 use super::followers::{Followers, Progress};
+use super::history::first_intact_batch;
 use super::snapshot_file::{self, SnapshotId};
 use super::store::{MetadataLog, MetadataLogError, list_snapshots, read_slice};
 
@@ -51,19 +52,19 @@ pub struct FollowerFetch {
     pub replica: Option<ReplicaKey>,
 }
 
+/// What a follower needs next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FetchResult {
+    /// Whole batches from the fetch offset on; empty if the follower has all durable records.
     Records(Bytes),
     /// The follower's log diverges: the last common epoch, and the offset at which it ended in the
     /// leader's log.
-    Diverging {
-        epoch: i32,
-        end_offset: i64,
-    },
+    Diverging { epoch: i32, end_offset: i64 },
     /// The requested offset has been deleted from the log; the follower needs this snapshot.
     Snapshot(SnapshotId),
 }
 
+/// Response to a [`FollowerFetch`].
 #[derive(Clone, Debug)]
 pub struct BatchRange {
     pub high_watermark: i64,
@@ -96,10 +97,10 @@ struct ReadLimits {
 impl ReadLimits {
     /// Returns whether followers have to look for another leader.
     fn is_leaderless(&self) -> bool {
-        self.is_over
-            || self
-                .leads_until
-                .is_some_and(|until| until <= Instant::now())
+        let has_timed_out = self
+            .leads_until
+            .is_some_and(|until| until <= Instant::now());
+        self.is_over || has_timed_out
     }
 }
 
@@ -140,11 +141,12 @@ impl LeaderLog {
     /// Sets the durable end and the high watermark. Both are set together, so that waiting fetches
     /// are woken only once.
     pub fn advance(&self, durable_end: i64, high_watermark: Option<i64>) {
-        self.limits.send_if_modified(|marks| {
-            let before = (marks.durable_end, marks.high_watermark);
-            marks.durable_end = durable_end.max(before.0);
-            marks.high_watermark = high_watermark.unwrap_or(-1).max(before.1);
-            before != (marks.durable_end, marks.high_watermark)
+        self.limits.send_if_modified(|limits| {
+            let before = *limits;
+            limits.durable_end = before.durable_end.max(durable_end);
+            limits.high_watermark = before.high_watermark.max(high_watermark.unwrap_or(-1));
+            limits.durable_end != before.durable_end
+                || limits.high_watermark != before.high_watermark
         });
     }
 
@@ -156,26 +158,30 @@ impl LeaderLog {
     /// and would not elect a leader that can write.
     pub fn lead_until(&self, until: Option<Instant>) {
         // Pending fetches have their own timeout and need not be woken.
-        self.limits.send_if_modified(|marks| {
-            marks.leads_until = until;
+        self.limits.send_if_modified(|limits| {
+            limits.leads_until = until;
             false
         });
     }
 
     /// Ends the leadership; no more records are served. Must be called before the log changes.
     pub fn end(&self) {
-        self.limits.send_modify(|marks| marks.is_over = true);
+        self.limits.send_modify(|limits| limits.is_over = true);
     }
 
     /// Returns whether the log has any followers.
     pub fn is_followed(&self, now_ms: i64) -> bool {
-        !self.followers.lock().now(now_ms).is_empty()
+        !self.followers.lock().active(now_ms).is_empty()
     }
 
+    /// Returns the progress of the voters and observers that have fetched recently.
     pub fn followers(&self, now_ms: i64) -> Vec<(ReplicaKey, Progress)> {
         let mut followers = self.followers.lock();
-        let replicas = followers.now(now_ms).iter();
-        replicas.map(|(key, progress)| (*key, *progress)).collect()
+        followers
+            .active(now_ms)
+            .iter()
+            .map(|(key, progress)| (*key, *progress))
+            .collect()
     }
 
     /// Records the progress of a follower. Clients that only read have no id.
@@ -191,31 +197,38 @@ impl LeaderLog {
     /// Returns the next records as soon as there are any, or when the wait time has expired.
     pub async fn fetch(self: &Arc<Self>, request: FollowerFetch) -> Result<BatchRange, ErrorCode> {
         self.check_epoch(request.leader_epoch)?;
-        let mut marks = self.limits.subscribe();
-        let now = self.clone().find_on_blocking_pool(request).await?;
-        if matches!(now.result, FetchResult::Records(_))
+        let mut limits = self.limits.subscribe();
+        let response = self.respond_on_blocking_pool(request).await?;
+
+        // The fetch offset confirms the earlier records only if the follower's log does not
+        // diverge.
+        if matches!(response.result, FetchResult::Records(_))
             && let Some(replica) = request.replica
         {
             (self.confirmations)(replica, Some(request.offset));
         }
-        let is_changed = |marks: &ReadLimits| {
-            marks.durable_end > request.offset
-                || marks.high_watermark > request.high_watermark
-                || marks.is_over
-        };
-        if now.result != FetchResult::Records(Bytes::new())
-            || now.high_watermark > request.high_watermark
-        {
-            return Ok(now);
+
+        let is_empty =
+            matches!(&response.result, FetchResult::Records(records) if records.is_empty());
+        if !is_empty || response.high_watermark > request.high_watermark {
+            return Ok(response);
         }
-        let has_changed = timeout(request.wait_max, marks.wait_for(is_changed))
+
+        let completes_fetch = |limits: &ReadLimits| {
+            limits.durable_end > request.offset
+                || limits.high_watermark > request.high_watermark
+                || limits.is_over
+        };
+        let has_changed = timeout(request.wait_max, limits.wait_for(completes_fetch))
             .await
             .is_ok();
         if has_changed {
-            self.clone().find_on_blocking_pool(request).await
-        } else {
-            self.check_epoch(request.leader_epoch).map(|()| now)
+            return self.respond_on_blocking_pool(request).await;
         }
+
+        // The leadership may have timed out during the wait.
+        self.check_epoch(request.leader_epoch)?;
+        Ok(response)
     }
 
     /// Records that a follower is fetching a snapshot and has no log yet.
@@ -238,16 +251,18 @@ impl LeaderLog {
         if id.end_offset == 0 {
             return Err(ErrorCode::SnapshotNotFound);
         }
+
         let path = self.dir.join(id.file_name());
         let damage = Arc::clone(&self.damage);
         let read = spawn_blocking(move || {
             // Verify the snapshot before its first part: Apache Kafka's nodes store it unverified,
             // and then fail to load it.
-            if position == 0 && snapshot_file::is_intact(&path).is_ok_and(|is_intact| !is_intact) {
+            if position == 0 && matches!(snapshot_file::is_intact(&path), Ok(false)) {
                 warn!(file = %path.display(), "metadata snapshot is damaged; writing a new one");
                 damage.fetch_max(id.end_offset - 1, Ordering::AcqRel);
                 return Err(ErrorCode::SnapshotNotFound);
             }
+
             read_piece(&path, position, max_bytes.min(PIECE_BYTES_MAX))
         });
         read.await.unwrap_or(Err(ErrorCode::UnknownServerError))
@@ -259,25 +274,30 @@ impl LeaderLog {
         if self.limits.borrow().is_leaderless() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
+
         match epoch.cmp(&self.epoch) {
-            std::cmp::Ordering::Less => Err(ErrorCode::FencedLeaderEpoch),
-            std::cmp::Ordering::Greater => Err(ErrorCode::UnknownLeaderEpoch),
-            std::cmp::Ordering::Equal if self.log.is_closed() => Err(ErrorCode::BrokerNotAvailable),
-            std::cmp::Ordering::Equal => Ok(()),
+            cmp::Ordering::Less => Err(ErrorCode::FencedLeaderEpoch),
+            cmp::Ordering::Greater => Err(ErrorCode::UnknownLeaderEpoch),
+            cmp::Ordering::Equal if self.log.is_closed() => Err(ErrorCode::BrokerNotAvailable),
+            cmp::Ordering::Equal => Ok(()),
         }
     }
 
-    async fn find_on_blocking_pool(
-        self: Arc<Self>,
+    async fn respond_on_blocking_pool(
+        self: &Arc<Self>,
         request: FollowerFetch,
     ) -> Result<BatchRange, ErrorCode> {
-        let this = Arc::clone(&self);
-        let found = spawn_blocking(move || self.find(&request)).await;
-        match found {
-            // If the leadership has ended meanwhile, the records that were read may have been
-            // written by another leader.
-            _ if this.limits.borrow().is_leaderless() => Err(ErrorCode::NotLeaderOrFollower),
-            Ok(Ok(stretch)) => Ok(stretch),
+        let this = Arc::clone(self);
+        let joined = spawn_blocking(move || this.respond(&request)).await;
+
+        // If the leadership has ended meanwhile, the records that were read may have been
+        // written by another leader.
+        if self.limits.borrow().is_leaderless() {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+
+        match joined {
+            Ok(Ok(response)) => Ok(response),
             Ok(Err(error)) => {
                 warn!(%error, ?request, "failed to serve metadata log fetch");
                 Err(ErrorCode::UnknownServerError)
@@ -286,19 +306,22 @@ impl LeaderLog {
         }
     }
 
-    fn find(&self, request: &FollowerFetch) -> Result<BatchRange, MetadataLogError> {
+    /// Builds the response from the current log, without waiting for new records. Blocks.
+    fn respond(&self, request: &FollowerFetch) -> Result<BatchRange, MetadataLogError> {
         let ReadLimits {
             durable_end,
             high_watermark,
             ..
         } = *self.limits.borrow();
-        let elsewhere = self.find_divergence(request.offset, request.last_epoch)?;
-        let result = match elsewhere {
+
+        let result = match self.find_divergence(request.offset, request.last_epoch)? {
             Some(result) => result,
             None => {
-                FetchResult::Records(self.read(request.offset, request.max_bytes, durable_end)?)
+                let records = self.read(request.offset, request.max_bytes, durable_end)?;
+                FetchResult::Records(records)
             }
         };
+
         Ok(BatchRange {
             high_watermark,
             log_start_offset: self.log.log_start_offset(),
@@ -313,36 +336,54 @@ impl LeaderLog {
         offset: i64,
         last_epoch: i32,
     ) -> Result<Option<FetchResult>, MetadataLogError> {
-        let start = self.log.log_start_offset();
-        if offset <= start {
-            let mut snapshots = list_snapshots(&self.dir)?;
-            snapshots.retain(|(id, _)| id.end_offset > 0);
-            let position = SnapshotId {
-                end_offset: offset,
-                epoch: last_epoch,
-            };
-            // After the installation of a snapshot, the older ones end before the log start offset.
-            let is_at_snapshot = snapshots.iter().any(|(id, _)| *id == position);
-            return match snapshots.last() {
-                _ if offset == start && is_at_snapshot => Ok(None),
-                Some((newest, _)) => Ok(Some(FetchResult::Snapshot(*newest))),
-                None if start == 0 => Ok(None),
-                None => Err(MetadataLogError::NoSnapshot {
-                    log_start: start,
-                    dir: self.dir.clone(),
-                }),
-            };
+        let log_start = self.log.log_start_offset();
+        if offset <= log_start {
+            let snapshot = self.needed_snapshot(offset, last_epoch, log_start)?;
+            return Ok(snapshot.map(FetchResult::Snapshot));
         }
-        let end_offset_for_epoch = self.log.end_offset_for_epoch(last_epoch);
-        // If this log does not contain the epoch, return its latest epoch and its end offset.
-        let (epoch, end_offset) = end_offset_for_epoch.unwrap_or_else(|| {
-            (
+
+        let (epoch, end_offset) = match self.log.end_offset_for_epoch(last_epoch) {
+            Some(end) => end,
+            // If this log does not contain the epoch, return its latest epoch and its end offset.
+            None => (
                 self.log.latest_epoch().unwrap_or(0),
                 self.log.log_end_offset(),
-            )
-        });
-        let is_same = epoch == last_epoch && offset <= end_offset;
-        Ok((!is_same).then_some(FetchResult::Diverging { epoch, end_offset }))
+            ),
+        };
+        let diverges = epoch != last_epoch || offset > end_offset;
+        Ok(diverges.then_some(FetchResult::Diverging { epoch, end_offset }))
+    }
+
+    /// Returns the snapshot for a follower whose log ends at or before `log_start`; `None` if it
+    /// can continue with the first batch.
+    fn needed_snapshot(
+        &self,
+        offset: i64,
+        last_epoch: i32,
+        log_start: i64,
+    ) -> Result<Option<SnapshotId>, MetadataLogError> {
+        let mut snapshots = list_snapshots(&self.dir)?;
+        // The snapshot with end offset 0 only has the bootstrap records.
+        snapshots.retain(|(id, _)| id.end_offset > 0);
+
+        // After the installation of a snapshot, the older ones end before the log start offset.
+        let position = SnapshotId {
+            end_offset: offset,
+            epoch: last_epoch,
+        };
+        let is_at_snapshot = snapshots.iter().any(|(id, _)| *id == position);
+        if offset == log_start && is_at_snapshot {
+            return Ok(None);
+        }
+
+        match snapshots.last() {
+            Some((newest, _)) => Ok(Some(*newest)),
+            None if log_start == 0 => Ok(None),
+            None => Err(MetadataLogError::NoSnapshot {
+                log_start,
+                dir: self.dir.clone(),
+            }),
+        }
     }
 
     /// Returns whole, intact batches before `bound`; at least one if there is any. Reports damage
@@ -351,67 +392,80 @@ impl LeaderLog {
         if offset >= bound {
             return Ok(Bytes::new());
         }
-        let read = self
-            .log
-            .read(&ReadOptions::new(offset, max_bytes, ReadBound::LogEnd));
-        let bytes = read
-            .map_err(MetadataLogError::from)
-            .and_then(|read| match &read.slice {
-                Some(slice) => read_slice(slice, &self.dir),
-                None => Ok(Vec::new()),
-            });
-        let bytes = match bytes {
+
+        let bytes = match self.read_unverified(offset, max_bytes) {
             Ok(bytes) => Bytes::from(bytes),
+            // Unreadable bytes count as damage.
             Err(
                 MetadataLogError::Read(ReadError::Corrupt { .. }) | MetadataLogError::Io { .. },
             ) => Bytes::new(),
             Err(error) => return Err(error),
         };
-        match self.intact_batches_bytes(&bytes, offset..bound) {
-            0 => {
-                self.damage.fetch_max(offset, Ordering::AcqRel);
-                Err(MetadataLogError::NeedsSnapshot { offset })
-            }
-            len => Ok(bytes.slice(..len)),
+
+        let intact_bytes = self.intact_batches_bytes(&bytes, offset..bound);
+        if intact_bytes == 0 {
+            self.damage.fetch_max(offset, Ordering::AcqRel);
+            return Err(MetadataLogError::NeedsSnapshot { offset });
+        }
+        Ok(bytes.slice(..intact_bytes))
+    }
+
+    fn read_unverified(&self, offset: i64, max_bytes: usize) -> Result<Vec<u8>, MetadataLogError> {
+        let options = ReadOptions::new(offset, max_bytes, ReadBound::LogEnd);
+        let read = self.log.read(&options)?;
+        match &read.slice {
+            Some(slice) => read_slice(slice, &self.dir),
+            None => Ok(Vec::new()),
         }
     }
 
     /// Returns the total size of the consecutive intact batches at the start of `offsets`.
-    fn intact_batches_bytes(&self, bytes: &[u8], mut offsets: Range<i64>) -> usize {
-        let mut len = 0;
-        while let Some(rest) = bytes.get(len..)
-            && let Ok(header) = BatchHeader::parse(rest)
-            && rest.get(..header.size_bytes()).is_some_and(crc_is_valid)
-            && !offsets.is_empty()
-            // Only a client that reads can ask for an offset inside a batch.
-            && (header.base_offset == offsets.start || len == 0 && header.base_offset < offsets.start)
-            && header.next_offset() > offsets.start
-            && self.log.epoch_of(offsets.start) == Some(header.leader_epoch)
+    fn intact_batches_bytes(&self, bytes: &[u8], offsets: Range<i64>) -> usize {
+        let mut intact_bytes = 0;
+        let mut offset = offsets.start;
+        while offset < offsets.end
+            && let Some(header) = bytes.get(intact_bytes..).and_then(first_intact_batch)
         {
-            len += header.size_bytes();
-            offsets.start = header.next_offset();
+            // The checksum covers neither the base offset nor the leader epoch. Only a client that
+            // reads can ask for an offset inside a batch.
+            let is_first = intact_bytes == 0;
+            let has_valid_base =
+                header.base_offset == offset || (is_first && header.base_offset < offset);
+            let contains_offset = has_valid_base && header.next_offset() > offset;
+            if !contains_offset || self.log.epoch_of(offset) != Some(header.leader_epoch) {
+                break;
+            }
+
+            intact_bytes += header.size_bytes();
+            offset = header.next_offset();
         }
-        len
+        intact_bytes
     }
 }
 
-fn read_piece(path: &std::path::Path, position: i64, max_bytes: usize) -> Result<Piece, ErrorCode> {
-    let failed = |error: io::Error| match error.kind() {
-        io::ErrorKind::NotFound => ErrorCode::SnapshotNotFound,
-        _ => {
-            warn!(path = %path.display(), %error, "failed to read metadata snapshot for a follower");
-            ErrorCode::KafkaStorageError
+/// Reads up to `max_bytes` of a snapshot file from `position` on. Blocks.
+fn read_piece(path: &Path, position: i64, max_bytes: usize) -> Result<Piece, ErrorCode> {
+    let error_code = |error: io::Error| {
+        if error.kind() == io::ErrorKind::NotFound {
+            return ErrorCode::SnapshotNotFound;
         }
+        warn!(path = %path.display(), %error, "failed to read metadata snapshot for a follower");
+        ErrorCode::KafkaStorageError
     };
-    let file = File::open(path).map_err(failed)?;
-    let size = file.metadata().map_err(failed)?.len();
-    let from = u64::try_from(position).map_err(|_| ErrorCode::PositionOutOfRange)?;
-    let left = size.checked_sub(from).filter(|left| *left > 0);
-    let left = left.ok_or(ErrorCode::PositionOutOfRange)?;
-    let mut bytes = vec![0; max_bytes.min(usize::try_from(left).unwrap_or(usize::MAX))];
-    file.read_exact_at(&mut bytes, from).map_err(failed)?;
+    let file = File::open(path).map_err(error_code)?;
+    let size_bytes = file.metadata().map_err(error_code)?.len();
+
+    let position = match u64::try_from(position) {
+        Ok(position) if position < size_bytes => position,
+        _ => return Err(ErrorCode::PositionOutOfRange),
+    };
+    let remaining_bytes = usize::try_from(size_bytes - position).unwrap_or(usize::MAX);
+
+    let mut bytes = vec![0; max_bytes.min(remaining_bytes)];
+    file.read_exact_at(&mut bytes, position)
+        .map_err(error_code)?;
     Ok(Piece {
-        size_bytes: i64::try_from(size).unwrap_or(i64::MAX),
+        size_bytes: i64::try_from(size_bytes).unwrap_or(i64::MAX),
         bytes: bytes.into(),
     })
 }
@@ -421,6 +475,7 @@ mod tests {
     use ottla_metadata::records::NoOpRecord;
     use ottla_metadata::{MetadataVersion, Record};
     use ottla_replica::test_dirs;
+    use ottla_storage::batch::BatchHeader;
     use tempfile::TempDir;
 
     use super::*;
@@ -436,11 +491,13 @@ mod tests {
         let dirs = test_dirs::open(dir.path());
         let (log, _) =
             MetadataLog::open(dirs.open_metadata_log(Arc::default(), 0).unwrap()).unwrap();
+
         for epoch in [1, 1, 1, 1, 1, 3, 3, 3, 3, 3] {
             let record = Record::from(NoOpRecord {});
             log.append(&[record], MetadataVersion::LATEST, epoch, 0)
                 .unwrap();
         }
+
         let leader = Arc::new(LeaderLog::new(&log, 3, Box::new(|_, _| {})));
         (dir, dirs, log, leader)
     }
@@ -468,12 +525,14 @@ mod tests {
         let (_dir, _dirs, log, leader) = leader();
         let fetch = async |request| leader.fetch(request).await.unwrap().result;
         assert_eq!(fetch(ask(0, 0)).await, FetchResult::Records(Bytes::new()));
+
         commit(&log, &leader);
         let FetchResult::Records(first) = fetch(ask(0, 0)).await else {
             panic!("records")
         };
         let header = BatchHeader::parse(&first).unwrap();
         assert_eq!((header.base_offset, header.size_bytes()), (0, first.len()));
+
         let many = FollowerFetch {
             max_bytes: 1 << 20,
             ..ask(3, 1)
@@ -482,6 +541,7 @@ mod tests {
             panic!("records")
         };
         assert_eq!(rest.len(), 7 * first.len());
+
         for (offset, last_epoch, epoch, end_offset) in
             [(7, 1, 1, 5), (6, 2, 1, 5), (11, 3, 3, 10), (10, 4, 3, 10)]
         {
@@ -504,8 +564,10 @@ mod tests {
             };
             leader.fetch(request).await.unwrap_err()
         };
+
         assert_eq!(refused(2).await, ErrorCode::FencedLeaderEpoch);
         assert_eq!(refused(4).await, ErrorCode::UnknownLeaderEpoch);
+
         log.close().unwrap();
         assert_eq!(refused(3).await, ErrorCode::BrokerNotAvailable);
     }
@@ -518,14 +580,17 @@ mod tests {
             wait_max: Duration::from_millis(100),
             ..ask(10, 3)
         };
+
         leader.lead_until(Some(Instant::now() + Duration::from_secs(3600)));
         assert!(leader.fetch(pending).await.is_ok());
+
         // The leadership times out while the fetch waits for new records.
         leader.lead_until(Some(Instant::now() + Duration::from_millis(50)));
         let refused = leader.fetch(pending).await;
         assert_eq!(refused.unwrap_err(), ErrorCode::NotLeaderOrFollower);
         let refused = leader.fetch(ask(0, 0)).await;
         assert_eq!(refused.unwrap_err(), ErrorCode::NotLeaderOrFollower);
+
         leader.lead_until(None);
         assert!(leader.fetch(ask(0, 0)).await.is_ok());
     }
@@ -539,22 +604,25 @@ mod tests {
             high_watermark: 10,
             ..ask(10, 3)
         };
+
         let waiting = tokio::spawn({
             let leader = leader.clone();
             async move { leader.fetch(request).await.unwrap() }
         });
+
         let behind = FollowerFetch {
             high_watermark: 9,
             ..request
         };
         // The follower has the records, but does not know yet that they are committed.
         assert_eq!(leader.fetch(behind).await.unwrap().high_watermark, 10);
+
         log.append(&[NoOpRecord {}.into()], MetadataVersion::LATEST, 3, 0)
             .unwrap();
         commit(&log, &leader);
-        let stretch = waiting.await.unwrap();
-        assert_eq!(stretch.high_watermark, 11);
-        assert!(matches!(stretch.result, FetchResult::Records(records) if !records.is_empty()));
+        let response = waiting.await.unwrap();
+        assert_eq!(response.high_watermark, 11);
+        assert!(matches!(response.result, FetchResult::Records(records) if !records.is_empty()));
     }
 
     #[tokio::test]
@@ -566,9 +634,11 @@ mod tests {
             epoch: 1,
         };
         std::fs::write(log.dir().join(id.file_name()), b"a snapshot").unwrap();
+
         let fetch = async |request| leader.fetch(request).await.unwrap().result;
         assert_eq!(fetch(ask(0, 0)).await, FetchResult::Snapshot(id));
         assert!(matches!(fetch(ask(2, 1)).await, FetchResult::Records(_)));
+
         log.log().delete_records_before(5).unwrap();
         let older = SnapshotId {
             end_offset: 1,
@@ -578,8 +648,10 @@ mod tests {
         assert_eq!(fetch(ask(2, 1)).await, FetchResult::Snapshot(id));
         assert_eq!(fetch(ask(5, 0)).await, FetchResult::Snapshot(id));
         assert!(matches!(fetch(ask(5, 1)).await, FetchResult::Records(_)));
+
         let piece = leader.snapshot_piece(3, id, 2, 4).await.unwrap();
         assert_eq!((piece.size_bytes, &piece.bytes[..]), (10, &b"snap"[..]));
+
         for (id, position, expected) in [
             (id, 10, ErrorCode::PositionOutOfRange),
             (id, -1, ErrorCode::PositionOutOfRange),

@@ -27,6 +27,7 @@ pub struct RaftMetrics {
     pub traffic: Traffic,
 }
 
+/// Collects the values of [`RaftMetrics`].
 pub(crate) struct RaftMeters {
     pub traffic: Arc<TrafficCounters>,
     started: Instant,
@@ -37,6 +38,8 @@ pub(crate) struct RaftMeters {
 struct Rates {
     appended: WindowedRate,
     fetched: WindowedRate,
+    /// `commit_ms` sums the latencies of the batches that `commits` counts, so their quotient is
+    /// the average.
     commits: WindowedRate,
     commit_ms: WindowedRate,
     errors: u64,
@@ -54,6 +57,7 @@ impl RaftMeters {
         }
     }
 
+    /// Records a batch that this node has appended as leader.
     pub fn appended(&self, first_offset: i64, end_offset: i64) {
         let mut rates = self.rates.lock();
         self.record(&mut rates.appended, (end_offset - first_offset) as f64);
@@ -62,6 +66,7 @@ impl RaftMeters {
         }
     }
 
+    /// Records the number of records that this node has appended as follower.
     pub fn fetched(&self, records: i64) {
         let mut rates = self.rates.lock();
         self.record(&mut rates.fetched, records as f64);
@@ -69,17 +74,14 @@ impl RaftMeters {
         rates.uncommitted.clear();
     }
 
+    /// Records the commit latency of the appended batches before `high_watermark`.
     pub fn committed(&self, high_watermark: i64) {
+        let is_committed = |(end_offset, _): &mut (i64, Instant)| *end_offset <= high_watermark;
         let mut rates = self.rates.lock();
-        while let Some((_, appended)) = rates
-            .uncommitted
-            .pop_front_if(|(end, _)| *end <= high_watermark)
-        {
+        while let Some((_, appended_at)) = rates.uncommitted.pop_front_if(is_committed) {
+            let latency_ms = appended_at.elapsed().as_secs_f64() * 1000.0;
             self.record(&mut rates.commits, 1.0);
-            self.record(
-                &mut rates.commit_ms,
-                appended.elapsed().as_secs_f64() * 1000.0,
-            );
+            self.record(&mut rates.commit_ms, latency_ms);
         }
     }
 
@@ -92,8 +94,10 @@ impl RaftMeters {
     }
 
     pub fn read(&self) -> RaftMetrics {
-        let (mut rates, now_ms) = (self.rates.lock(), self.now_ms());
+        let mut rates = self.rates.lock();
+        let now_ms = self.now_ms();
         let per_second = |rate: &mut WindowedRate| rate.per_second(windows(), now_ms);
+
         RaftMetrics {
             appended_records_per_second: per_second(&mut rates.appended),
             fetched_records_per_second: per_second(&mut rates.fetched),
@@ -113,6 +117,7 @@ impl RaftMeters {
     }
 }
 
+/// Returns Kafka's default of two windows of 30 seconds.
 fn windows() -> Windows {
     Windows::new(2, 30)
 }

@@ -1,6 +1,11 @@
-//! `__cluster_metadata-0` on disk: its batches, its snapshots and the quorum state. `leading`
-//! serves the log to followers; `fetching` requests it from the leader; `repair` removes damage
-//! before the log is opened.
+//! `__cluster_metadata-0` on disk: its batches, its snapshots and the quorum state.
+//!
+//! - `store` defines [`store::MetadataLog`], which loads, appends and syncs records. `following`,
+//!   `bootstrap`, `history`, `resources`, `restore` and `repair` add further methods to it.
+//! - `committed` has the image of the committed records, and `snapshots` writes it to disk.
+//! - `leading` serves the log to followers, and `fetching` requests it from the leader.
+//! - `repair` removes damage before the log is opened.
+//! - `batches`, `snapshot_file`, `quorum_state` and `positions` are the file formats.
 
 pub mod batches;
 mod bootstrap;

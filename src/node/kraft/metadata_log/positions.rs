@@ -25,7 +25,8 @@ const ENDS_EARLY: &str = "ends-early\n";
 
 /// Returns the position in the file `name`; `None` if the file is missing or damaged.
 pub(super) fn read(dir: &Path, name: &str) -> Option<LogPosition> {
-    let text = String::from_utf8(doubled_file::read(&dir.join(name))?).ok()?;
+    let bytes = doubled_file::read(&dir.join(name))?;
+    let text = String::from_utf8(bytes).ok()?;
     let (end_offset, epoch) = text.lines().next()?.split_once(' ')?;
     Some(LogPosition {
         epoch: epoch.parse().ok()?,
@@ -63,6 +64,7 @@ pub(super) fn replace_with_early_end(
     doubled_file::replace(disk, &dir.join(LOST), text.as_bytes())
 }
 
+/// Formats a position with a fixed width, so that it can be overwritten in place.
 fn line(LogPosition { epoch, end_offset }: LogPosition) -> String {
     format!("{end_offset:020} {epoch:010}\n")
 }

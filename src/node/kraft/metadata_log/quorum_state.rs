@@ -23,7 +23,8 @@ use crate::doubled_file;
 
 pub const FILE_NAME: &str = "quorum-state";
 const COPY_NAME: &str = "quorum-state.copy";
-const NOBODY: i32 = -1;
+/// Node id for an unknown leader, or if this node has not voted.
+pub(crate) const NO_NODE: i32 = -1;
 
 /// Quorum state that must survive a restart.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,9 +77,9 @@ impl QuorumState {
     /// Returns the state of a node that does not know any leader yet.
     pub fn unattached(static_voters: Option<Vec<i32>>) -> Self {
         Self {
-            leader_id: NOBODY,
+            leader_id: NO_NODE,
             leader_epoch: 0,
-            voted_id: NOBODY,
+            voted_id: NO_NODE,
             voted_directory_id: Uuid::nil(),
             static_voters,
         }
@@ -102,26 +103,30 @@ impl QuorumState {
     ) -> Result<Option<Self>, QuorumStateError> {
         // Apache Kafka does not update the copy.
         let copy = Self::read_copy(dir).filter(|copy| copy.leader_epoch >= log_epoch);
-        match (Self::read(dir), copy) {
-            (Err(error @ QuorumStateError::Io { .. }), _) => Err(error),
-            (file, None) => file,
-            // Either the file is damaged, or Apache Kafka has written it.
-            (Ok(Some(file)), Some(copy))
-                if may_vote && file != copy && file.leader_epoch >= copy.leader_epoch =>
-            {
-                Ok(Some(Self::abstaining(
-                    file.leader_epoch,
-                    copy.static_voters,
-                )))
-            }
-            (_, copy) => Ok(copy),
+        let (file, copy) = match (Self::read(dir), copy) {
+            (Err(error @ QuorumStateError::Io { .. }), _) => return Err(error),
+            (file, None) => return file,
+            (file, Some(copy)) => (file, copy),
+        };
+
+        // If a valid file differs from its copy, either it is damaged, or Apache Kafka has written
+        // it. The vote in its epoch is then uncertain.
+        if may_vote
+            && let Ok(Some(file)) = file
+            && file != copy
+            && file.leader_epoch >= copy.leader_epoch
+        {
+            let state = Self::abstaining(file.leader_epoch, copy.static_voters);
+            return Ok(Some(state));
         }
+        Ok(Some(copy))
     }
 
     /// Returns whether both the file and its copy contain this state.
     pub(super) fn is_stored(&self, dir: &Path) -> bool {
-        let both = [Self::read(dir).ok().flatten(), Self::read_copy(dir)];
-        both.iter().all(|state| state.as_ref() == Some(self))
+        let file = Self::read(dir).ok().flatten();
+        let copy = Self::read_copy(dir);
+        file.as_ref() == Some(self) && copy.as_ref() == Some(self)
     }
 
     /// Returns whether Ottla has written the state in or after the epoch of the last record in the
@@ -145,10 +150,11 @@ impl QuorumState {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(source) => return Err(QuorumStateError::Io { path, source }),
         };
-        let state = serde_json::from_slice(&text).and_then(Self::from_layout);
-        state
-            .map(Some)
-            .map_err(|source| QuorumStateError::Content { path, source })
+
+        match serde_json::from_slice(&text).and_then(Self::from_layout) {
+            Ok(state) => Ok(Some(state)),
+            Err(source) => Err(QuorumStateError::Content { path, source }),
+        }
     }
 
     /// Replaces the copy and the file, and syncs them. Must complete before any response that
@@ -160,6 +166,7 @@ impl QuorumState {
             path: path.clone(),
             source: error.into(),
         })?;
+
         // The copy comes first, so that it is never older than a state that other nodes have seen.
         doubled_file::replace(disk, &dir.join(COPY_NAME), &text)?;
         disk.replace(&path, &text)
@@ -172,15 +179,12 @@ impl QuorumState {
             })?,
             None => Uuid::nil(),
         };
+
         let static_voters = match layout.data_version {
-            0 => Some(
-                layout
-                    .current_voters
-                    .unwrap_or_default()
-                    .iter()
-                    .map(|voter| voter.voter_id)
-                    .collect(),
-            ),
+            0 => {
+                let voters = layout.current_voters.unwrap_or_default();
+                Some(voters.iter().map(|voter| voter.voter_id).collect())
+            }
             1 => None,
             other => {
                 return Err(serde_json::Error::custom(format!(
@@ -188,6 +192,7 @@ impl QuorumState {
                 )));
             }
         };
+
         Ok(Self {
             leader_id: layout.leader_id,
             leader_epoch: layout.leader_epoch,
@@ -198,24 +203,32 @@ impl QuorumState {
     }
 
     fn layout(&self) -> Layout {
-        let voters = self.static_voters.as_ref();
-        Layout {
-            cluster_id: voters.map(|_| String::new()),
+        let version_1 = Layout {
+            cluster_id: None,
             leader_id: self.leader_id,
             leader_epoch: self.leader_epoch,
             voted_id: self.voted_id,
-            voted_directory_id: voters
-                .is_none()
-                .then(|| uuid_to_string(self.voted_directory_id)),
-            applied_offset: voters.map(|_| 0),
-            current_voters: voters.map(|ids| {
-                ids.iter()
-                    .map(|voter_id| LayoutVoter {
-                        voter_id: *voter_id,
-                    })
-                    .collect()
-            }),
-            data_version: if voters.is_some() { 0 } else { 1 },
+            voted_directory_id: Some(uuid_to_string(self.voted_directory_id)),
+            applied_offset: None,
+            current_voters: None,
+            data_version: 1,
+        };
+        let Some(voter_ids) = &self.static_voters else {
+            return version_1;
+        };
+
+        // The cluster id and the applied offset have the constant values that Apache Kafka writes.
+        let voters = voter_ids
+            .iter()
+            .map(|&voter_id| LayoutVoter { voter_id })
+            .collect();
+        Layout {
+            cluster_id: Some(String::new()),
+            voted_directory_id: None,
+            applied_offset: Some(0),
+            current_voters: Some(voters),
+            data_version: 0,
+            ..version_1
         }
     }
 }
@@ -225,14 +238,21 @@ mod tests {
     use super::*;
 
     /// Written by Kafka 4.3.1.
-    const STATIC: &str = r#"{"clusterId":"","leaderId":1,"leaderEpoch":2,"votedId":-1,"appliedOffset":0,"currentVoters":[{"voterId":1}],"data_version":0}"#;
-    const IN_THE_LOG: &str = r#"{"leaderId":101,"leaderEpoch":1,"votedId":-1,"votedDirectoryId":"AAAAAAAAAAAAAAAAAAAAAA","data_version":1}"#;
+    const STATIC: &str = concat!(
+        r#"{"clusterId":"","leaderId":1,"leaderEpoch":2,"votedId":-1,"appliedOffset":0,"#,
+        r#""currentVoters":[{"voterId":1}],"data_version":0}"#,
+    );
+    const IN_THE_LOG: &str = concat!(
+        r#"{"leaderId":101,"leaderEpoch":1,"votedId":-1,"#,
+        r#""votedDirectoryId":"AAAAAAAAAAAAAAAAAAAAAA","data_version":1}"#,
+    );
 
     #[test]
     fn both_layouts_are_read_and_written_back_to_the_byte() {
         for text in [STATIC, IN_THE_LOG] {
             let dir = tempfile::tempdir().unwrap();
             fs::write(dir.path().join(FILE_NAME), text).unwrap();
+
             let state = QuorumState::read(dir.path()).unwrap().unwrap();
             state.write(&Disk::new(dir.path()), dir.path()).unwrap();
             assert_eq!(
@@ -246,6 +266,7 @@ mod tests {
     fn invalid_quorum_states_are_reported() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(QuorumState::read(dir.path()).unwrap(), None);
+
         for text in [
             "",
             "{}",

@@ -23,6 +23,7 @@ pub(super) const RESERVE_INTERVAL_MS: i64 = 1_000;
 /// State that all clones of a [`MetadataLog`] share.
 #[derive(Default)]
 pub(super) struct ResourceState {
+    /// See [`MetadataLog::set_waits_for_resources`].
     may_wait: AtomicBool,
     is_disk_full: AtomicBool,
     /// Number of operations that have failed and are being retried.
@@ -83,21 +84,24 @@ impl MetadataLog {
         mut operation: impl FnMut() -> Result<T, E>,
     ) -> Result<T, MetadataLogError> {
         let mut backoff = Backoff::default();
-        let (mut blocked, mut has_closed_files) = (None, false);
+        let mut blocked = None;
+        let mut has_closed_files = false;
+
         loop {
             let error = match operation() {
-                Ok(done) => return Ok(done),
+                Ok(value) => return Ok(value),
                 Err(error) => error.into(),
             };
-            let cause = io_error(&error).filter(|cause| is_transient(cause));
-            let Some(cause) = cause.filter(|_| !self.log().is_offline()) else {
-                return Err(error);
+            let cause = match io_cause(&error) {
+                Some(cause) if is_transient(cause) && !self.log().is_offline() => cause,
+                _ => return Err(error),
             };
+
+            // Free the resource if that is possible, and retry at once. Waiting is the last resort.
             if is_disk_full(cause) && self.log().disk().release_reserve() {
                 self.set_disk_full(true);
-            } else if is_out_of_descriptors(cause)
-                && !std::mem::replace(&mut has_closed_files, true)
-            {
+            } else if is_out_of_descriptors(cause) && !has_closed_files {
+                has_closed_files = true;
                 self.log().disk().close_idle_files();
             } else if self.resources.may_wait.load(Ordering::Acquire) {
                 warn!(%error, "metadata log is blocked; retrying");
@@ -111,10 +115,8 @@ impl MetadataLog {
 
     fn set_disk_full(&self, is_full: bool) {
         let dir = self.dir().display();
-        match (
-            self.resources.is_disk_full.swap(is_full, Ordering::AcqRel),
-            is_full,
-        ) {
+        let was_full = self.resources.is_disk_full.swap(is_full, Ordering::AcqRel);
+        match (was_full, is_full) {
             (false, true) => warn!(%dir, "disk of the metadata log is full; using its reserve"),
             (true, false) => info!(%dir, "disk of the metadata log has free space again"),
             _ => {}
@@ -129,7 +131,8 @@ fn is_disk_full(error: &io::Error) -> bool {
     )
 }
 
-fn io_error(error: &MetadataLogError) -> Option<&io::Error> {
+/// Returns the error of the operating system that has caused `error`, if there is one.
+fn io_cause(error: &MetadataLogError) -> Option<&io::Error> {
     match error {
         MetadataLogError::Storage(StorageError::Io { source, .. })
         | MetadataLogError::Append(AppendError::Storage(StorageError::Io { source, .. }))
@@ -155,7 +158,9 @@ mod tests {
         let dirs = test_dirs::open(dir.path());
         let log = MetadataLog::of(dirs.open_metadata_log(Arc::default(), 0).unwrap());
         log.set_waits_for_resources(true);
-        let (path, source) = (dir.path().to_owned(), io::Error::from_raw_os_error(EMFILE));
+
+        let path = dir.path().to_owned();
+        let source = io::Error::from_raw_os_error(EMFILE);
         let mut failure = Some(SnapshotError::Io { path, source });
         log.retry(|| failure.take().map_or(Ok(()), Err)).unwrap();
     }

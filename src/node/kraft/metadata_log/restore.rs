@@ -31,6 +31,8 @@ pub fn prepare(config: &BrokerConfig) -> Result<String, MetadataLogError> {
             dir.display()
         ));
     }
+
+    // The lock of the directory ensures that the node is stopped.
     let _lock = LogDirs::open(std::slice::from_ref(&config.metadata_log_dir), None)?;
     let disk = Disk::new(&config.metadata_log_dir);
     if config.is_controller {
@@ -40,6 +42,7 @@ pub fn prepare(config: &BrokerConfig) -> Result<String, MetadataLogError> {
     }
 }
 
+/// Marks the log of a controller, so that its next election needs all voters.
 fn mark_restored(disk: &Disk, dir: &Path) -> Result<String, MetadataLogError> {
     // A backup that copies one file after the other can have an offset beyond the end of its log,
     // which would count as damage.
@@ -49,6 +52,7 @@ fn mark_restored(disk: &Disk, dir: &Path) -> Result<String, MetadataLogError> {
         &dir.join(RESTORED),
         b"The next election needs all voters.\n",
     )?;
+
     Ok(
         "Start the node. The next election waits for all voters, so that the controller with the \
          latest metadata becomes the leader."
@@ -56,19 +60,17 @@ fn mark_restored(disk: &Disk, dir: &Path) -> Result<String, MetadataLogError> {
     )
 }
 
+/// Renames the log of a broker, so that it fetches the metadata again.
 fn set_aside(disk: &Disk, parent: &Path, dir: &Path) -> Result<String, MetadataLogError> {
-    let name = suffixed_dir_name(
-        &TopicPartition::new(METADATA_TOPIC, 0),
-        Uuid::new_v4(),
-        "stray",
-    );
-    let kept = parent.join(name);
-    disk.rename(dir, &kept)?;
+    let partition = TopicPartition::new(METADATA_TOPIC, 0);
+    let stray_dir = parent.join(suffixed_dir_name(&partition, Uuid::new_v4(), "stray"));
+    disk.rename(dir, &stray_dir)?;
     disk.sync_dir(parent)?;
+
     Ok(format!(
         "The next start fetches the metadata from the quorum leader. The previous metadata log is \
          in {}; keep it until you have verified the topics and the ACLs.",
-        kept.display()
+        stray_dir.display()
     ))
 }
 

@@ -23,6 +23,8 @@ use super::batches::{BATCH_BYTES_MAX, Entry, MetadataBatchError, data_batch, dec
 /// below the maximum batch size.
 const RECORDS_PER_BATCH: usize = 1024;
 const PART_SUFFIX: &str = "part";
+/// Permissions of a complete snapshot: read-only for the owner.
+const READ_ONLY_MODE: u32 = 0o400;
 
 pub const BOOTSTRAP_FILE: &str = "bootstrap.checkpoint";
 
@@ -97,6 +99,7 @@ impl SnapshotId {
         if end_offset.len() != 20 || epoch.len() != 10 {
             return None;
         }
+
         Some(Self {
             end_offset: end_offset.parse().ok()?,
             epoch: epoch.parse().ok()?,
@@ -125,21 +128,26 @@ pub fn write(
         path: part.clone(),
         source,
     };
+
     let file = OpenOptions::new()
         .write(true)
         .create(true)
         .truncate(true)
         .open(&part)
         .map_err(io_error)?;
+
     let mut writer = Writer {
         out: BufWriter::new(file),
         next_offset: 0,
         head,
     };
-    writer.body(records).map_err(|error| match error {
-        WriteError::Io(source) => io_error(source),
-        WriteError::Record(error) => SnapshotError::Record(error),
-    })?;
+    writer
+        .write_snapshot(records)
+        .map_err(|error| match error {
+            WriteError::Io(source) => io_error(source),
+            WriteError::Record(error) => SnapshotError::Record(error),
+        })?;
+
     let file = writer
         .out
         .into_inner()
@@ -171,67 +179,77 @@ pub(super) fn read_batches<E: From<SnapshotError>>(
         path: path.to_owned(),
         source,
     })?;
-    let shape = |error| SnapshotError::Shape {
+    let shape_error = |error| SnapshotError::Shape {
         path: path.to_owned(),
         error,
     };
+    let batch_error = |source| SnapshotError::Batch {
+        path: path.to_owned(),
+        source,
+    };
+
     let mut reader = Reader::default();
     let mut rest = bytes.as_slice();
-    loop {
-        let decoded = decode_first(rest);
-        let decoded = decoded.map_err(|source| SnapshotError::Batch {
-            path: path.to_owned(),
-            source,
-        })?;
-        let Some((header, entries)) = decoded else {
-            break;
-        };
+    while let Some((header, entries)) = decode_first(rest).map_err(batch_error)? {
         for entry in entries {
-            reader.take(entry).map_err(shape)?;
+            reader.add(entry).map_err(shape_error)?;
         }
         consume(std::mem::take(&mut reader.records))?;
         rest = rest.get(header.size_bytes()..).unwrap_or_default();
     }
-    match (reader.has_header, reader.has_footer) {
-        (true, true) => Ok(reader.snapshot()),
-        (false, _) => Err(shape(ShapeError::MissingHeader).into()),
-        (true, false) => Err(shape(ShapeError::MissingFooter).into()),
+
+    if !reader.has_header {
+        return Err(shape_error(ShapeError::MissingHeader).into());
     }
+    if !reader.has_footer {
+        return Err(shape_error(ShapeError::MissingFooter).into());
+    }
+    Ok(reader.into_snapshot())
 }
 
 /// Returns whether the file consists of batches with valid checksums, and ends with the footer.
 /// Decodes no metadata records.
 pub(super) fn is_intact(path: &Path) -> io::Result<bool> {
     let mut file = BufReader::new(File::open(path)?);
-    let (mut batch, mut has_footer) = (Vec::new(), false);
+    let mut batch = Vec::new();
+    let mut has_footer = false;
+
     loop {
         batch.clear();
-        if (&mut file)
-            .take(HEADER_BYTES as u64)
-            .read_to_end(&mut batch)?
-            == 0
-        {
+        let header_bytes = read_up_to(&mut file, HEADER_BYTES, &mut batch)?;
+        if header_bytes == 0 {
             return Ok(has_footer);
         }
-        let header = BatchHeader::parse(&batch).ok();
-        let Some(header) =
-            header.filter(|header| !has_footer && header.size_bytes() <= 2 * BATCH_BYTES_MAX)
-        else {
+
+        let Ok(header) = BatchHeader::parse(&batch) else {
             return Ok(false);
         };
-        let rest_bytes = header.size_bytes().saturating_sub(HEADER_BYTES);
-        if (&mut file)
-            .take(rest_bytes as u64)
-            .read_to_end(&mut batch)?
-            < rest_bytes
-            || !crc_is_valid(&batch)
-        {
+        // Nothing may follow the footer. The size limit keeps a damaged length from exhausting the
+        // memory.
+        if has_footer || header.size_bytes() > 2 * BATCH_BYTES_MAX {
             return Ok(false);
         }
-        let footer = Entry::Control(ControlRecord::SnapshotFooter);
-        has_footer = header.is_control()
-            && matches!(decode_first(&batch), Ok(Some((_, entries))) if entries.contains(&footer));
+
+        let body_bytes = header.size_bytes().saturating_sub(HEADER_BYTES);
+        let read_bytes = read_up_to(&mut file, body_bytes, &mut batch)?;
+        if read_bytes < body_bytes || !crc_is_valid(&batch) {
+            return Ok(false);
+        }
+
+        has_footer = header.is_control() && contains_footer(&batch);
     }
+}
+
+/// Appends `size_bytes` bytes to `buffer`, or fewer at the end of the file. Returns their number.
+fn read_up_to(file: &mut impl Read, size_bytes: usize, buffer: &mut Vec<u8>) -> io::Result<usize> {
+    file.take(size_bytes as u64).read_to_end(buffer)
+}
+
+fn contains_footer(batch: &[u8]) -> bool {
+    let Ok(Some((_, entries))) = decode_first(batch) else {
+        return false;
+    };
+    entries.contains(&Entry::Control(ControlRecord::SnapshotFooter))
 }
 
 enum WriteError {
@@ -245,6 +263,7 @@ impl From<io::Error> for WriteError {
     }
 }
 
+/// Writes the batches of a snapshot with consecutive offsets.
 struct Writer<'a> {
     out: BufWriter<File>,
     next_offset: i64,
@@ -252,44 +271,45 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    fn body(&mut self, records: impl Iterator<Item = Record>) -> Result<(), WriteError> {
+    /// Writes the header, the records and the footer.
+    fn write_snapshot(&mut self, records: impl Iterator<Item = Record>) -> Result<(), WriteError> {
         let last_contained_log_timestamp = self.head.last_contained_log_timestamp;
-        let mut first = vec![ControlRecord::SnapshotHeader {
+        let mut header = vec![ControlRecord::SnapshotHeader {
             last_contained_log_timestamp,
         }];
         if let Some(quorum) = &self.head.quorum {
-            first.push(ControlRecord::KRaftVersion(quorum.kraft_version));
-            first.push(ControlRecord::KRaftVoters(quorum.voters.clone()));
+            header.push(ControlRecord::KRaftVersion(quorum.kraft_version));
+            header.push(ControlRecord::KRaftVoters(quorum.voters.clone()));
         }
-        self.control(&first)?;
+        self.write_control(&header)?;
+
         let mut records = records.peekable();
         while records.peek().is_some() {
             let chunk: Vec<Record> = records.by_ref().take(RECORDS_PER_BATCH).collect();
-            self.data(&chunk)?;
+            self.write_data(&chunk)?;
         }
-        self.control(&[ControlRecord::SnapshotFooter])
+
+        self.write_control(&[ControlRecord::SnapshotFooter])
     }
 
-    fn control(&mut self, records: &[ControlRecord]) -> Result<(), WriteError> {
+    fn write_control(&mut self, records: &[ControlRecord]) -> Result<(), WriteError> {
         let batch = control_batch(self.options(), self.head.now_ms, records);
-        self.put(&batch, records.len())
+        self.write_batch(&batch, records.len())
     }
 
     /// Writes the records as one batch, or splits them if they are too large for one.
-    fn data(&mut self, records: &[Record]) -> Result<(), WriteError> {
-        let batch = data_batch(
-            records,
-            self.head.metadata_version,
-            self.options(),
-            self.head.now_ms,
-        );
-        let batch = batch.map_err(WriteError::Record)?;
-        if batch.len() > BATCH_BYTES_MAX - HEADER_BYTES && records.len() > 1 {
+    fn write_data(&mut self, records: &[Record]) -> Result<(), WriteError> {
+        let version = self.head.metadata_version;
+        let batch = data_batch(records, version, self.options(), self.head.now_ms)
+            .map_err(WriteError::Record)?;
+
+        let is_too_large = batch.len() > BATCH_BYTES_MAX - HEADER_BYTES;
+        if is_too_large && records.len() > 1 {
             let (left, right) = records.split_at(records.len() / 2);
-            self.data(left)?;
-            return self.data(right);
+            self.write_data(left)?;
+            return self.write_data(right);
         }
-        self.put(&batch, records.len())
+        self.write_batch(&batch, records.len())
     }
 
     fn options(&self) -> BatchOptions {
@@ -300,13 +320,14 @@ impl Writer<'_> {
         }
     }
 
-    fn put(&mut self, batch: &[u8], records: usize) -> Result<(), WriteError> {
+    fn write_batch(&mut self, batch: &[u8], record_count: usize) -> Result<(), WriteError> {
         self.out.write_all(batch)?;
-        self.next_offset += i64::try_from(records).map_err(io::Error::other)?;
+        self.next_offset += i64::try_from(record_count).map_err(io::Error::other)?;
         Ok(())
     }
 }
 
+/// Collects the entries of a snapshot, and checks their order.
 #[derive(Default)]
 struct Reader {
     has_header: bool,
@@ -318,10 +339,11 @@ struct Reader {
 }
 
 impl Reader {
-    fn take(&mut self, entry: Entry) -> Result<(), ShapeError> {
+    fn add(&mut self, entry: Entry) -> Result<(), ShapeError> {
         if self.has_footer {
             return Err(ShapeError::RecordsAfterFooter);
         }
+
         match entry {
             Entry::Control(ControlRecord::SnapshotHeader {
                 last_contained_log_timestamp,
@@ -332,7 +354,7 @@ impl Reader {
             _ if !self.has_header => return Err(ShapeError::RecordsBeforeHeader),
             Entry::Control(ControlRecord::SnapshotFooter) => self.has_footer = true,
             Entry::Control(ControlRecord::KRaftVersion(version)) => {
-                self.kraft_version = Some(version)
+                self.kraft_version = Some(version);
             }
             Entry::Control(ControlRecord::KRaftVoters(voters)) => self.voters = Some(voters),
             Entry::Control(_) => return Err(ShapeError::UnexpectedControlRecord),
@@ -341,7 +363,7 @@ impl Reader {
         Ok(())
     }
 
-    fn snapshot(self) -> Snapshot {
+    fn into_snapshot(self) -> Snapshot {
         let quorum = match (self.kraft_version, self.voters) {
             (None, None) => None,
             (version, voters) => Some(Quorum {
@@ -361,9 +383,12 @@ impl Reader {
 pub fn adopt(path: &Path) -> Result<(), SnapshotError> {
     let part = part_path(path);
     read_batches(&part, |_| Ok::<_, SnapshotError>(()))?;
-    let file = OpenOptions::new().write(true).open(&part);
-    let published = file.and_then(|file| publish(&file, &part, path));
-    published.map_err(|source| SnapshotError::Io { path: part, source })
+
+    OpenOptions::new()
+        .write(true)
+        .open(&part)
+        .and_then(|file| publish(&file, &part, path))
+        .map_err(|source| SnapshotError::Io { path: part, source })
 }
 
 /// Returns the temporary name of an incomplete snapshot.
@@ -374,10 +399,12 @@ pub fn part_path(path: &Path) -> PathBuf {
     path.with_file_name(name)
 }
 
-/// As in Kafka, snapshots are read-only: they are never changed, only replaced by later ones.
+/// Durably renames the complete file `part` to `path`. As in Kafka, snapshots are read-only: they
+/// are never changed, only replaced by later ones.
 fn publish(file: &File, part: &Path, path: &Path) -> io::Result<()> {
-    file.set_permissions(Permissions::from_mode(0o400))?;
+    file.set_permissions(Permissions::from_mode(READ_ONLY_MODE))?;
     file.sync_all()?;
+
     fs::rename(part, path)?;
     match path.parent() {
         Some(dir) => File::open(dir)?.sync_all(),
@@ -403,6 +430,7 @@ mod tests {
         ] {
             let snapshot = read(&golden(id)).unwrap();
             let bytes = fs::read(golden(id)).unwrap();
+
             let dir = tempfile::tempdir().unwrap();
             let copy = dir.path().join(id);
             let head = Head {
@@ -413,6 +441,7 @@ mod tests {
                 now_ms: 0,
             };
             write(&copy, &head, snapshot.records.clone().into_iter()).unwrap();
+
             assert_eq!(fs::read(&copy).unwrap().len(), bytes.len(), "{id}");
             assert_eq!(read(&copy).unwrap(), snapshot, "{id}");
         }
@@ -423,6 +452,7 @@ mod tests {
         let bytes = fs::read(golden("bootstrap.checkpoint")).unwrap();
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("bootstrap.checkpoint");
+
         for len in 0..bytes.len() {
             fs::write(&path, &bytes[..len]).unwrap();
             assert!(read(&path).is_err(), "{len} bytes");
@@ -436,6 +466,7 @@ mod tests {
             epoch: 1,
         };
         assert_eq!(SnapshotId::parse(&id.file_name()), Some(id));
+
         for other in [
             "bootstrap.checkpoint",
             "x-1.checkpoint",

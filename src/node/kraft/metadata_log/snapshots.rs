@@ -5,6 +5,7 @@
 //! a leader nor a follower of the log may be blocked by a disk that writes gigabytes of metadata.
 
 use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
@@ -15,31 +16,41 @@ use tracing::{info, warn};
 
 use super::metrics::RaftMeters;
 use super::snapshot_file::{self, Head, Quorum, SnapshotId};
-use super::store::{Loaded, MetadataLog, MetadataLogError, control_voters};
+use super::store::{Loaded, MetadataLog, MetadataLogError, control_voters, io_error};
 
 /// Interval of the check for old snapshots and segments.
 pub(crate) const CLEANING_INTERVAL_MS: i64 = 60_000;
 /// Minimum age of the latest snapshot before damage to the metadata log causes a new one.
 const REPAIR_INTERVAL_MS: i64 = 500;
 
+/// Decides when the next snapshot is due, and owns the thread that writes it.
 pub(crate) struct Snapshots {
     dir: PathBuf,
     limits: Limits,
-    bytes_since: u64,
-    last_ms: i64,
+
+    /// Size of the records that were committed after the newest snapshot.
+    bytes_since_snapshot: u64,
+    /// Time at which the last snapshot was started, or at which the node started.
+    last_snapshot_ms: i64,
+    /// Timestamp of the last committed record, for the header of the next snapshot.
     last_timestamp_ms: i64,
     /// End offset of the newest snapshot.
     end_offset: i64,
+
     /// Thread that writes a snapshot, and returns whether it has succeeded.
     writing: Option<JoinHandle<bool>>,
     /// Whether the snapshot in progress replaces damaged records.
     is_repairing: bool,
 }
 
+/// Settings for the interval and the retention of snapshots.
 struct Limits {
     bytes_between: u64,
+    /// 0 disables snapshots by time.
     interval_ms: i64,
+    /// Limit for the log and the snapshots together; negative if there is none.
     retention_bytes: i64,
+    /// Negative if there is no limit.
     retention_ms: i64,
 }
 
@@ -54,8 +65,8 @@ impl Snapshots {
                 retention_bytes: config.get(keys::METADATA_MAX_RETENTION_BYTES),
                 retention_ms: config.get(keys::METADATA_MAX_RETENTION_MS),
             },
-            bytes_since: loaded.bytes_since_snapshot,
-            last_ms: now_ms,
+            bytes_since_snapshot: loaded.bytes_since_snapshot,
+            last_snapshot_ms: now_ms,
             last_timestamp_ms: loaded.last_timestamp_ms,
             end_offset: loaded.replay.image().offset + 1,
             writing: None,
@@ -64,7 +75,7 @@ impl Snapshots {
     }
 
     pub(crate) fn record_commit(&mut self, size_bytes: u64, written_ms: i64) {
-        self.bytes_since += size_bytes;
+        self.bytes_since_snapshot += size_bytes;
         self.last_timestamp_ms = written_ms;
     }
 
@@ -78,49 +89,77 @@ impl Snapshots {
         now_ms: i64,
         sync: impl FnOnce() -> Result<i64, MetadataLogError>,
     ) {
-        if self
+        let is_writing = self
             .writing
             .as_ref()
-            .is_some_and(|writing| !writing.is_finished())
-            || replay.in_transaction()
-        {
+            .is_some_and(|writing| !writing.is_finished());
+        if is_writing || replay.in_transaction() {
             return;
         }
-        if std::mem::take(&mut self.is_repairing) && self.wait() {
-            self.replace_damage(log);
+
+        if self.is_repairing {
+            self.is_repairing = false;
+            let has_succeeded = self.wait();
+            if has_succeeded {
+                self.replace_damage(log);
+            }
         }
-        let is_large = self.bytes_since >= self.limits.bytes_between;
-        let is_old =
-            self.limits.interval_ms > 0 && now_ms - self.last_ms >= self.limits.interval_ms;
+
         let image = replay.image();
-        let has_damage = (0..=image.offset).contains(&log.served_damage.load(Ordering::Acquire));
-        // The interval limits the attempts if the snapshot cannot be written.
-        let repairs = has_damage && !(0..REPAIR_INTERVAL_MS).contains(&(now_ms - self.last_ms));
-        if !repairs && (!(is_large || is_old) || image.offset < self.end_offset) {
+        let damaged_offset = log.served_damage.load(Ordering::Acquire);
+        let has_damage = (0..=image.offset).contains(&damaged_offset);
+        if !self.is_due(image, has_damage, now_ms) {
             return;
         }
+
         // The records of a snapshot must be durable in the log too. Otherwise a crash could leave a
         // snapshot that is ahead of the log.
         if let Err(error) = sync() {
             warn!(%error, "metadata snapshot skipped: failed to sync metadata log");
             return;
         }
-        self.bytes_since = 0;
-        self.last_ms = now_ms;
+
+        self.bytes_since_snapshot = 0;
+        self.last_snapshot_ms = now_ms;
         self.end_offset = image.offset + 1;
-        let (image, path, head) = (
-            image.clone(),
-            self.path_of(image),
-            head(image, self.last_timestamp_ms, now_ms),
-        );
-        let meters = log.meters.clone();
-        let spawned = std::thread::Builder::new()
-            .name("metadata-snapshot".into())
-            .spawn(move || write(&image, &path, &head, &meters));
-        match spawned {
-            Ok(writing) => (self.writing, self.is_repairing) = (Some(writing), has_damage),
+        match self.spawn_writer(log, image, now_ms) {
+            Ok(writing) => {
+                self.writing = Some(writing);
+                self.is_repairing = has_damage;
+            }
             Err(error) => warn!(%error, "metadata snapshot skipped: failed to start thread"),
         }
+    }
+
+    fn is_due(&self, image: &Image, has_damage: bool, now_ms: i64) -> bool {
+        let age_ms = now_ms - self.last_snapshot_ms;
+
+        // The interval limits the attempts if the snapshot cannot be written.
+        let is_recent = (0..REPAIR_INTERVAL_MS).contains(&age_ms);
+        if has_damage && !is_recent {
+            return true;
+        }
+
+        let has_new_records = image.offset >= self.end_offset;
+        let is_large = self.bytes_since_snapshot >= self.limits.bytes_between;
+        let is_old = self.limits.interval_ms > 0 && age_ms >= self.limits.interval_ms;
+        has_new_records && (is_large || is_old)
+    }
+
+    fn spawn_writer(
+        &self,
+        log: &MetadataLog,
+        image: &Image,
+        now_ms: i64,
+    ) -> io::Result<JoinHandle<bool>> {
+        let path = self.path_of(image);
+        let head = head(image, self.last_timestamp_ms, now_ms);
+        let image = image.clone();
+        let meters = log.meters.clone();
+
+        std::thread::Builder::new()
+            .name("metadata-snapshot".into())
+            .spawn(move || write(&image, &path, &head, &meters))
     }
 
     /// Deletes the oldest snapshots while the total size or their age exceeds the limit, and the
@@ -134,11 +173,13 @@ impl Snapshots {
     /// Waits until the snapshot in progress has been written. Returns whether there was one, and it
     /// has succeeded.
     pub(crate) fn wait(&mut self) -> bool {
-        let written = self.writing.take().map(JoinHandle::join);
-        if matches!(written, Some(Err(_))) {
+        let Some(writing) = self.writing.take() else {
+            return false;
+        };
+        writing.join().unwrap_or_else(|_| {
             warn!("metadata snapshot thread panicked");
-        }
-        matches!(written, Some(Ok(true)))
+            false
+        })
     }
 
     /// Advances the log start offset to the newest snapshot, so that followers before it fetch the
@@ -146,39 +187,46 @@ impl Snapshots {
     fn replace_damage(&self, log: &MetadataLog) {
         let end_offset = self.end_offset;
         if let Err(error) = log.log().delete_records_before(end_offset) {
-            return warn!(%error, "failed to delete metadata log segments before the snapshot");
+            warn!(%error, "failed to delete metadata log segments before the snapshot");
+            return;
         }
-        let replaced = |offset| (offset < end_offset).then_some(-1);
-        if (log
-            .served_damage
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, replaced))
-        .is_ok()
-        {
+
+        // Damage that was found after the end of this snapshot stays recorded, and needs another
+        // one.
+        let clear_if_replaced = |offset| (offset < end_offset).then_some(-1);
+        let cleared =
+            log.served_damage
+                .fetch_update(Ordering::AcqRel, Ordering::Acquire, clear_if_replaced);
+        if cleared.is_ok() {
             info!(end_offset, "replaced damaged metadata with a new snapshot");
         }
     }
 
     fn try_clean(&self, log: &MetadataLog, now_ms: i64) -> Result<(), MetadataLogError> {
         let snapshots = log.snapshots()?;
-        let size_of = |path: &PathBuf| fs::metadata(path).map_or(0, |meta| meta.len());
-        let mut total: u64 = snapshots.iter().map(|(_, path)| size_of(path)).sum();
-        total += log.log().size_bytes();
+        let file_size = |path: &PathBuf| fs::metadata(path).map_or(0, |meta| meta.len());
+        let snapshots_bytes: u64 = snapshots.iter().map(|(_, path)| file_size(path)).sum();
+        let mut total_bytes = snapshots_bytes + log.log().size_bytes();
+
+        // Only a snapshot with a successor is deleted, so the newest one always remains.
         let mut keep_from = None;
         for pair in snapshots.windows(2) {
             let [(_, oldest), (next, _)] = pair else {
                 break;
             };
             let is_large = self.limits.retention_bytes >= 0
-                && i64::try_from(total).unwrap_or(i64::MAX) > self.limits.retention_bytes;
+                && i64::try_from(total_bytes).unwrap_or(i64::MAX) > self.limits.retention_bytes;
             let is_old = self.limits.retention_ms >= 0
                 && now_ms - modified_ms(oldest) > self.limits.retention_ms;
             if !is_large && !is_old {
                 break;
             }
-            total = total.saturating_sub(size_of(oldest));
+
+            total_bytes = total_bytes.saturating_sub(file_size(oldest));
             remove(oldest)?;
             keep_from = Some(next.end_offset);
         }
+
         if let Some(end_offset) = keep_from {
             if let Err(error) = log.log().delete_records_before(end_offset) {
                 warn!(%error, "failed to delete metadata log segments before the snapshot");
@@ -197,6 +245,7 @@ impl Snapshots {
     }
 }
 
+/// Returns the header data for a snapshot of `image`.
 pub(super) fn head(image: &Image, last_timestamp_ms: i64, now_ms: i64) -> Head {
     let kraft_version = image.features.kraft_version;
     Head {
@@ -211,6 +260,7 @@ pub(super) fn head(image: &Image, last_timestamp_ms: i64, now_ms: i64) -> Head {
     }
 }
 
+/// Writes a snapshot, and returns whether that has succeeded. Blocks.
 fn write(image: &Image, path: &Path, head: &Head, meters: &RaftMeters) -> bool {
     let written = snapshot_file::write(path, head, image.records());
     match &written {
@@ -229,16 +279,12 @@ fn write(image: &Image, path: &Path, head: &Head, meters: &RaftMeters) -> bool {
 /// Renames the file before it is deleted, as in Kafka, so that a crash in between leaves no file
 /// with the name of a snapshot.
 fn remove(path: &Path) -> Result<(), MetadataLogError> {
-    let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(".deleted");
-    let deleted = path.with_file_name(name);
-    let removed = fs::rename(path, &deleted).and_then(|()| fs::remove_file(&deleted));
-    removed.map_err(|source| MetadataLogError::Io {
-        path: path.to_owned(),
-        source,
-    })
+    let deleted = path.with_added_extension("deleted");
+    fs::rename(path, &deleted).map_err(io_error(path))?;
+    fs::remove_file(&deleted).map_err(io_error(path))
 }
 
+/// Returns the modification time of a file. If it is unknown, the file never counts as old.
 fn modified_ms(path: &Path) -> i64 {
     let modified = fs::metadata(path).and_then(|meta| meta.modified());
     modified
@@ -299,13 +345,14 @@ mod tests {
         let mut snapshots = Snapshots {
             dir: log.dir().to_owned(),
             limits: LIMITS,
-            bytes_since: 0,
-            last_ms: 0,
+            bytes_since_snapshot: 0,
+            last_snapshot_ms: 0,
             last_timestamp_ms: 0,
             end_offset: 0,
             writing: None,
             is_repairing: false,
         };
+
         let mut replay = loaded.replay;
         let mut append = |record: Record, snapshots: &mut Snapshots| {
             let appended = log
@@ -317,6 +364,7 @@ mod tests {
             snapshots.maintain(&log, &replay, 0, || log.sync());
             snapshots.wait();
         };
+
         let name = "metadata.version".to_owned();
         append(
             FeatureLevelRecord {
@@ -330,10 +378,12 @@ mod tests {
             append(NoOpRecord {}.into(), &mut snapshots);
         }
         assert!(log.snapshots().unwrap().len() > 5);
+
         snapshots.clean(&log, 0);
         let remaining = log.snapshots().unwrap();
         let oldest = remaining.first().unwrap().0.end_offset;
         assert!(oldest > 0 && log.log().log_start_offset() == oldest);
+
         let before = replay.image().clone();
         drop((dirs, log));
         let (_dirs, _log, loaded) = open(dir.path());

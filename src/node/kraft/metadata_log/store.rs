@@ -16,12 +16,11 @@ use ottla_config::{BrokerConfig, Settings as _, keys};
 use ottla_metadata::image::{ImageError, Voter as ImageVoter};
 use ottla_metadata::raft::LogPosition;
 use ottla_metadata::{Image, MetadataVersion, Record, RecordError, Replay};
-use ottla_storage::batch::control::{ControlRecord, Voter, control_batch};
+use ottla_storage::batch::control::{ControlRecord, Voter, VoterEndpoint, control_batch};
 use ottla_storage::batch::{BatchError, BatchHeader, BatchOptions, ValidBatch};
 use ottla_storage::names::FileKind;
 use ottla_storage::{
-    AppendError, AppendOrigin, Log, LogConfig, ReadBound, ReadError, ReadOptions, ReadResult,
-    StorageError,
+    AppendError, AppendOrigin, Log, LogConfig, ReadBound, ReadError, ReadOptions, StorageError,
 };
 use thiserror::Error;
 
@@ -30,9 +29,12 @@ use super::metrics::RaftMeters;
 use super::positions::{self, SYNCED};
 use super::quorum_state::{QuorumState, QuorumStateError};
 use super::resources::ResourceState;
-use super::snapshot_file::{self, SnapshotError, SnapshotId};
+use super::snapshot_file::{self, Quorum, SnapshotError, SnapshotId};
 
+/// Size of one read while the log is replayed or searched.
 const READ_BYTES: usize = 1 << 20;
+/// Highest level of `metadata.version` that this build supports.
+const LATEST_LEVEL: i16 = MetadataVersion::LATEST.0;
 
 /// Error that prevents reading or writing the metadata log. A node cannot run without it.
 #[derive(Debug, Error)]
@@ -58,9 +60,10 @@ pub enum MetadataLogError {
     #[error("{path}: {source}")]
     Io { path: PathBuf, source: io::Error },
     #[error(
-        "{dir} is formatted with {feature}={level}, and Ottla supports the features of Apache Kafka 4.4 (metadata.version \
-         {latest}). The metadata log is still empty: remove meta.properties and __cluster_metadata-0 from that directory and format it \
-         again with --release-version 4.4", latest = MetadataVersion::LATEST.0
+        "{dir} is formatted with {feature}={level}, and Ottla supports the features of Apache \
+         Kafka 4.4 (metadata.version {LATEST_LEVEL}). The metadata log is still empty: remove \
+         meta.properties and __cluster_metadata-0 from that directory and format it again with \
+         --release-version 4.4"
     )]
     FormattedForNewerRelease {
         dir: PathBuf,
@@ -141,15 +144,34 @@ pub fn log_config(config: &BrokerConfig) -> LogConfig {
     }
 }
 
-/// State that was loaded at startup.
+/// State after a snapshot and the records that have been applied to it.
 #[derive(Clone)]
 pub struct Loaded {
     pub replay: Replay,
     /// The highest epoch in the log, its snapshots and `quorum-state`.
     pub epoch: i32,
+    /// Timestamp of the last applied batch.
     pub last_timestamp_ms: i64,
     /// Size of the log after the newest snapshot.
     pub bytes_since_snapshot: u64,
+}
+
+impl Loaded {
+    pub(super) fn empty() -> Self {
+        Self {
+            replay: Replay::new(Image::empty()),
+            epoch: 0,
+            last_timestamp_ms: 0,
+            bytes_since_snapshot: 0,
+        }
+    }
+
+    /// Sets `kraft.version` and the voters from the header of a snapshot.
+    pub(super) fn set_quorum(&mut self, quorum: &Quorum) {
+        let image = self.replay.image_mut();
+        image.features.kraft_version = quorum.kraft_version;
+        image.voters = Arc::new(quorum.voters.iter().map(image_voter).collect());
+    }
 }
 
 /// A control record that changes the voters or `kraft.version`.
@@ -207,45 +229,52 @@ impl MetadataLog {
         let mut changes = Vec::new();
         offset = offset.max(self.log.log_start_offset());
         while offset < self.log.log_end_offset() {
-            let read = self.read_at(offset, ReadBound::LogEnd)?;
-            let slice = read
-                .slice
-                .as_ref()
-                .ok_or(MetadataLogError::Stuck { from: offset })?;
-            let bytes = read_slice(slice, &self.dir)?;
-            let (new_changes, next) = quorum_changes(&bytes)?;
-            changes.extend(new_changes.into_iter().filter(|(at, _)| *at >= offset));
-            if next <= offset {
+            let bytes = self.read_bytes(offset, ReadBound::LogEnd)?;
+            let (new_changes, next_offset) = quorum_changes(&bytes)?;
+            if next_offset <= offset {
                 return Err(MetadataLogError::Stuck { from: offset });
             }
-            offset = next;
+
+            // The first batch may begin before `offset`.
+            changes.extend(new_changes.into_iter().filter(|(at, _)| *at >= offset));
+            offset = next_offset;
         }
         Ok(changes)
     }
 
-    /// Reads from the log. The error for a damaged range names its segment.
-    pub(super) fn read_at(
+    /// Reads the batches from `offset` on; the last one may be incomplete. Fails if there are none
+    /// before `bound`. The error for a damaged range names its segment.
+    pub(super) fn read_bytes(
         &self,
         offset: i64,
         bound: ReadBound,
-    ) -> Result<ReadResult, MetadataLogError> {
-        self.retry(|| self.log.read(&ReadOptions::new(offset, READ_BYTES, bound)))
-            .map_err(|error| {
-                let damaged_ranges = self.log.damaged_ranges();
-                match damaged_ranges
-                    .iter()
-                    .find(|range| (range.first_offset..range.next_offset).contains(&offset))
-                {
-                    Some(range) => MetadataLogError::Damaged {
-                        path: self.dir.join(FileKind::Log.file_name(range.segment_base)),
-                        first_offset: range.first_offset,
-                        next_offset: range.next_offset,
-                    },
-                    None => error,
-                }
-            })
+    ) -> Result<Vec<u8>, MetadataLogError> {
+        let options = ReadOptions::new(offset, READ_BYTES, bound);
+        let read = self
+            .retry(|| self.log.read(&options))
+            .map_err(|error| self.damage_at(offset).unwrap_or(error))?;
+
+        match &read.slice {
+            Some(slice) => read_slice(slice, &self.dir),
+            None => Err(MetadataLogError::Stuck { from: offset }),
+        }
     }
 
+    /// Returns the error for the damaged range that contains `offset`, if the log knows one.
+    fn damage_at(&self, offset: i64) -> Option<MetadataLogError> {
+        let damaged_ranges = self.log.damaged_ranges();
+        let range = damaged_ranges
+            .iter()
+            .find(|range| (range.first_offset..range.next_offset).contains(&offset))?;
+
+        Some(MetadataLogError::Damaged {
+            path: self.dir.join(FileKind::Log.file_name(range.segment_base)),
+            first_offset: range.first_offset,
+            next_offset: range.next_offset,
+        })
+    }
+
+    /// Wraps an open log without reading it.
     pub(super) fn of(log: Arc<Log>) -> Self {
         let dir = log.path();
         Self {
@@ -277,17 +306,15 @@ impl MetadataLog {
         self.append_batch(&batch, epoch, now_ms)
     }
 
+    /// Like [`Self::append`], for control records.
     pub fn append_control(
         &self,
         records: &[ControlRecord],
         epoch: i32,
         now_ms: i64,
     ) -> Result<Appended, MetadataLogError> {
-        self.append_batch(
-            &control_batch(BatchOptions::default(), now_ms, records),
-            epoch,
-            now_ms,
-        )
+        let batch = control_batch(BatchOptions::default(), now_ms, records);
+        self.append_batch(&batch, epoch, now_ms)
     }
 
     /// Syncs all appended records, including uncommitted ones, and returns the end offset of the
@@ -295,6 +322,7 @@ impl MetadataLog {
     pub fn sync(&self) -> Result<i64, MetadataLogError> {
         let end = self.log.log_end_offset();
         self.retry(|| self.log.flush())?;
+
         let synced = LogPosition {
             epoch: self.log.latest_epoch().unwrap_or(0),
             end_offset: end,
@@ -303,6 +331,7 @@ impl MetadataLog {
         if let Err(error) = positions::overwrite(&self.dir, SYNCED, synced) {
             tracing::debug!(%error, "failed to store the synced offset of the metadata log");
         }
+
         Ok(end)
     }
 
@@ -327,6 +356,7 @@ impl MetadataLog {
         self.meters.committed(high_watermark);
     }
 
+    /// Replaces `quorum-state` and syncs it. Blocks.
     pub fn write_quorum_state(&self, state: &QuorumState) -> Result<(), MetadataLogError> {
         self.retry(|| state.write(self.log.disk(), &self.dir))
     }
@@ -353,6 +383,7 @@ impl MetadataLog {
             self.log
                 .append_as_leader(batch.clone(), epoch, AppendOrigin::Raft, now_ms)
         })?;
+
         self.meters
             .appended(info.first_offset, self.log.log_end_offset());
         Ok(Appended {
@@ -361,46 +392,51 @@ impl MetadataLog {
         })
     }
 
+    /// Returns the state in the newest snapshot, or an empty one if there is none. Fails if records
+    /// are missing between the snapshot and the log.
     pub(super) fn load_snapshot(&self) -> Result<Loaded, MetadataLogError> {
-        let mut loaded = Loaded {
-            replay: Replay::new(Image::empty()),
-            epoch: 0,
-            last_timestamp_ms: 0,
-            bytes_since_snapshot: 0,
-        };
         let log_start = self.log.log_start_offset();
         let newest = self.snapshots()?.pop();
-        let reach = newest.as_ref().map_or(0, |(id, _)| id.end_offset);
-        if reach < log_start {
+        let snapshot_end = newest.as_ref().map_or(0, |(id, _)| id.end_offset);
+        if snapshot_end < log_start {
             let dir = self.dir.clone();
             return Err(MetadataLogError::NoSnapshot { log_start, dir });
         }
+
+        let mut loaded = Loaded::empty();
         let Some((id, path)) = newest else {
             return Ok(loaded);
         };
-        let offset = id.end_offset - 1;
-        if self.log.log_end_offset() == 0 && id.end_offset == 0 {
+
+        let is_newly_formatted = self.log.log_end_offset() == 0 && id.end_offset == 0;
+        if is_newly_formatted {
             Self::check_levels(&self.dir, &snapshot_file::read(&path)?.records)?;
         }
+
         // The snapshot with end offset 0 only contains bootstrap records, which are normally also
         // in the log. See `bootstrap` for the exception.
         let is_metadata = id.end_offset > 0 || self.begins_without_levels()?;
+        let last_offset = id.end_offset - 1;
         let snapshot = snapshot_file::read_batches(&path, |records| {
-            let mut records = records.iter().filter(|_| is_metadata);
-            records.try_for_each(|record| apply(&mut loaded.replay, record, offset, id.epoch))
+            if !is_metadata {
+                return Ok(());
+            }
+            records
+                .iter()
+                .try_for_each(|record| apply(&mut loaded.replay, record, last_offset, id.epoch))
         })?;
+
         if let Some(quorum) = &snapshot.quorum {
-            let image = loaded.replay.image_mut();
-            image.features.kraft_version = quorum.kraft_version;
-            image.voters = Arc::new(quorum.voters.iter().map(image_voter).collect());
+            loaded.set_quorum(quorum);
         }
-        loaded.replay.advance(offset, id.epoch);
+        loaded.replay.advance(last_offset, id.epoch);
+        loaded.epoch = id.epoch;
+        loaded.last_timestamp_ms = snapshot.last_contained_log_timestamp;
+
         // Reset the recorded changes. Otherwise an object of the snapshot that is deleted next
         // would look like one that was created and deleted within the same change, and would not be
         // reported.
         loaded.replay.take_delta();
-        loaded.epoch = id.epoch;
-        loaded.last_timestamp_ms = snapshot.last_contained_log_timestamp;
         Ok(loaded)
     }
 
@@ -415,31 +451,16 @@ impl MetadataLog {
             ReadBound::LogEnd => self.log.log_end_offset(),
             _ => self.log.high_watermark(),
         };
+
         while offset < end {
-            let read = self.read_at(offset, bound)?;
-            let bytes = match &read.slice {
-                Some(slice) => read_slice(slice, &self.dir)?,
-                None => return Err(MetadataLogError::Stuck { from: offset }),
-            };
             let from = offset;
-            for_each_batch(&bytes, |header, entries, size_bytes| {
-                // The checksum does not cover the offset.
-                if header.base_offset > offset {
-                    return Err(MetadataLogError::Stuck { from: offset });
-                }
-                // Skip records that the snapshot already contains: it may end in the middle of the
-                // first batch that is read.
-                for (at, entry) in (header.base_offset..).zip(entries) {
-                    if at >= offset {
-                        apply_entry(loaded, &entry, at, header.leader_epoch)?;
-                    }
-                }
+            let bytes = self.read_bytes(from, bound)?;
+            for batch in batches(&bytes) {
+                let (header, entries) = batch?;
+                apply_batch(loaded, &header, entries, offset)?;
                 offset = offset.max(header.next_offset());
-                loaded.epoch = loaded.epoch.max(header.leader_epoch);
-                loaded.last_timestamp_ms = header.max_timestamp;
-                loaded.bytes_since_snapshot += size_bytes as u64;
-                Ok(())
-            })?;
+            }
+
             if offset == from {
                 return Err(MetadataLogError::Stuck { from });
             }
@@ -467,35 +488,45 @@ pub fn apply_control(image: &mut Image, record: &ControlRecord) {
 /// Returns the quorum changes in the batches by offset, and the end offset of the batches. The
 /// changes take effect as soon as they are in the log.
 pub fn quorum_changes(batches: &[u8]) -> Result<(Vec<(i64, QuorumChange)>, i64), MetadataLogError> {
-    let (mut changes, mut end) = (Vec::new(), -1);
+    let mut changes = Vec::new();
+    let mut end_offset = -1;
     let mut rest = batches;
     while let Ok(header) = BatchHeader::parse(rest)
-        && let Some((batch, behind)) = rest.split_at_checked(header.size_bytes())
+        && let Some((batch, remaining)) = rest.split_at_checked(header.size_bytes())
     {
         // Data batches are skipped without decoding them.
         if header.is_control() {
-            for_each_batch(batch, |header, entries, _| {
-                for (offset, entry) in (header.base_offset..).zip(entries) {
-                    if let Entry::Control(record) = &entry {
-                        changes.extend(QuorumChange::of(record).map(|change| (offset, change)));
-                    }
-                }
-                Ok(())
-            })?;
+            changes.extend(quorum_changes_in_batch(batch)?);
         }
-        (rest, end) = (behind, header.next_offset());
+        rest = remaining;
+        end_offset = header.next_offset();
     }
-    Ok((changes, end))
+    Ok((changes, end_offset))
+}
+
+fn quorum_changes_in_batch(batch: &[u8]) -> Result<Vec<(i64, QuorumChange)>, MetadataLogError> {
+    let mut changes = Vec::new();
+    let Some((header, entries)) = batches(batch).next().transpose()? else {
+        return Ok(changes);
+    };
+
+    for (offset, entry) in (header.base_offset..).zip(entries) {
+        if let Entry::Control(record) = &entry
+            && let Some(change) = QuorumChange::of(record)
+        {
+            changes.push((offset, change));
+        }
+    }
+    Ok(changes)
 }
 
 /// Converts voters to the form used in control records.
 pub fn control_voters(voters: &[ImageVoter]) -> Vec<Voter> {
-    let endpoint =
-        |(name, host, port): &(String, String, u16)| ottla_storage::batch::control::VoterEndpoint {
-            name: name.clone(),
-            host: host.clone(),
-            port: *port,
-        };
+    let endpoint = |(name, host, port): &(String, String, u16)| VoterEndpoint {
+        name: name.clone(),
+        host: host.clone(),
+        port: *port,
+    };
     let voter = |voter: &ImageVoter| Voter {
         id: voter.id,
         directory_id: voter.directory_id,
@@ -506,16 +537,44 @@ pub fn control_voters(voters: &[ImageVoter]) -> Vec<Voter> {
     voters.iter().map(voter).collect()
 }
 
+/// Returns the snapshots in `dir`, oldest first.
 pub fn list_snapshots(dir: &Path) -> Result<Vec<(SnapshotId, PathBuf)>, MetadataLogError> {
-    let mut found = Vec::new();
+    let mut snapshots = Vec::new();
     for entry in fs::read_dir(dir).map_err(io_error(dir))? {
         let entry = entry.map_err(io_error(dir))?;
         if let Some(id) = entry.file_name().to_str().and_then(SnapshotId::parse) {
-            found.push((id, entry.path()));
+            snapshots.push((id, entry.path()));
         }
     }
-    found.sort();
-    Ok(found)
+
+    snapshots.sort();
+    Ok(snapshots)
+}
+
+/// Applies the entries of a batch from the offset `from` on. Fails if the batch begins later.
+fn apply_batch(
+    loaded: &mut Loaded,
+    header: &BatchHeader,
+    entries: Vec<Entry>,
+    from: i64,
+) -> Result<(), MetadataLogError> {
+    // The checksum does not cover the offset.
+    if header.base_offset > from {
+        return Err(MetadataLogError::Stuck { from });
+    }
+
+    // Skip records that the snapshot already contains: it may end in the middle of the
+    // first batch that is read.
+    for (offset, entry) in (header.base_offset..).zip(entries) {
+        if offset >= from {
+            apply_entry(loaded, &entry, offset, header.leader_epoch)?;
+        }
+    }
+
+    loaded.epoch = loaded.epoch.max(header.leader_epoch);
+    loaded.last_timestamp_ms = header.max_timestamp;
+    loaded.bytes_since_snapshot += header.size_bytes() as u64;
+    Ok(())
 }
 
 pub(super) fn apply_entry(
@@ -545,27 +604,19 @@ pub(super) fn apply(
         .map_err(|source| MetadataLogError::Apply { offset, source })
 }
 
-pub(super) fn image_voter(voter: &Voter) -> ImageVoter {
-    let endpoints = voter.endpoints.iter();
+/// Converts a voter of a control record to the form used in the image.
+fn image_voter(voter: &Voter) -> ImageVoter {
+    let endpoints = voter
+        .endpoints
+        .iter()
+        .map(|endpoint| (endpoint.name.clone(), endpoint.host.clone(), endpoint.port))
+        .collect();
     ImageVoter {
         id: voter.id,
         directory_id: voter.directory_id,
-        endpoints: endpoints
-            .map(|e| (e.name.clone(), e.host.clone(), e.port))
-            .collect(),
+        endpoints,
         kraft_versions: (voter.kraft_version_min, voter.kraft_version_max),
     }
-}
-
-fn for_each_batch(
-    bytes: &[u8],
-    mut f: impl FnMut(&BatchHeader, Vec<Entry>, usize) -> Result<(), MetadataLogError>,
-) -> Result<(), MetadataLogError> {
-    for batch in batches(bytes) {
-        let (header, entries) = batch?;
-        f(&header, entries, header.size_bytes())?;
-    }
-    Ok(())
 }
 
 /// Returns the complete batches in `bytes`. A read can end in the middle of a batch; the next read
@@ -580,12 +631,14 @@ pub(super) fn batches(
         }
         Ok(None) | Err(MetadataBatchError::Batch(BatchError::Truncated)) => None,
         Err(error) => {
+            // The iteration ends after an error.
             bytes = &[];
             Some(Err(error.into()))
         }
     })
 }
 
+/// Reads a part of a segment into memory. `dir` is only used in the error.
 pub(super) fn read_slice(slice: &FileSlice, dir: &Path) -> Result<Vec<u8>, MetadataLogError> {
     // The slice has at most the requested size, unless a single batch is larger.
     let mut bytes = vec![0; slice.len.min(READ_BYTES.max(BATCH_BYTES_MAX))];
@@ -631,7 +684,8 @@ mod tests {
     fn replayed(end_offset: i64) -> Image {
         let bytes = fs::read(golden(LOG)).unwrap();
         let mut replay = Replay::new(Image::empty());
-        for_each_batch(&bytes, |header, entries, _| {
+        for batch in batches(&bytes) {
+            let (header, entries) = batch.unwrap();
             for (offset, entry) in (header.base_offset..end_offset).zip(entries) {
                 match entry {
                     Entry::Record(record) => {
@@ -643,9 +697,8 @@ mod tests {
                     }
                 }
             }
-            Ok(())
-        })
-        .unwrap();
+        }
+
         assert!(!replay.in_transaction());
         replay.image().clone()
     }
@@ -662,6 +715,7 @@ mod tests {
             if header.is_control() {
                 continue;
             }
+
             let options = BatchOptions {
                 base_offset: header.base_offset,
                 leader_epoch: header.leader_epoch,
@@ -672,6 +726,7 @@ mod tests {
                 .map(|record| Record::decode(record.unwrap().value.as_deref().unwrap()).unwrap())
                 .collect();
             kinds.extend(decoded.iter().map(Record::type_code));
+
             let again = data_batch(
                 &decoded,
                 MetadataVersion::LATEST,
@@ -696,10 +751,12 @@ mod tests {
         for record in &snapshot.records {
             replay.apply(record, 48, 1).unwrap();
         }
+
         assert_eq!(image.records().count(), snapshot.records.len());
         let mut theirs = replay.image().clone();
         (theirs.voters, theirs.features.kraft_version) = (Arc::clone(&image.voters), 1);
         assert_eq!(image, theirs);
+
         let quorum = snapshot.quorum.unwrap();
         assert_eq!(quorum.kraft_version, image.features.kraft_version);
         assert_eq!(quorum.voters, control_voters(&image.voters));
@@ -718,6 +775,7 @@ mod tests {
             directory_id: new_directory_id(),
         };
         meta.write(&Disk::new(dir.path())).unwrap();
+
         let inner = dir.path().join("__cluster_metadata-0");
         fs::create_dir(&inner).unwrap();
         for name in [LOG, SNAPSHOT] {
@@ -733,6 +791,7 @@ mod tests {
         let mut bytes = fs::read(inner.join(LOG)).unwrap();
         bytes[70] ^= 1;
         fs::write(inner.join(LOG), bytes).unwrap();
+
         let dirs = LogDirs::open(&[dir.path().to_owned()], None).unwrap();
         let log = dirs.open_metadata_log(Arc::default(), 0).unwrap();
         let refused = MetadataLog::open(log).err().unwrap().to_string();
@@ -745,6 +804,7 @@ mod tests {
         let dirs = LogDirs::open(&[dir.path().to_owned()], None).unwrap();
         let log = dirs.open_metadata_log(Arc::default(), 0).unwrap();
         let (log, loaded) = MetadataLog::open(log).unwrap();
+
         assert_eq!(log.log().log_end_offset(), 88);
         assert_eq!(loaded.epoch, 2);
         assert_eq!(*loaded.replay.image(), replayed(88));
@@ -753,6 +813,7 @@ mod tests {
             (partition.leader, partition.leader_epoch, &partition.elr),
             (-1, 3, &vec![1])
         );
+
         // Without a snapshot, the log must begin at offset 0.
         fs::remove_file(inner.join(SNAPSHOT)).unwrap();
         log.log().raise_high_watermark(88);

@@ -28,14 +28,15 @@ pub struct Membership {
 pub struct SubscriberAfterRegistration<S> {
     membership: Option<Membership>,
     subscriber: S,
-    client_ports: ClientPorts,
+    state: State,
 }
 
-enum ClientPorts {
+enum State {
     /// Not registered yet. Contains the first image that the subscriber did not receive; its first
     /// change is calculated from this image.
-    Closed(Option<Arc<Image>>),
-    Open,
+    Waiting(Option<Arc<Image>>),
+    /// The subscriber receives each change.
+    Registered,
 }
 
 /// Sends the complete metadata to the subscriber once this process is registered, and every change
@@ -47,7 +48,7 @@ pub fn subscribe_after_registration<S: Subscriber>(
     SubscriberAfterRegistration {
         membership,
         subscriber,
-        client_ports: ClientPorts::Closed(None),
+        state: State::Waiting(None),
     }
 }
 
@@ -69,20 +70,22 @@ impl Membership {
 
 impl<S: Subscriber> Subscriber for SubscriberAfterRegistration<S> {
     fn apply(&mut self, image: &Arc<Image>, delta: &Delta) {
-        let ClientPorts::Closed(first) = &mut self.client_ports else {
+        let State::Waiting(first_image) = &mut self.state else {
             return self.subscriber.apply(image, delta);
         };
-        let first = first.get_or_insert_with(|| image.clone());
-        if self
-            .membership
-            .is_none_or(|membership| membership.is_in(image))
+
+        let first_image = first_image.get_or_insert_with(|| image.clone());
+        if let Some(membership) = self.membership
+            && !membership.is_in(image)
         {
-            // The logs were loaded for the first image, so partitions that were deleted since then
-            // must be removed.
-            let everything = Delta::between(first, image);
-            self.client_ports = ClientPorts::Open;
-            self.subscriber.apply(image, &everything);
+            return;
         }
+
+        // The logs were loaded for the first image, so partitions that were deleted since then
+        // must be removed.
+        let everything = Delta::between(first_image, image);
+        self.state = State::Registered;
+        self.subscriber.apply(image, &everything);
     }
 }
 
@@ -109,8 +112,11 @@ mod tests {
     }
 
     fn topic(id: u128, name: &str) -> Record {
-        let (topic_id, name) = (Uuid::from_u128(id), name.to_owned());
-        TopicRecord { name, topic_id }.into()
+        TopicRecord {
+            name: name.to_owned(),
+            topic_id: Uuid::from_u128(id),
+        }
+        .into()
     }
 
     fn image(records: Vec<Record>) -> Arc<Image> {
@@ -132,6 +138,7 @@ mod tests {
                 let topics: Vec<u128> = topics.map(Uuid::as_u128).collect();
                 recorder.lock().unwrap().push(topics);
             });
+
         let before = image(vec![registered(10), topic(1, "old"), topic(2, "kept")]);
         subscriber.apply(&before, &Delta::from_empty(&before));
         subscriber.apply(&before, &Delta::default());
@@ -139,6 +146,7 @@ mod tests {
             received.lock().unwrap().is_empty(),
             "another process was that broker"
         );
+
         let registered = image(vec![topic(2, "kept"), topic(3, "new"), registered(11)]);
         subscriber.apply(&registered, &Delta::default());
         subscriber.apply(&before, &Delta::default());

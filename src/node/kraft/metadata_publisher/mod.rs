@@ -27,6 +27,7 @@ impl<F: FnMut(&Arc<Image>, &Delta) + Send> Subscriber for F {
 #[derive(Default)]
 pub struct Publisher {
     subscribers: Vec<Box<dyn Subscriber>>,
+    /// See [`Self::retrying`].
     failed: Option<Box<dyn Fn() -> Delta + Send>>,
 }
 
@@ -48,11 +49,11 @@ impl Publisher {
         self
     }
 
+    /// Returns the changes to publish again; `None` if there are none.
     pub(super) fn failed_changes(&self) -> Option<Delta> {
-        self.failed
-            .as_ref()
-            .map(|failed| failed())
-            .filter(|delta| !delta.is_empty())
+        let failed = self.failed.as_ref()?;
+        let delta = failed();
+        (!delta.is_empty()).then_some(delta)
     }
 
     pub(super) fn publish(&mut self, image: &Arc<Image>, delta: &Delta) {

@@ -15,9 +15,8 @@ use std::time::Instant;
 use ottla_base::ErrorCode;
 use ottla_base::retry::Backoff;
 use ottla_metadata::{Delta, Image};
-use tracing::error;
-
 use parking_lot::Mutex;
+use tracing::error;
 
 use super::Publisher;
 
@@ -27,6 +26,7 @@ const RESPONSE_WAIT_MS: i64 = 5_000;
 /// Sends the result of a change to its caller.
 pub(crate) type Responder = Box<dyn FnOnce(Result<(), ErrorCode>) + Send>;
 
+/// Callers that wait for a response, each with the result of its operation.
 pub(crate) type PendingResponses = Vec<(Responder, Result<(), ErrorCode>)>;
 
 /// New metadata image and its changes; `None` if nothing has changed.
@@ -36,6 +36,7 @@ pub(crate) type MetadataChange = Option<(Arc<Image>, Delta)>;
 /// subscribers have applied the change. If that takes too long, the controller sends them.
 type Pending = Arc<Mutex<PendingResponses>>;
 
+/// Handle to the publish thread.
 pub(crate) struct Publishing {
     sender: mpsc::Sender<(MetadataChange, Pending)>,
     thread: JoinHandle<()>,
@@ -66,6 +67,7 @@ impl Publishing {
     ) {
         let pending = Arc::new(Mutex::new(responses));
         self.waiting.push_back((now_ms, Arc::clone(&pending)));
+
         // Callers detect a failed thread with [`Self::has_died`].
         let _ = self.sender.send((change, pending));
         self.send_overdue_responses(now_ms);
@@ -84,6 +86,7 @@ impl Publishing {
             if !is_done && now_ms - since_ms < RESPONSE_WAIT_MS {
                 return;
             }
+
             respond_to_all(pending);
             self.waiting.pop_front();
         }
@@ -100,8 +103,11 @@ impl Publishing {
 
 /// Publishes the queued changes, and repeats the failed ones, until the sender is dropped.
 fn run(mut publisher: Publisher, changes: &mpsc::Receiver<(MetadataChange, Pending)>) {
+    // Failed changes are repeated with the latest image.
     let mut image = Arc::new(Image::empty());
-    let (mut backoff, mut retry_at) = (Backoff::default(), None::<Instant>);
+    let mut backoff = Backoff::default();
+    let mut retry_at: Option<Instant> = None;
+
     loop {
         let received = match retry_at {
             Some(at) => changes.recv_timeout(at.saturating_duration_since(Instant::now())),
@@ -118,11 +124,16 @@ fn run(mut publisher: Publisher, changes: &mpsc::Receiver<(MetadataChange, Pendi
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }
-        if retry_at.take_if(|at| *at <= Instant::now()).is_some()
-            && let Some(delta) = publisher.failed_changes()
-        {
-            publisher.publish(&image, &delta);
+
+        // A retry that is due also runs after a new change, so a steady stream of changes cannot
+        // delay it.
+        if retry_at.is_some_and(|at| at <= Instant::now()) {
+            retry_at = None;
+            if let Some(delta) = publisher.failed_changes() {
+                publisher.publish(&image, &delta);
+            }
         }
+
         if retry_at.is_none() {
             match publisher.failed_changes() {
                 Some(_) => retry_at = Some(Instant::now() + backoff.next_delay()),
@@ -159,21 +170,26 @@ mod tests {
         let (responses, received) = channel();
         let slow = move |_: &Arc<Image>, _: &Delta| gate.recv().unwrap();
         let mut publishing = Publishing::start(Publisher::default().then(slow)).unwrap();
+
         publishing.publish(news(), pending_response(&responses, 1), 0);
         publishing.send_overdue_responses(RESPONSE_WAIT_MS - 1);
         assert!(
             received.try_recv().is_err(),
             "the subscriber has not processed the change"
         );
+
         release.send(()).unwrap();
         assert_eq!(received.recv(), Ok(1));
+
         publishing.publish(news(), pending_response(&responses, 2), 0);
         publishing.publish(None, pending_response(&responses, 3), 1);
         publishing.send_overdue_responses(RESPONSE_WAIT_MS);
         assert_eq!(received.recv(), Ok(2), "the subscriber is too slow");
         assert!(received.try_recv().is_err());
+
         release.send(()).unwrap();
         assert_eq!(received.recv(), Ok(3));
+
         publishing.finish();
         assert!(received.try_recv().is_err(), "each response is sent once");
     }
@@ -186,7 +202,8 @@ mod tests {
         };
         let (sender, received) = channel();
         let attempts = Arc::new(Mutex::new(0));
-        let (counter, retried) = (attempts.clone(), failed.clone());
+        let counter = attempts.clone();
+        let retried = failed.clone();
         let publisher = Publisher::default()
             .then(move |_: &Arc<Image>, delta: &Delta| {
                 *counter.lock() += 1;
@@ -196,6 +213,7 @@ mod tests {
                 1 | 2 => retried.clone(),
                 _ => Delta::default(),
             });
+
         let mut publishing = Publishing::start(publisher).unwrap();
         publishing.publish(news(), Vec::new(), 0);
         for expected in [Delta::default(), failed.clone(), failed] {
@@ -204,6 +222,7 @@ mod tests {
                 Ok(expected)
             );
         }
+
         publishing.finish();
         assert!(received.recv().is_err());
     }
@@ -213,11 +232,13 @@ mod tests {
         let faulty = |_: &Arc<Image>, _: &Delta| panic!("a fault in a subscriber");
         let mut publishing = Publishing::start(Publisher::default().then(faulty)).unwrap();
         assert!(!publishing.has_died());
+
         let (responses, received) = channel();
         publishing.publish(news(), pending_response(&responses, 1), 0);
         while !publishing.has_died() {
             std::thread::yield_now();
         }
+
         publishing.finish();
         drop(responses);
         assert!(

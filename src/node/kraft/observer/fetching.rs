@@ -15,7 +15,7 @@ use super::quorum::ResponseEffect;
 use super::{Follower, ObserverError};
 use crate::metadata_log::fetching::{FETCH_FAILED, SnapshotFetchError};
 use crate::metadata_log::history::LeaderCheck;
-use crate::metadata_log::quorum_state::QuorumState;
+use crate::metadata_log::quorum_state::{NO_NODE, QuorumState};
 use crate::metadata_log::snapshot_file::SnapshotId;
 use crate::metadata_log::store::MetadataLogError;
 
@@ -28,21 +28,22 @@ const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 const DAMAGED_MAX: u32 = 12;
 /// Upper limit of the delay between retries after damaged responses. The delay doubles each time.
 const DAMAGED_PAUSE_MAX: Duration = Duration::from_secs(6);
-const NOBODY: i32 = -1;
 
 impl Follower {
     /// Sends one Fetch request. Returns the metadata changes if records were committed.
-    pub(super) async fn round(&mut self) -> Result<Option<Delta>, ObserverError> {
+    pub(super) async fn fetch_once(&mut self) -> Result<Option<Delta>, ObserverError> {
         let Some(address) = self.quorum.fetch_target().cloned() else {
             tokio::time::sleep(PAUSE).await;
             return Ok(None);
         };
+
         let epoch = self.quorum.epoch();
         let request = self
             .fetcher
             .next_request(&self.metadata, epoch, &mut self.leader_check);
         let limit = self.fetcher.limit();
         let response = self.peer(&address).fetch(&request, limit).await;
+
         match response {
             Ok(fetched) => self.handle_fetched(&address, fetched).await,
             Err(error) => {
@@ -56,6 +57,7 @@ impl Follower {
         }
     }
 
+    /// Handles a Fetch response: first the leader and the epoch that it names, then its records.
     pub(super) async fn handle_fetched(
         &mut self,
         sender: &Address,
@@ -69,18 +71,21 @@ impl Follower {
                 .await;
             return Ok(None);
         };
-        let leader = partition.leader.unwrap_or((NOBODY, self.quorum.epoch()));
-        let at = fetched
+
+        let (leader_id, epoch) = partition.leader.unwrap_or((NO_NODE, self.quorum.epoch()));
+        let leader_endpoint = fetched
             .endpoints
             .into_iter()
-            .find(|(id, _)| *id == leader.0);
+            .find(|(id, _)| *id == leader_id);
+        let leader_address = leader_endpoint.map(|(_, address)| address);
         let effect = self
             .quorum
-            .update_leader(leader, at.map(|(_, address)| address), sender);
-        if effect == ResponseEffect::News {
-            info!(leader = leader.0, epoch = leader.1, "quorum leader changed");
+            .update_leader((leader_id, epoch), leader_address, sender);
+        if effect == ResponseEffect::Changed {
+            info!(leader = leader_id, epoch, "quorum leader changed");
         }
         self.publish_leader();
+
         let delta = match (effect, partition.error) {
             (ResponseEffect::Older, _) => {
                 self.switch_controller(sender, &"the controller has an older epoch")
@@ -88,7 +93,8 @@ impl Follower {
                 None
             }
             (_, ErrorCode::None) => self.append_fetched(sender, partition).await?,
-            (ResponseEffect::News, _) if leader.0 >= 0 => {
+            // The response named a new leader, which receives the next request immediately.
+            (ResponseEffect::Changed, _) if leader_id >= 0 => {
                 self.leader_check = LeaderCheck::Due;
                 None
             }
@@ -97,10 +103,13 @@ impl Follower {
                 None
             }
         };
+
         self.store_quorum_state()?;
         Ok(delta)
     }
 
+    /// Handles a successful response of the leader. It has records, a diverging epoch or the id of
+    /// a snapshot.
     async fn append_fetched(
         &mut self,
         sender: &Address,
@@ -109,6 +118,7 @@ impl Follower {
         self.quorum.keep_controller(sender);
         self.last_error.clear();
         self.failures.clear();
+
         if !self.leader_check.admits(&self.metadata, &partition)? {
             return Ok(None);
         }
@@ -120,16 +130,21 @@ impl Follower {
             self.metadata.truncate_diverging(epoch, end_offset)?;
             return Ok(None);
         }
+
         let now_ms = self.clock.now_ms();
         let epoch = self.quorum.epoch();
         let records = &partition.records;
         if let Err(error) = self.metadata.log.append_fetched(records, epoch, now_ms) {
             return self.refetch_damaged(error).await;
         }
-        self.damaged = 0;
+        self.damaged_responses = 0;
+
         let delta = self.metadata.commit(partition.high_watermark)?;
-        let is_complete = self.metadata.offset() + 1 >= partition.high_watermark;
-        self.is_caught_up |= partition.high_watermark > 0 && is_complete;
+        // A new leader sends no high watermark until it has committed a record.
+        let has_high_watermark = partition.high_watermark > 0;
+        if has_high_watermark && self.metadata.offset() + 1 >= partition.high_watermark {
+            self.is_caught_up = true;
+        }
         Ok(delta)
     }
 
@@ -142,17 +157,12 @@ impl Follower {
     ) -> Result<Option<Delta>, ObserverError> {
         info!(?id, "fetching metadata snapshot from the quorum leader");
         let path = self.metadata.log.snapshot_part(id);
-        let (fetcher, epoch) = (self.fetcher.clone(), self.quorum.epoch());
+        let fetcher = self.fetcher.clone();
+        let epoch = self.quorum.epoch();
         let peer = self.peer(sender);
-        let fetched = fetcher.fetch_snapshot(peer, epoch, id, &path, || {});
-        match fetched.await {
-            Ok(()) => match self.metadata.install(id) {
-                Ok(delta) => {
-                    self.damaged = 0;
-                    Ok(Some(delta))
-                }
-                Err(error) => self.refetch_damaged(error).await,
-            },
+
+        match fetcher.fetch_snapshot(peer, epoch, id, &path, || {}).await {
+            Ok(()) => self.install_snapshot(id).await,
             Err(SnapshotFetchError::Io(source)) => {
                 Err(MetadataLogError::Io { path, source }.into())
             }
@@ -168,32 +178,45 @@ impl Follower {
         }
     }
 
+    async fn install_snapshot(&mut self, id: SnapshotId) -> Result<Option<Delta>, ObserverError> {
+        match self.metadata.install(id) {
+            Ok(delta) => {
+                self.damaged_responses = 0;
+                Ok(Some(delta))
+            }
+            Err(error) => self.refetch_damaged(error).await,
+        }
+    }
+
     /// Fetches damaged data again. Data damaged in transit will be intact the next time. If the
     /// leader's copy is damaged, the next leader's may be intact.
     async fn refetch_damaged(
         &mut self,
         error: MetadataLogError,
     ) -> Result<Option<Delta>, ObserverError> {
-        if !error.is_bad_response() || self.damaged >= DAMAGED_MAX {
+        if !error.is_bad_response() || self.damaged_responses >= DAMAGED_MAX {
             return Err(error.into());
         }
-        let pause = (PAUSE * 2_u32.saturating_pow(self.damaged)).min(DAMAGED_PAUSE_MAX);
-        self.damaged += 1;
-        warn!(%error, times = self.damaged, ?pause, "received damaged metadata from a controller; retrying");
+
+        let pause = (PAUSE * 2_u32.saturating_pow(self.damaged_responses)).min(DAMAGED_PAUSE_MAX);
+        self.damaged_responses += 1;
+        warn!(
+            %error,
+            times = self.damaged_responses,
+            ?pause,
+            "received damaged metadata from a controller; retrying"
+        );
         tokio::time::sleep(pause).await;
         Ok(None)
     }
 
+    /// Returns the connection to `address`. It is kept as long as the address stays the same.
     fn peer(&mut self, address: &Address) -> &Peer {
-        let line = self
-            .controller
-            .take()
-            .filter(|peer| peer.address() == address);
-        let line = line.unwrap_or_else(|| {
-            Peer::new(address.clone(), self.settings.clone())
-                .counted_in(self.metadata.log.meters.traffic.clone())
-        });
-        self.controller.insert(line)
+        self.controller.take_if(|peer| peer.address() != address);
+        self.controller.get_or_insert_with(|| {
+            let traffic = self.metadata.log.meters.traffic.clone();
+            Peer::new(address.clone(), self.settings.clone()).counted_in(traffic)
+        })
     }
 
     /// Publishes the quorum leader to the components that send requests to the active controller.
@@ -201,25 +224,37 @@ impl Follower {
     fn publish_leader(&self) {
         let mut leader = self.quorum.leader().cloned();
         if let Some(leader) = &mut leader
-            && self.metadata.loaded.replay.image().features.kraft_version == 0
+            && self.has_static_voters()
             && let Some(address) = self.fetcher.config.static_voter_address(leader.id)
         {
             leader.address = address;
         }
-        self.leader
-            .send_if_modified(|current| std::mem::replace(current, leader) != *current);
+
+        self.leader.send_if_modified(|current| {
+            let is_new = *current != leader;
+            *current = leader;
+            is_new
+        });
+    }
+
+    /// Returns whether the voters come from the configuration instead of the metadata log.
+    fn has_static_voters(&self) -> bool {
+        self.metadata.loaded.replay.image().features.kraft_version == 0
     }
 
     /// Logs why the request to `address` failed, and switches to the next controller.
-    async fn switch_controller(&mut self, address: &Address, why: &dyn Display) {
-        self.failures.report(FETCH_FAILED, address, why);
+    async fn switch_controller(&mut self, address: &Address, reason: &dyn Display) {
+        self.failures.report(FETCH_FAILED, address, reason);
+        // `update_voters` recognizes the first failure by an empty `last_error`, so it comes first.
         self.update_voters();
-        self.last_error = why.to_string();
+        self.last_error = reason.to_string();
+
         self.quorum.switch_controller(address);
         self.leader_check = LeaderCheck::Due;
         tokio::time::sleep(PAUSE).await;
     }
 
+    /// Adds the voters in the metadata log to the controllers that this node tries.
     fn update_voters(&mut self) {
         // After a restart, the latest voters may be in records that are not known to be committed.
         // They are read only once.
@@ -230,6 +265,7 @@ impl Follower {
         } else {
             return;
         };
+
         if let Some(listener) = self.fetcher.config.listeners.controller_names.first() {
             self.quorum.set_voters(&image.voters, listener);
         }
@@ -238,21 +274,16 @@ impl Follower {
     /// Stores the leader and the epoch, so that this node does not return to an older leader after
     /// a restart, and so that Apache Kafka can take over the directory.
     fn store_quorum_state(&mut self) -> Result<(), MetadataLogError> {
-        let is_static = self.metadata.loaded.replay.image().features.kraft_version == 0;
-        let static_voters = || {
-            self.fetcher
-                .config
-                .voters
-                .iter()
-                .map(|voter| voter.id)
-                .collect()
-        };
+        let voters = &self.fetcher.config.voters;
+        let static_voters = self
+            .has_static_voters()
+            .then(|| voters.iter().map(|voter| voter.id).collect());
         let state = QuorumState {
-            leader_id: self.quorum.leader().map_or(NOBODY, |leader| leader.id),
+            leader_id: self.quorum.leader().map_or(NO_NODE, |leader| leader.id),
             leader_epoch: self.quorum.epoch(),
-            static_voters: is_static.then(static_voters),
-            ..QuorumState::unattached(None)
+            ..QuorumState::unattached(static_voters)
         };
+
         if self.quorum_state.as_ref() != Some(&state) {
             self.metadata.log.write_quorum_state(&state)?;
             self.quorum_state = Some(state);

@@ -2,8 +2,10 @@
 //! stores it on disk, and publishes the committed records.
 //!
 //! ```text
-//! leader of the quorum -> Fetch, FetchSnapshot -> __cluster_metadata-0 -> high watermark -> image -> [publish thread]
+//! leader of the quorum -> Fetch, FetchSnapshot -> __cluster_metadata-0
+//!                      -> high watermark -> image -> [publish thread]
 //! ```
+//!
 //! It has its own thread, because it writes to the disk. After the image, everything works as on a
 //! node with a controller in the same process. A record that this build does not support stops the
 //! node, because skipping it would lead to different metadata.
@@ -84,6 +86,8 @@ struct Follower {
     fetcher: MetadataFetcher,
     clock: Arc<dyn Clock>,
     metadata: CommittedMetadata,
+    is_caught_up: bool,
+
     quorum: Quorum,
     /// Quorum state as last written to the `quorum-state` file.
     quorum_state: Option<QuorumState>,
@@ -91,12 +95,13 @@ struct Follower {
     /// Connection to the controller that got the last request.
     controller: Option<Peer>,
     leader_check: LeaderCheck,
-    is_caught_up: bool,
+
     /// Reason for the last failure to get metadata from a controller; empty after a success.
     last_error: String,
     failures: FailureLog,
     /// Number of consecutive damaged responses.
-    damaged: u32,
+    damaged_responses: u32,
+
     leader: watch::Sender<Option<Leader>>,
     published: watch::Sender<Arc<Image>>,
 }
@@ -138,13 +143,10 @@ impl Observer {
     /// The time limit applies only while nothing is received, because a large log or snapshot can
     /// take longer.
     pub fn catch_up(&mut self, runtime: &Handle) -> Result<(), ObserverError> {
-        let follower = &mut self.follower;
-        let limit_ms = follower
-            .fetcher
-            .config
-            .get(keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS);
+        let config = &self.follower.fetcher.config;
+        let limit_ms = config.get(keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS);
         let limit = Duration::from_millis(u64::try_from(limit_ms).unwrap_or(0));
-        runtime.block_on(follower.catch_up(limit))
+        runtime.block_on(self.follower.catch_up(limit))
     }
 
     /// Returns the cluster metadata at startup.
@@ -160,6 +162,7 @@ impl Observer {
             published.send_replace(image.clone());
         });
         let publishing = Publishing::start(publisher)?;
+
         self.follower.metadata.log.set_waits_for_resources(true);
         std::thread::Builder::new()
             .name("metadata-observer".into())
@@ -181,7 +184,7 @@ impl Follower {
             is_caught_up: false,
             last_error: String::new(),
             failures: FailureLog::default(),
-            damaged: 0,
+            damaged_responses: 0,
             leader: watch::Sender::new(None),
             published: watch::Sender::new(Arc::new(Image::empty())),
             fetcher: MetadataFetcher {
@@ -193,22 +196,26 @@ impl Follower {
         })
     }
 
+    /// Fetches until this node has reached the leader's high watermark. Fails if the log does not
+    /// grow for `limit`.
     async fn catch_up(&mut self, limit: Duration) -> Result<(), ObserverError> {
         let mut last_progress = Instant::now();
         while !self.is_caught_up {
             if last_progress.elapsed() > limit {
                 return Err(ObserverError::NoLeader {
                     limit,
-                    controllers: names(&bootstrap(&self.fetcher.config)),
+                    controllers: join_addresses(&bootstrap(&self.fetcher.config)),
                     why: self.last_error.clone(),
                 });
             }
+
             let end_offset = self.metadata.log.log().log_end_offset();
-            self.round().await?;
+            self.fetch_once().await?;
             if self.metadata.log.log().log_end_offset() > end_offset {
                 last_progress = Instant::now();
             }
         }
+
         let leader_id = self.quorum.leader().map(|leader| leader.id);
         info!(
             offset = self.metadata.offset(),
@@ -217,6 +224,8 @@ impl Follower {
         Ok(())
     }
 
+    /// Publishes the current metadata and then each change, until a stop is requested or an error
+    /// occurs. Closes the log at the end.
     async fn run(
         mut self,
         mut publishing: Publishing,
@@ -224,46 +233,48 @@ impl Follower {
     ) {
         let image = self.metadata.image();
         let everything = Delta::from_empty(&image);
-        publishing.publish(
-            Some((image, everything)),
-            Vec::new(),
-            self.clock.monotonic_ms(),
-        );
+        self.publish(&mut publishing, image, everything);
+
         let stopped = loop {
-            let round = tokio::select! {
+            let result = tokio::select! {
                 stopped = stops.recv() => break stopped,
-                round = self.round() => round,
+                result = self.fetch_once() => result,
             };
-            match round {
-                Ok(Some(delta)) => {
-                    let news = Some((self.metadata.image(), delta));
-                    publishing.publish(news, Vec::new(), self.clock.monotonic_ms());
-                }
+            match result {
+                Ok(Some(delta)) => self.publish(&mut publishing, self.metadata.image(), delta),
                 Ok(None) => {}
                 Err(error) => {
                     error!(%error, "failed to follow the metadata log; shutting down");
                     break None;
                 }
             }
+
             if publishing.has_died() {
                 error!("metadata publisher panicked; shutting down");
                 break None;
             }
             publishing.send_overdue_responses(self.clock.monotonic_ms());
+
             let log = self.metadata.log.clone();
             self.metadata
                 .write_snapshot_if_due(self.clock.now_ms(), || log.sync());
             self.metadata.fill_reserve_if_due(self.clock.now_ms());
         };
+
         publishing.finish();
         self.metadata.close();
         if let Some(stopped) = stopped {
             let _ = stopped.send(());
         }
     }
+
+    fn publish(&self, publishing: &mut Publishing, image: Arc<Image>, delta: Delta) {
+        publishing.publish(Some((image, delta)), Vec::new(), self.clock.monotonic_ms());
+    }
 }
 
 impl ObserverHandle {
+    /// Returns the state of the quorum as known by this node.
     pub fn quorum(&self) -> QuorumStatus {
         let leader = self.leader.borrow();
         QuorumStatus {
@@ -290,8 +301,10 @@ impl ObserverHandle {
         &self.log
     }
 
+    /// Stops the observer, and waits until it has closed the metadata log.
     pub async fn stop(&self) {
         self.log.set_waits_for_resources(false);
+
         let (sender, receiver) = oneshot::channel();
         if self.stop.send(sender).await.is_ok() {
             let _ = receiver.await;
@@ -303,7 +316,7 @@ impl ObserverHandle {
 /// `controller.quorum.bootstrap.servers`.
 pub(super) fn bootstrap(config: &BrokerConfig) -> Vec<Address> {
     let voters = config.voters.iter().map(|voter| (&voter.host, voter.port));
-    let others = config
+    let bootstrap_servers = config
         .bootstrap_controllers
         .iter()
         .map(|(host, port)| (host, *port));
@@ -311,10 +324,10 @@ pub(super) fn bootstrap(config: &BrokerConfig) -> Vec<Address> {
         host: host.clone(),
         port,
     };
-    voters.chain(others).map(address).collect()
+    voters.chain(bootstrap_servers).map(address).collect()
 }
 
-fn names(addresses: &[Address]) -> String {
+fn join_addresses(addresses: &[Address]) -> String {
     let names: Vec<String> = addresses.iter().map(ToString::to_string).collect();
     names.join(", ")
 }

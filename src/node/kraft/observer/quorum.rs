@@ -7,14 +7,17 @@ use ottla_config::Address;
 use ottla_metadata::image::Voter;
 use ottla_peers::active_controller::Leader;
 
+/// The leader and the epoch as an observer knows them, and the controller to fetch from.
 pub(super) struct Quorum {
     epoch: i32,
     leader: Option<Leader>,
+
     /// Addresses to try if there is no leader or the leader does not respond.
     bootstrap: Vec<Address>,
     /// Addresses of the voters in the metadata log. They are tried after `bootstrap`, whose
     /// controllers may all have been replaced (KIP-853).
     voters: Vec<Address>,
+    /// Position in `bootstrap` followed by `voters`. It wraps around.
     next: usize,
     /// Address for the next request. If `None`, the leader is unknown or did not respond, and the
     /// request goes to a bootstrap address, where a controller may know a new leader.
@@ -26,8 +29,10 @@ pub(super) struct Quorum {
 pub(super) enum ResponseEffect {
     /// From a controller with an older epoch; the response is ignored.
     Older,
+    /// The leader and the epoch were already known.
     Known,
-    News,
+    /// The response has a newer epoch, or names the leader of the current one for the first time.
+    Changed,
 }
 
 impl Quorum {
@@ -50,16 +55,22 @@ impl Quorum {
         self.leader.as_ref()
     }
 
+    /// Returns the address for the next Fetch request; `None` if no controller is known.
     pub fn fetch_target(&self) -> Option<&Address> {
-        let index = self.next % (self.bootstrap.len() + self.voters.len()).max(1);
-        let mut known = self.bootstrap.iter().chain(&self.voters);
-        self.target.as_ref().or_else(|| known.nth(index))
+        if let Some(target) = &self.target {
+            return Some(target);
+        }
+
+        let controller_count = self.bootstrap.len() + self.voters.len();
+        let index = self.next % controller_count.max(1);
+        self.bootstrap.iter().chain(&self.voters).nth(index)
     }
 
     /// Sets the voters, with the name of the listener on which this node reaches them.
     pub fn set_voters(&mut self, voters: &[Voter], listener: &str) {
-        let addresses = voters.iter().filter_map(|voter| voter.address(listener));
-        self.voters = addresses
+        self.voters = voters
+            .iter()
+            .filter_map(|voter| voter.address(listener))
             .filter(|address| !self.bootstrap.contains(address))
             .collect();
     }
@@ -86,29 +97,32 @@ impl Quorum {
     pub fn update_leader(
         &mut self,
         (id, epoch): (i32, i32),
-        at: Option<Address>,
+        leader_address: Option<Address>,
         sender: &Address,
     ) -> ResponseEffect {
         if epoch < self.epoch {
             return ResponseEffect::Older;
         }
+
         let is_new = epoch > self.epoch || (self.leader.is_none() && id >= 0);
         if is_new {
-            let address = at.unwrap_or_else(|| sender.clone());
+            let address = leader_address.unwrap_or_else(|| sender.clone());
             self.epoch = epoch;
             self.leader = (id >= 0).then_some(Leader { id, epoch, address });
         } else if self.target.is_none()
-            && let Some(leader) = self.leader.as_mut().filter(|leader| leader.id == id)
-            && let Some(address) = at
+            && let Some(leader) = &mut self.leader
+            && leader.id == id
+            && let Some(address) = leader_address
         {
             // The leader did not respond. The first controller that named it may have had an
             // outdated address.
             leader.address = address;
         }
+
         // Retry the leader even if the previous request to it failed.
         self.target = self.leader.as_ref().map(|leader| leader.address.clone());
         if is_new {
-            ResponseEffect::News
+            ResponseEffect::Changed
         } else {
             ResponseEffect::Known
         }
@@ -136,11 +150,13 @@ mod tests {
         let mut quorum = Quorum::new(3, vec![at(1), at(2), at(3)]);
         quorum.keep_controller(&at(1));
         fail(&mut quorum);
+
         for follower in [at(2), at(3)] {
             assert_eq!(quorum.fetch_target(), Some(&follower));
             quorum.update_leader((1, 3), Some(at(1)), &follower);
             quorum.switch_controller(&follower);
         }
+
         assert_eq!(quorum.fetch_target(), Some(&at(1)));
     }
 
@@ -158,24 +174,28 @@ mod tests {
         assert_eq!(quorum.fetch_target(), Some(&at(1)));
         fail(&mut quorum);
         assert_eq!(quorum.fetch_target(), Some(&at(2)));
+
         assert_eq!(
             quorum.update_leader((9, 2), Some(at(9)), &at(2)),
             ResponseEffect::Older
         );
+
         assert_eq!(
             quorum.update_leader((-1, 4), None, &at(2)),
-            ResponseEffect::News
+            ResponseEffect::Changed
         );
         assert_eq!((quorum.epoch(), quorum.leader()), (4, None));
+
         assert_eq!(
             quorum.update_leader((1, 4), Some(at(1)), &at(2)),
-            ResponseEffect::News
+            ResponseEffect::Changed
         );
         assert_eq!(quorum.fetch_target(), Some(&at(1)));
         assert_eq!(
             quorum.update_leader((1, 4), Some(at(1)), &at(1)),
             ResponseEffect::Known
         );
+
         // The leader does not respond, but the other controller still reports it as the leader.
         fail(&mut quorum);
         let sender = quorum.fetch_target().unwrap().clone();
@@ -183,9 +203,10 @@ mod tests {
             quorum.update_leader((1, 4), Some(at(1)), &sender),
             ResponseEffect::Known
         );
+
         assert_eq!(
             quorum.update_leader((2, 5), Some(at(2)), &sender),
-            ResponseEffect::News
+            ResponseEffect::Changed
         );
         assert_eq!(quorum.fetch_target(), Some(&at(2)));
     }
@@ -211,6 +232,7 @@ mod tests {
             ],
             kraft_versions: (0, 1),
         };
+
         let mut quorum = Quorum::new(0, vec![at(1)]);
         quorum.set_voters(&[voter(1), voter(2)], "CONTROLLER");
         for port in [1, 2, 1] {

@@ -17,7 +17,8 @@ use super::super::positions::{self, LOST, SYNCED};
 use super::super::quorum_state::QuorumState;
 use super::super::snapshot_file::{self, SnapshotId};
 use super::super::snapshots::head;
-use super::super::store::{MetadataLogError, apply, apply_entry, io_error};
+use super::super::store::{Loaded, MetadataLogError, apply, apply_entry, io_error};
+use super::scan::Segment;
 use super::{RepairPlan, command, log_dir, remove_from};
 
 /// Highest epoch that the operator may set. The quorum adopts the epoch of any voter, and cannot
@@ -29,12 +30,14 @@ const EPOCH_MAX: i32 = 1 << 30;
 /// controller has a higher epoch.
 pub fn set_leader_epoch(config: &BrokerConfig, epoch: i32) -> Result<String, MetadataLogError> {
     let (plan, disk, _lock) = prepare(config)?;
-    let known = plan.quorum_state.as_ref().ok().and_then(Option::as_ref);
+
+    let stored_epoch = match &plan.quorum_state {
+        Ok(Some(state)) => state.leader_epoch,
+        _ => 0,
+    };
     let synced = positions::read(&plan.dir, SYNCED).unwrap_or_default();
-    let known = known
-        .map_or(0, |state| state.leader_epoch)
-        .max(synced.epoch)
-        .max(plan.scan.end().epoch);
+    let known = stored_epoch.max(synced.epoch).max(plan.scan.end().epoch);
+
     if epoch < known {
         return Err(MetadataLogError::NeedsOperator(format!(
             "this controller already knows epoch {known}, so {epoch} is not the current epoch of \
@@ -47,9 +50,10 @@ pub fn set_leader_epoch(config: &BrokerConfig, epoch: i32) -> Result<String, Met
              controller knows is {known}. Get the current epoch with `ottla cluster quorum`"
         )));
     }
-    let voters = config.voters.iter().map(|voter| voter.id);
-    let voters = (!config.voters.is_empty()).then(|| voters.collect());
-    QuorumState::abstaining(epoch, voters).write(&disk, &plan.dir)?;
+
+    let voter_ids: Vec<i32> = config.voters.iter().map(|voter| voter.id).collect();
+    let static_voters = (!voter_ids.is_empty()).then_some(voter_ids);
+    QuorumState::abstaining(epoch, static_voters).write(&disk, &plan.dir)?;
     Ok(format!(
         "Wrote quorum-state. This controller votes again after epoch {epoch}."
     ))
@@ -61,6 +65,7 @@ pub fn set_leader_epoch(config: &BrokerConfig, epoch: i32) -> Result<String, Met
 pub fn fetch_from_quorum(config: &BrokerConfig) -> Result<String, MetadataLogError> {
     let (plan, disk, _lock) = prepare(config)?;
     let lost_end = lost_end(&plan)?;
+
     if !plan.has_other_voters(config) && config.bootstrap_controllers.len() < 2 {
         return Err(MetadataLogError::NeedsOperator(format!(
             "this controller is the only voter in its metadata log and in its configuration, so \
@@ -70,6 +75,7 @@ pub fn fetch_from_quorum(config: &BrokerConfig) -> Result<String, MetadataLogErr
             command(config, "--accept-loss")
         )));
     }
+
     positions::replace(&disk, &plan.dir, LOST, lost_end)?;
     Ok("The next start fetches the damaged records from the quorum leader.".to_owned())
 }
@@ -78,6 +84,7 @@ pub fn fetch_from_quorum(config: &BrokerConfig) -> Result<String, MetadataLogErr
 pub fn describe_loss(config: &BrokerConfig) -> Result<String, MetadataLogError> {
     let (plan, _, _lock) = prepare(config)?;
     lost_end(&plan)?;
+
     let records = if plan.has_other_voters(config) {
         "all records"
     } else {
@@ -101,6 +108,7 @@ pub fn accept_loss(config: &BrokerConfig) -> Result<String, MetadataLogError> {
     if !plan.has_other_voters(config) {
         return salvage(config, &plan, lost_end, &disk);
     }
+
     plan.check(config)?;
     plan.apply(config, &disk)?;
 
@@ -109,10 +117,12 @@ pub fn accept_loss(config: &BrokerConfig) -> Result<String, MetadataLogError> {
         end_offset: end.end_offset + 1,
         ..end
     };
+    let voters = StoredMetadata::read(config)?.image.voters;
+    let is_only_voter = matches!(voters.as_slice(), [voter] if voter.id == config.node_id);
+
     // The only voter elects itself, while the voters of the lost records may elect another leader.
     // With `next`, this controller votes for any longer log, and is no candidate.
-    let voters = StoredMetadata::read(config)?.image.voters;
-    if lost_end > next && matches!(voters.as_slice(), [voter] if voter.id == config.node_id) {
+    if is_only_voter && lost_end > next {
         positions::replace(&disk, &plan.dir, LOST, next)?;
         return Ok(format!(
             "The log of this controller ends at offset {}, where it was the only voter. It now \
@@ -122,6 +132,7 @@ pub fn accept_loss(config: &BrokerConfig) -> Result<String, MetadataLogError> {
             end.end_offset
         ));
     }
+
     disk.remove(&plan.dir.join(LOST))?;
     disk.sync_dir(&plan.dir)?;
     Ok(format!(
@@ -132,26 +143,27 @@ pub fn accept_loss(config: &BrokerConfig) -> Result<String, MetadataLogError> {
     ))
 }
 
+/// Locks the directory and scans it. The lock is held until the returned [`LogDirs`] is dropped.
 fn prepare(config: &BrokerConfig) -> Result<(RepairPlan, Arc<Disk>, LogDirs), MetadataLogError> {
     let missing =
         || MetadataLogError::NeedsOperator(format!("{} does not exist", log_dir(config).display()));
     if !log_dir(config).exists() {
         return Err(missing());
     }
+
     let lock = LogDirs::open(std::slice::from_ref(&config.metadata_log_dir), None)?;
     let plan = RepairPlan::make(config)?.ok_or_else(missing)?;
     Ok((plan, Arc::new(Disk::new(&config.metadata_log_dir)), lock))
 }
 
+/// Returns the end of the lost records. Fails if there are none.
 fn lost_end(plan: &RepairPlan) -> Result<LogPosition, MetadataLogError> {
-    let intact = || {
-        format!(
+    plan.lost_end.ok_or_else(|| {
+        MetadataLogError::NeedsOperator(format!(
             "the metadata log in {} has lost no records",
             plan.dir.display()
-        )
-    };
-    plan.lost_end
-        .ok_or_else(|| MetadataLogError::NeedsOperator(intact()))
+        ))
+    })
 }
 
 /// Replaces the log with a snapshot of all records that are intact and can still be applied. The
@@ -163,66 +175,90 @@ fn salvage(
     disk: &Disk,
 ) -> Result<String, MetadataLogError> {
     let (mut loaded, bootstrap) = read_snapshot(plan.scan.snapshot.as_ref())?;
-    let first = loaded.replay.image().offset + 1;
-    if first == 0
-        && plan
-            .scan
-            .segments
-            .first()
-            .is_none_or(|segment| segment.base_offset > 0)
-    {
+    let first_offset = loaded.replay.image().offset + 1;
+    let first_segment = plan.scan.segments.first();
+    let has_log_start = first_segment.is_some_and(|segment| segment.base_offset <= 0);
+    if first_offset == 0 && !has_log_start {
         return Err(MetadataLogError::NeedsOperator(format!(
             "{} has no intact snapshot for the start of its log. Restore the directory from a \
              backup, or replace it with a copy from a stopped broker of this cluster",
             plan.dir.display()
         )));
     }
-    let (mut next, mut applied) = (first, 0);
-    for segment in &plan.scan.segments {
-        let failed = || io_error(&segment.path);
-        let mut reader =
-            IntactBatches::open(&segment.path, segment.base_offset).map_err(failed())?;
-        while let Some(header) = reader.next_batch().map_err(failed())? {
-            let entries = decode_first(reader.batch())?.map(|(_, entries)| entries);
-            for (offset, entry) in (header.base_offset..).zip(entries.unwrap_or_default()) {
-                if offset >= next {
-                    next = offset + 1;
-                    // A record fails if it changes something that a lost record has created.
-                    applied +=
-                        i64::from(apply_entry(&mut loaded, &entry, offset, end.epoch).is_ok());
-                }
-            }
-        }
-    }
+
+    let (next_offset, applied_count) =
+        apply_intact_records(&plan.scan.segments, &mut loaded, end.epoch)?;
+
+    // The lost records may include the end of a transaction, or the bootstrap records.
     if loaded.replay.in_transaction() {
         let abort = Record::from(AbortTransactionRecord { reason: None });
-        apply(&mut loaded.replay, &abort, next, end.epoch)?;
+        apply(&mut loaded.replay, &abort, next_offset, end.epoch)?;
     }
     if loaded.replay.image().features.is_empty() {
         apply_bootstrap(config, bootstrap, &mut loaded)?;
     }
+
     let id = SnapshotId {
-        end_offset: end.end_offset.max(next),
+        end_offset: end.end_offset.max(next_offset),
         epoch: end.epoch,
     };
     loaded.replay.advance(id.end_offset - 1, id.epoch);
-    let (image, now_ms) = (loaded.replay.image(), SystemClock.now_ms());
+    let image = loaded.replay.image();
+    let now_ms = SystemClock.now_ms();
+
+    // The damaged snapshots are renamed first, because the new one may have the name of one of
+    // them. The segments follow when the new snapshot is durable.
     for (_, path) in &plan.scan.damaged_snapshots {
         remove_from(disk, path, 0, true)?;
     }
-    snapshot_file::write(
-        &plan.dir.join(id.file_name()),
-        &head(image, now_ms, now_ms),
-        image.records(),
-    )?;
+    let path = plan.dir.join(id.file_name());
+    snapshot_file::write(&path, &head(image, now_ms, now_ms), image.records())?;
     for segment in &plan.scan.segments {
         remove_from(disk, &segment.path, 0, true)?;
     }
     disk.remove(&plan.dir.join(SYNCED))?;
+
+    let lost_count = id.end_offset - first_offset - applied_count;
     Ok(format!(
         "Wrote a snapshot without {} lost records. The old files have the suffix .damaged. Check \
          the topics, configurations and ACLs. Delete __cluster_metadata-0 on the other brokers, \
          if there are any, and restart them.",
-        id.end_offset - first - applied
+        lost_count
     ))
+}
+
+/// Applies the intact records after `loaded`, also those after a gap. Returns the offset after the
+/// last intact record, and the number of records that could be applied.
+fn apply_intact_records(
+    segments: &[Segment],
+    loaded: &mut Loaded,
+    epoch: i32,
+) -> Result<(i64, i64), MetadataLogError> {
+    let mut next_offset = loaded.replay.image().offset + 1;
+    let mut applied_count = 0;
+
+    for Segment {
+        path, base_offset, ..
+    } in segments
+    {
+        let mut reader = IntactBatches::open(path, *base_offset).map_err(io_error(path))?;
+        while let Some(header) = reader.next_batch().map_err(io_error(path))? {
+            let Some((_, entries)) = decode_first(reader.batch())? else {
+                continue;
+            };
+
+            for (offset, entry) in (header.base_offset..).zip(entries) {
+                if offset < next_offset {
+                    continue;
+                }
+                next_offset = offset + 1;
+
+                // A record fails if it changes something that a lost record has created.
+                if apply_entry(loaded, &entry, offset, epoch).is_ok() {
+                    applied_count += 1;
+                }
+            }
+        }
+    }
+    Ok((next_offset, applied_count))
 }

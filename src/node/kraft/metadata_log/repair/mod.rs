@@ -56,6 +56,7 @@ pub fn command(config: &BrokerConfig, option: &str) -> String {
     }
 }
 
+/// Returns the path of `__cluster_metadata-0`.
 pub(super) fn log_dir(config: &BrokerConfig) -> PathBuf {
     let name = TopicPartition::new(METADATA_TOPIC, 0).to_string();
     config.metadata_log_dir.join(name)
@@ -81,41 +82,24 @@ impl RepairPlan {
         if !dir.exists() {
             return Ok(None);
         }
+
         let synced = positions::read(&dir, SYNCED);
         let mut scan = Scan::of(&dir, synced)?;
+
         // A broker rarely syncs its log. With a damaged epoch in its last batch, it would reject
         // each leader.
         if !config.is_controller
-            && matches!(QuorumState::read(&dir), Ok(Some(state)) if state.leader_epoch < scan.end().epoch)
+            && let Ok(Some(state)) = QuorumState::read(&dir)
+            && state.leader_epoch < scan.end().epoch
         {
             scan.drop_unconfirmed();
         }
-        let quorum_state = match QuorumState::restored(&dir, scan.end().epoch, config.is_controller)
-        {
-            Err(error @ QuorumStateError::Io { .. }) => return Err(error.into()),
-            state => state,
-        };
-        let epoch_max = match &quorum_state {
-            Ok(Some(state)) => state.leader_epoch.max(scan.end().epoch),
-            _ => i32::MAX,
-        };
-        // The epochs after the run may be damaged, but a controller appends no records of a later
-        // epoch than its own.
-        let at_most = |epoch: i32, end_offset| LogPosition {
-            epoch: epoch.min(epoch_max),
-            end_offset,
-        };
-        let after_run = scan.after_run.map(|end| at_most(end.epoch, end.end_offset));
-        let log_start = scan.segments.first().map_or(0, |first| first.base_offset);
-        let before_log = (log_start > scan.end().end_offset).then(|| LogPosition {
-            end_offset: log_start,
-            ..scan.end()
-        });
-        let earlier = stored_lost_end(&dir).map(|end| at_most(end.epoch, end.end_offset));
-        let snapshots = scan.damaged_snapshots.iter().map(|(id, _)| id.position());
-        let found_end = before_log.into_iter().chain(snapshots).max();
-        let certain_end = found_end.max(earlier);
-        let damaged_end = found_end.max(earlier.filter(|_| !positions::has_early_end(&dir)));
+
+        // Damaged contents are part of the plan, but an I/O error cannot be repaired.
+        let quorum_state = QuorumState::restored(&dir, scan.end().epoch, config.is_controller);
+        if let Err(error @ QuorumStateError::Io { .. }) = quorum_state {
+            return Err(error.into());
+        }
 
         let mut plan = Self {
             dir,
@@ -124,17 +108,82 @@ impl RepairPlan {
             lost_end: None,
             ends_early: false,
         };
-        let end = plan.scan.end();
-        let synced = synced.filter(|_| !plan.may_be_backup(config));
-        if certain_end > Some(end) || !plan.has_lost_no_change(config, synced) {
-            plan.lost_end = certain_end
-                .max(synced)
-                .max(after_run)
-                .filter(|lost| *lost > end);
-        }
-        plan.ends_early =
-            plan.lost_end.is_some() && damaged_end <= Some(end) && plan.scan.ends_without_damage();
+        plan.find_lost_records(config, synced);
         Ok(Some(plan))
+    }
+
+    /// Sets `lost_end` and `ends_early` from all evidence that the log was longer than its intact
+    /// part. In the comparisons, `None` is less than any position.
+    fn find_lost_records(&mut self, config: &BrokerConfig, synced: Option<LogPosition>) {
+        let intact_end = self.scan.end();
+
+        // Certain evidence: a damaged or missing snapshot, or a repair that is not complete.
+        let snapshot_end = self.lost_snapshot_end();
+        let earlier_repair_end = stored_lost_end(&self.dir).map(|end| self.limit_epoch(end));
+        let certain_end = snapshot_end.max(earlier_repair_end);
+
+        // Weaker evidence: records that were synced, or that follow the damage. The only voter can
+        // do without them if they contain no committed change.
+        let synced_end = if self.may_be_backup(config) {
+            None
+        } else {
+            synced
+        };
+        let after_run_end = self.scan.after_run.map(|end| self.limit_epoch(end));
+        if certain_end <= Some(intact_end) && self.has_lost_no_change(config, synced_end) {
+            return;
+        }
+
+        let highest_end = certain_end.max(synced_end).max(after_run_end);
+        if highest_end <= Some(intact_end) {
+            return;
+        }
+        self.lost_end = highest_end;
+
+        // An earlier repair is no evidence of damage if it only found an early end itself.
+        let damaged_end = if positions::has_early_end(&self.dir) {
+            snapshot_end
+        } else {
+            certain_end
+        };
+        self.ends_early = damaged_end <= Some(intact_end) && self.scan.ends_without_damage();
+    }
+
+    /// Returns the end of the latest snapshot that is damaged or missing. A snapshot is missing if
+    /// the log starts after the end of the intact part.
+    fn lost_snapshot_end(&self) -> Option<LogPosition> {
+        let intact_end = self.scan.end();
+        let log_start = self
+            .scan
+            .segments
+            .first()
+            .map_or(0, |first| first.base_offset);
+        let missing_end = (log_start > intact_end.end_offset).then_some(LogPosition {
+            end_offset: log_start,
+            ..intact_end
+        });
+
+        let damaged_end = self
+            .scan
+            .damaged_snapshots
+            .iter()
+            .map(|(id, _)| id.position())
+            .max();
+        missing_end.max(damaged_end)
+    }
+
+    /// Limits the epoch of a position after the run. It may be damaged, but a controller appends no
+    /// records of a later epoch than its own.
+    fn limit_epoch(&self, position: LogPosition) -> LogPosition {
+        let Ok(Some(state)) = &self.quorum_state else {
+            return position;
+        };
+
+        let epoch_max = state.leader_epoch.max(self.scan.end().epoch);
+        LogPosition {
+            epoch: position.epoch.min(epoch_max),
+            ..position
+        }
     }
 
     /// Returns whether `synced-offset` can be ignored, because a backup of a running node may have
@@ -152,14 +201,20 @@ impl RepairPlan {
     /// is known to have committed. The later ones are NoOpRecords, or were not synced before a
     /// power failure.
     fn has_lost_no_change(&self, config: &BrokerConfig, synced: Option<LogPosition>) -> bool {
-        let end = self.scan.end();
-        let committed = positions::read(&self.dir, COMMITTED).or(synced);
+        if !config.is_controller || self.has_other_voters(config) {
+            return false;
+        }
 
-        // Apache Kafka updates none of these files.
-        config.is_controller
-            && !self.has_other_voters(config)
-            && QuorumState::has_current_copy(&self.dir, self.scan.after_run.unwrap_or(end).epoch)
-            && committed.is_none_or(|committed| committed <= end)
+        // Apache Kafka updates none of these files, so they count only if Ottla has written the
+        // last epoch.
+        let end = self.scan.end();
+        let last_epoch = self.scan.after_run.unwrap_or(end).epoch;
+        if !QuorumState::has_current_copy(&self.dir, last_epoch) {
+            return false;
+        }
+
+        let committed = positions::read(&self.dir, COMMITTED).or(synced);
+        committed.is_none_or(|committed| committed <= end)
     }
 
     /// Returns the damaged file, if the node has to fetch lost records from the quorum leader.
@@ -169,12 +224,14 @@ impl RepairPlan {
 
     /// Fails if the repair needs a decision of the operator.
     pub fn check(&self, config: &BrokerConfig) -> Result<(), MetadataLogError> {
-        let refuse = |text: String| Err(MetadataLogError::NeedsOperator(text));
+        // A broker does not vote, and can fetch all records again.
         if !config.is_controller {
             return Ok(());
         }
+
+        let refuse = |text: String| Err(MetadataLogError::NeedsOperator(text));
         let has_other_voters = self.has_other_voters(config);
-        if let (Err(error), true) = (&self.quorum_state, has_other_voters) {
+        if has_other_voters && let Err(error) = &self.quorum_state {
             return refuse(format!(
                 "{error}. The file is damaged, and without it this controller could vote twice in \
                  one epoch. When all other controllers follow the same leader, get its epoch from \
@@ -182,6 +239,7 @@ impl RepairPlan {
                 command(config, "--leader-epoch EPOCH")
             ));
         }
+
         match (self.lost_end, self.scan.damaged_snapshots.last()) {
             (Some(lost_end), _) if !has_other_voters => refuse(format!(
                 "{} is damaged: the metadata log is intact up to offset {}, but it ended at {}, \
@@ -212,59 +270,64 @@ impl RepairPlan {
             Some(voters) => voters.iter().copied().any(is_other),
             None => config.bootstrap_controllers.len() > 1,
         };
-        // After the truncation, the log may end before the other voters were added.
-        in_log
-            || self.dir.join(LOST).exists()
-            || config.voters.iter().any(|voter| is_other(voter.id))
-            || matches!(&self.quorum_state, Ok(Some(state)) if is_other(state.leader_id))
+        let in_config = config.voters.iter().any(|voter| is_other(voter.id));
+        let knows_other_leader =
+            matches!(&self.quorum_state, Ok(Some(state)) if is_other(state.leader_id));
+
+        // Only a controller with other voters writes `lost-offset`. After the truncation, its log
+        // may end before they were added.
+        in_log || in_config || knows_other_leader || self.dir.join(LOST).exists()
     }
 
+    /// Returns the file to name in messages: a damaged snapshot, or else the segment in which the
+    /// intact part ends.
     fn damaged_file(&self) -> &Path {
-        let snapshots = self.scan.damaged_snapshots.iter();
-        let snapshot = snapshots.map(|(_, path)| path).next();
-        let truncated = (self.scan.run).and_then(|run| self.scan.segments.get(run.end.segment));
-        let truncated =
-            truncated.filter(|_| self.scan.rest().next().is_none_or(|(_, from)| from == 0));
-        let segment = truncated.or(self.scan.rest().next().map(|(segment, _)| segment));
-        (snapshot.or(segment.map(|segment| &segment.path))).unwrap_or(&self.dir)
+        if let Some((_, path)) = self.scan.damaged_snapshots.first() {
+            return path;
+        }
+
+        let last_intact = self
+            .scan
+            .run
+            .and_then(|run| self.scan.segments.get(run.end.segment));
+        match (self.scan.rest().next(), last_intact) {
+            // Damaged bytes follow the run in its last segment.
+            (Some((segment, position)), _) if position > 0 => &segment.path,
+            // The last segment of the run has lost its end.
+            (_, Some(segment)) => &segment.path,
+            (Some((segment, _)), None) => &segment.path,
+            (None, None) => &self.dir,
+        }
     }
 
+    /// Changes the files so that the log can be opened. Blocks.
     fn apply(&self, config: &BrokerConfig, disk: &Disk) -> Result<(), MetadataLogError> {
         self.restore_quorum_state(disk)?;
-        let keeps_copies =
-            config.is_controller && (self.lost_end.is_some() || self.scan.after_run.is_some());
+
+        // The old end of the log is stored before anything is removed, so that it survives a crash.
         if let Some(lost_end) = self.lost_end {
-            let (file, offset) = (self.damaged_file().display(), self.scan.end().end_offset);
-            warn!(%file, offset, lost_end_offset = lost_end.end_offset,
-                "metadata log is damaged; fetching the records again from the quorum leader");
-            // After the truncation, the next start cannot distinguish an early end from damage.
-            if config.is_controller && self.ends_early {
-                positions::replace_with_early_end(disk, &self.dir, lost_end)?;
-            } else if config.is_controller {
-                positions::replace(disk, &self.dir, LOST, lost_end)?;
-            }
+            self.record_lost_end(config, disk, lost_end)?;
         }
-        let synced = positions::read(&self.dir, SYNCED);
-        if self.lost_end.is_none() && synced > Some(self.scan.end()) {
-            warn!(
-                offset = self.scan.end().end_offset,
-                "metadata log ends before its synced offset, as in a copy of a running node"
-            );
-        }
-        if self.lost_end.is_some() || synced > Some(self.scan.end()) {
-            disk.remove(&self.dir.join(SYNCED))?;
-        }
+        self.remove_outdated_synced_offset(disk)?;
+
+        let removes_records = self.lost_end.is_some() || self.scan.after_run.is_some();
+        let keeps_copies = config.is_controller && removes_records;
         for (_, path) in &self.scan.damaged_snapshots {
             warn!(file = %path.display(), "removing damaged metadata snapshot");
             remove_from(disk, path, 0, keeps_copies)?;
         }
         for (segment, position) in self.scan.rest().rev() {
-            warn!(file = %segment.path.display(), position, "truncating the metadata log after its last intact batch");
+            warn!(
+                file = %segment.path.display(),
+                position,
+                "truncating the metadata log after its last intact batch"
+            );
             remove_from(disk, &segment.path, position, keeps_copies)?;
         }
         if self.scan.has_old_damage {
             self.remove_old_damage(disk)?;
         }
+
         // Neither file has a checksum, and the log writes both again when it is opened.
         disk.remove(&self.dir.join("leader-epoch-checkpoint"))?;
         if !read_topic_id(&self.dir).is_ok_and(|id| id == Some(METADATA_TOPIC_ID)) {
@@ -273,10 +336,57 @@ impl RepairPlan {
         Ok(())
     }
 
+    /// Logs the loss. A controller also writes `lost-offset`, because it must vote as if it still
+    /// had the records.
+    fn record_lost_end(
+        &self,
+        config: &BrokerConfig,
+        disk: &Disk,
+        lost_end: LogPosition,
+    ) -> Result<(), MetadataLogError> {
+        warn!(
+            file = %self.damaged_file().display(),
+            offset = self.scan.end().end_offset,
+            lost_end_offset = lost_end.end_offset,
+            "metadata log is damaged; fetching the records again from the quorum leader"
+        );
+        if !config.is_controller {
+            return Ok(());
+        }
+
+        // After the truncation, the next start cannot distinguish an early end from damage.
+        if self.ends_early {
+            positions::replace_with_early_end(disk, &self.dir, lost_end)?;
+        } else {
+            positions::replace(disk, &self.dir, LOST, lost_end)?;
+        }
+        Ok(())
+    }
+
+    /// Removes `synced-offset` if records are lost, or if it is beyond the end of the repaired log.
+    fn remove_outdated_synced_offset(&self, disk: &Disk) -> Result<(), MetadataLogError> {
+        let is_ahead_of_log = positions::read(&self.dir, SYNCED) > Some(self.scan.end());
+        if self.lost_end.is_none() && is_ahead_of_log {
+            warn!(
+                offset = self.scan.end().end_offset,
+                "metadata log ends before its synced offset, as in a copy of a running node"
+            );
+        }
+
+        if self.lost_end.is_some() || is_ahead_of_log {
+            disk.remove(&self.dir.join(SYNCED))?;
+        }
+        Ok(())
+    }
+
+    /// Writes `quorum-state` and its copy again if one of them is wrong, or removes a file that
+    /// cannot be restored.
     fn restore_quorum_state(&self, disk: &Disk) -> Result<(), MetadataLogError> {
         match &self.quorum_state {
             Ok(Some(state)) if !state.is_stored(&self.dir) => {
-                if QuorumState::read(&self.dir).ok().flatten().as_ref() != Some(state) {
+                // A missing or outdated copy alone is no damage.
+                let in_file = QuorumState::read(&self.dir).ok().flatten();
+                if in_file.as_ref() != Some(state) {
                     warn!(
                         epoch = state.leader_epoch,
                         "quorum-state is damaged or differs from its copy; restoring it"
@@ -287,7 +397,10 @@ impl RepairPlan {
             Ok(_) => {}
             // Neither a broker nor the only voter competes with other candidates.
             Err(error) => {
-                warn!(%error, "quorum-state is damaged; continuing with the epoch of the metadata log");
+                warn!(
+                    %error,
+                    "quorum-state is damaged; continuing with the epoch of the metadata log"
+                );
                 disk.remove(&self.dir.join(quorum_state::FILE_NAME))?;
             }
         }
@@ -304,17 +417,26 @@ impl RepairPlan {
         let Some(run) = self.scan.run else {
             return Ok(());
         };
-        let mut old_segments = run.end.segment + 1;
+
+        // The first segment that remains begins with the first needed batch, and is named after its
+        // offset.
+        let mut old_segment_count = run.end.segment + 1;
         if let Some(start) = run.needed_from
             && let Some(segment) = self.scan.segments.get(start.segment)
         {
             let path = self.dir.join(FileKind::Log.file_name(start.offset));
-            old_segments = start.segment + usize::from(path != segment.path);
-            if start.position > 0 || path != segment.path {
+            let keeps_name = path == segment.path;
+            if start.position > 0 || !keeps_name {
                 copy_from(disk, &segment.path, start.position, &path)?;
             }
+            old_segment_count = if keeps_name {
+                start.segment
+            } else {
+                start.segment + 1
+            };
         }
-        for segment in self.scan.segments.iter().take(old_segments) {
+
+        for segment in self.scan.segments.iter().take(old_segment_count) {
             remove_from(disk, &segment.path, 0, false)?;
         }
         Ok(())
@@ -337,14 +459,19 @@ impl MetadataLog {
     /// Records that the log no longer lacks records. Deletes the damaged data, unless
     /// `keeps_copies` is set because the node may have given up records. Blocks.
     pub(crate) fn complete_repair(&self, keeps_copies: bool) -> Result<(), MetadataLogError> {
+        // The fetched records must be durable before the evidence of their loss is removed.
         let end_offset = self.sync()?;
+
         let disk = self.log().disk();
         for entry in fs::read_dir(self.dir()).into_iter().flatten().flatten() {
-            if entry.path().extension() == Some(DAMAGED_SUFFIX.as_ref()) && !keeps_copies {
-                self.retry(|| disk.remove(&entry.path()))?;
+            let path = entry.path();
+            let is_copy = path.extension() == Some(DAMAGED_SUFFIX.as_ref());
+            if is_copy && !keeps_copies {
+                self.retry(|| disk.remove(&path))?;
             }
         }
         self.retry(|| disk.remove(&self.dir().join(LOST)))?;
+
         info!(
             end_offset,
             "metadata log repaired; this controller takes part in elections again"
@@ -356,14 +483,19 @@ impl MetadataLog {
 /// Returns the position in `lost-offset`, or the highest possible one if the file exists but is
 /// unreadable.
 fn stored_lost_end(dir: &Path) -> Option<LogPosition> {
+    if !dir.join(LOST).exists() {
+        return None;
+    }
+
     let highest = LogPosition {
         epoch: i32::MAX,
         end_offset: i64::MAX,
     };
-    (dir.join(LOST).exists()).then(|| positions::read(dir, LOST).unwrap_or(highest))
+    Some(positions::read(dir, LOST).unwrap_or(highest))
 }
 
-/// Durably removes the bytes of a file from `position` on, and the file itself if none remain.
+/// Durably removes the bytes of a file from `position` on, and the file itself if none remain. With
+/// `keeps_copy`, the bytes move to a file with [`DAMAGED_SUFFIX`].
 fn remove_from(
     disk: &Disk,
     path: &Path,
@@ -379,6 +511,7 @@ fn remove_from(
         disk.truncate(&file, path, position)?;
         return Ok(disk.sync(&file, path)?);
     }
+
     if keeps_copy {
         disk.rename(path, &copy)?;
     } else {
@@ -393,11 +526,13 @@ fn copy_from(disk: &Disk, from: &Path, position: u64, to: &Path) -> Result<(), M
     let temporary = to.with_added_extension("deleted");
     disk.remove(&temporary)?;
     let mut copy = disk.create(&temporary)?;
+
     let mut source = File::open(from).map_err(io_error(from))?;
     source
         .seek(SeekFrom::Start(position))
         .map_err(io_error(from))?;
     io::copy(&mut source, &mut copy).map_err(io_error(&temporary))?;
+
     disk.sync(&copy, &temporary)?;
     disk.rename(&temporary, to)?;
     Ok(disk.sync_dir(to.parent().unwrap_or(to))?)

@@ -20,6 +20,7 @@ use super::super::inspection::{IntactBatches, segments};
 use super::super::snapshot_file::{self, SnapshotId};
 use super::super::store::{MetadataLogError, io_error, list_snapshots};
 
+/// A segment file of the metadata log.
 pub(super) struct Segment {
     pub base_offset: i64,
     pub path: PathBuf,
@@ -40,7 +41,9 @@ pub(super) struct Boundary {
 pub(super) struct Run {
     /// Start of the first batch that the snapshot does not contain completely.
     pub needed_from: Option<Boundary>,
+    /// End of the last batch.
     pub end: Boundary,
+    /// Leader epoch of the last batch.
     pub epoch: i32,
     /// Whether the last batch has the epoch of its predecessor. Otherwise only the next batch can
     /// confirm its epoch.
@@ -49,11 +52,33 @@ pub(super) struct Run {
     unannounced_since_ms: Option<i64>,
 }
 
+impl Run {
+    /// Returns whether the epoch of `header` is valid for the next batch of this run.
+    /// `starts_epoch` is set if that batch has a LeaderChange record.
+    fn accepts_epoch(&self, header: &BatchHeader, starts_epoch: bool) -> bool {
+        match header.leader_epoch.cmp(&self.epoch) {
+            Ordering::Less => false,
+            // A LeaderChange record within an epoch is valid only if the earlier batches have
+            // overtaken it.
+            Ordering::Equal if starts_epoch => self
+                .unannounced_since_ms
+                .is_some_and(|since_ms| header.max_timestamp <= since_ms),
+            Ordering::Equal => true,
+            Ordering::Greater => starts_epoch || self.is_confirmed,
+        }
+    }
+}
+
+/// Result of reading all snapshots and segments of a metadata log.
 #[derive(Default)]
 pub(super) struct Scan {
+    /// The newest intact snapshot.
     pub snapshot: Option<(SnapshotId, PathBuf)>,
+    /// Newest first.
     pub damaged_snapshots: Vec<(SnapshotId, PathBuf)>,
     pub segments: Vec<Segment>,
+
+    /// The batches that remain after the repair.
     pub run: Option<Run>,
     /// Whether the log is damaged before the run, in records that the snapshot contains.
     pub has_old_damage: bool,
@@ -70,6 +95,7 @@ impl Scan {
     pub fn of(dir: &Path, synced: Option<LogPosition>) -> Result<Self, MetadataLogError> {
         let mut scan = Self::default();
         scan.read_snapshots(dir)?;
+
         for (base_offset, path) in segments(dir).map_err(io_error(dir))? {
             let size_bytes = fs::metadata(&path).map_err(io_error(&path))?.len();
             scan.segments.push(Segment {
@@ -78,25 +104,11 @@ impl Scan {
                 size_bytes,
             });
         }
-        let files: Vec<_> = (scan.segments.iter())
-            .map(|segment| (segment.base_offset, segment.path.clone()))
-            .collect();
-        for (index, (base_offset, path)) in files.iter().enumerate() {
-            // Segments overlap after a crash during the removal of old damage.
-            let limit = files.get(index + 1).map_or(i64::MAX, |(next, _)| *next);
-            let mut reader = IntactBatches::open(path, *base_offset).map_err(io_error(path))?;
-            while let Some(header) = reader.next_batch().map_err(io_error(path))?
-                && header.base_offset < limit
-            {
-                let start = Boundary {
-                    segment: index,
-                    position: reader.batch_position(),
-                    offset: header.base_offset,
-                };
-                let starts_epoch = header.is_control() && scan.read_control(reader.batch());
-                scan.add(start, &header, starts_epoch);
-            }
+        for index in 0..scan.segments.len() {
+            scan.read_segment(index)?;
         }
+
+        // No later batch can confirm the epoch of the last one, but `synced-offset` can refute it.
         if let (Some(run), Some(synced)) = (scan.run, synced)
             && run.end.offset == synced.end_offset
             && run.epoch != synced.epoch
@@ -106,14 +118,44 @@ impl Scan {
         Ok(scan)
     }
 
+    /// Adds the batches of a segment that have a valid checksum.
+    fn read_segment(&mut self, index: usize) -> Result<(), MetadataLogError> {
+        let Some(segment) = self.segments.get(index) else {
+            return Ok(());
+        };
+        let path = segment.path.clone();
+        let mut reader =
+            IntactBatches::open(&path, segment.base_offset).map_err(io_error(&path))?;
+
+        // Segments overlap after a crash during the removal of old damage.
+        let next_segment = self.segments.get(index + 1);
+        let end_offset = next_segment.map_or(i64::MAX, |next| next.base_offset);
+
+        while let Some(header) = reader.next_batch().map_err(io_error(&path))?
+            && header.base_offset < end_offset
+        {
+            let start = Boundary {
+                segment: index,
+                position: reader.batch_position(),
+                offset: header.base_offset,
+            };
+            let starts_epoch = header.is_control() && self.read_control(reader.batch());
+            self.add_batch(start, &header, starts_epoch);
+        }
+        Ok(())
+    }
+
     /// Returns the end of the intact part.
     pub fn end(&self) -> LogPosition {
-        let of_run = self.run.filter(|run| run.needed_from.is_some());
-        let of_run = of_run.map(|run| LogPosition {
-            epoch: run.epoch,
-            end_offset: run.end.offset,
-        });
-        self.snapshot_end().max(of_run.unwrap_or_default())
+        let run_end = match self.run {
+            Some(run) if run.needed_from.is_some() => LogPosition {
+                epoch: run.epoch,
+                end_offset: run.end.offset,
+            },
+            // The snapshot contains all intact batches.
+            _ => LogPosition::default(),
+        };
+        self.snapshot_end().max(run_end)
     }
 
     /// Returns the segments with bytes after the run, and the positions at which these bytes start.
@@ -125,6 +167,7 @@ impl Scan {
             Some(end) if index == end.segment => {
                 (end.position < segment.size_bytes).then_some((segment, end.position))
             }
+            // An empty segment at the end of the intact part is no damage.
             _ if segment.size_bytes == 0 && segment.base_offset == self.end().end_offset => None,
             _ => Some((segment, 0)),
         })
@@ -138,36 +181,31 @@ impl Scan {
     /// Returns whether at most the start of one batch follows the run, as in a copy of a file that
     /// was growing. Blocks.
     pub fn ends_without_damage(&self) -> bool {
-        let is_partial_batch = |(segment, position): (&Segment, u64)| {
-            let left_bytes = segment.size_bytes - position;
-            let mut bytes = [0; HEADER_BYTES];
-            let read =
-                File::open(&segment.path).and_then(|file| file.read_exact_at(&mut bytes, position));
-            let header = read.ok().and_then(|()| BatchHeader::parse(&bytes).ok());
-            left_bytes < HEADER_BYTES as u64
-                || header.is_some_and(|header| header.size_bytes() as u64 > left_bytes)
-        };
-        self.after_run.is_none() && self.rest().all(is_partial_batch)
+        self.after_run.is_none()
+            && self
+                .rest()
+                .all(|(segment, position)| ends_in_partial_batch(segment, position))
     }
 
     fn snapshot_end(&self) -> LogPosition {
-        (self.snapshot.as_ref()).map_or_else(LogPosition::default, |(id, _)| id.position())
+        match &self.snapshot {
+            Some((id, _)) => id.position(),
+            None => LogPosition::default(),
+        }
     }
 
+    /// Finds the newest intact snapshot, the damaged ones that matter, and the voters.
     fn read_snapshots(&mut self, dir: &Path) -> Result<(), MetadataLogError> {
         for (id, path) in list_snapshots(dir)?.into_iter().rev() {
             // Older snapshots are never read, except for the bootstrap records.
             if self.snapshot.is_some() && id.end_offset > 0 {
                 continue;
             }
+
             if self.voters.is_none() {
-                let mut reader = IntactBatches::open(&path, 0).map_err(io_error(&path))?;
-                while let Some(header) = reader.next_batch().map_err(io_error(&path))?
-                    && header.is_control()
-                {
-                    self.read_control(reader.batch());
-                }
+                self.read_snapshot_header(&path)?;
             }
+
             if snapshot_file::is_intact(&path).map_err(io_error(&path))? {
                 self.snapshot.get_or_insert((id, path));
             } else {
@@ -177,14 +215,26 @@ impl Scan {
         Ok(())
     }
 
+    /// Reads the control batches at the start of a snapshot, which may be intact even if the rest
+    /// is not.
+    fn read_snapshot_header(&mut self, path: &Path) -> Result<(), MetadataLogError> {
+        let mut reader = IntactBatches::open(path, 0).map_err(io_error(path))?;
+        while let Some(header) = reader.next_batch().map_err(io_error(path))?
+            && header.is_control()
+        {
+            self.read_control(reader.batch());
+        }
+        Ok(())
+    }
+
     /// Records the voters of a control batch. Returns whether it has a LeaderChange record.
     fn read_control(&mut self, batch: &[u8]) -> bool {
-        let entries = decode_first(batch)
-            .ok()
-            .flatten()
-            .map(|(_, entries)| entries);
+        let Ok(Some((_, entries))) = decode_first(batch) else {
+            return false;
+        };
+
         let mut starts_epoch = false;
-        for entry in entries.unwrap_or_default() {
+        for entry in entries {
             match entry {
                 Entry::Control(ControlRecord::LeaderChange(change)) => {
                     starts_epoch = true;
@@ -199,78 +249,150 @@ impl Scan {
         starts_epoch
     }
 
-    fn add(&mut self, start: Boundary, header: &BatchHeader, starts_epoch: bool) {
-        let (epoch, snapshot) = (header.leader_epoch, self.snapshot_end());
-        let is_needed = header.next_offset() > snapshot.end_offset;
-        let adjacent = self.run.filter(|run| self.is_adjacent(run.end, start));
-        let has_valid_epoch = |run: &Run| match epoch.cmp(&run.epoch) {
-            Ordering::Less => false,
-            Ordering::Equal => {
-                !starts_epoch || Some(header.max_timestamp) <= run.unannounced_since_ms
-            }
-            Ordering::Greater => starts_epoch || run.is_confirmed,
-        };
-        let continued = adjacent.filter(has_valid_epoch);
-        let is_before_needed = start.offset <= snapshot.end_offset
-            && self.run.is_none_or(|run| run.needed_from.is_none());
-        let may_restart =
-            is_before_needed && (adjacent.is_none() || !is_needed || epoch == snapshot.epoch);
-        if self.after_run.is_some() || (continued.is_none() && !may_restart) {
-            // The damage before a single batch may reach into its offset.
-            let follows_damage = self.has_old_damage && self.previous.is_none();
-            if self.after_run.is_none() && (adjacent.is_some() || follows_damage) {
-                self.drop_unconfirmed();
-            }
-            if header.next_offset() > self.end().end_offset {
-                self.record_after_run(epoch, header.next_offset());
-            }
+    /// Handles the next batch with a valid checksum. It continues the run, starts a new one, or
+    /// follows damage. `starts_epoch` is set if it has a LeaderChange record.
+    fn add_batch(&mut self, start: Boundary, header: &BatchHeader, starts_epoch: bool) {
+        // The run cannot grow once there is a batch after it.
+        if self.after_run.is_some() {
+            self.add_after_run(header);
             return;
         }
-        if continued.is_none() {
-            let first_offset = self.segments.first().map_or(0, |first| first.base_offset);
-            self.has_old_damage |=
-                (start.segment, start.position, start.offset) != (0, 0, first_offset);
+
+        let adjacent = self.run.filter(|run| self.is_adjacent(run.end, start));
+        if let Some(run) = adjacent
+            && run.accepts_epoch(header, starts_epoch)
+        {
+            self.append_to_run(Some(run), start, header, starts_epoch);
+            return;
         }
-        self.previous = continued;
-        let same_epoch = continued.filter(|run| run.epoch == epoch);
+
+        if self.may_start_run(start, header, adjacent.is_some()) {
+            self.has_old_damage |= start != self.log_start();
+            self.append_to_run(None, start, header, starts_epoch);
+            return;
+        }
+
+        // If only the epochs conflict, either batch may have the damaged one. And the damage before
+        // a single batch may reach into its offset.
+        let is_single_batch_after_damage = self.has_old_damage && self.previous.is_none();
+        if adjacent.is_some() || is_single_batch_after_damage {
+            self.drop_unconfirmed();
+        }
+        self.add_after_run(header);
+    }
+
+    /// Returns whether a new run may begin with this batch, because the snapshot contains all
+    /// records before it.
+    fn may_start_run(&self, start: Boundary, header: &BatchHeader, is_adjacent: bool) -> bool {
+        let snapshot = self.snapshot_end();
+        let has_needed_batches = self.run.is_some_and(|run| run.needed_from.is_some());
+        if start.offset > snapshot.end_offset || has_needed_batches {
+            return false;
+        }
+
+        // The epoch of an adjacent batch conflicts with that of the run. If the batch is needed,
+        // the snapshot has to confirm its epoch.
+        let is_needed = header.next_offset() > snapshot.end_offset;
+        !is_adjacent || !is_needed || header.leader_epoch == snapshot.epoch
+    }
+
+    /// Makes this batch the last one of the run. It continues `previous`, or begins a new run if
+    /// that is `None`.
+    fn append_to_run(
+        &mut self,
+        previous: Option<Run>,
+        start: Boundary,
+        header: &BatchHeader,
+        starts_epoch: bool,
+    ) {
+        let mut needed_from = previous.and_then(|run| run.needed_from);
+        if needed_from.is_none() && header.next_offset() > self.snapshot_end().end_offset {
+            needed_from = Some(start);
+        }
+
+        let same_epoch = previous.filter(|run| run.epoch == header.leader_epoch);
+        let unannounced_since_ms = match same_epoch {
+            _ if starts_epoch => None,
+            Some(run) => run.unannounced_since_ms,
+            None => Some(header.max_timestamp),
+        };
+
+        self.previous = previous;
         self.run = Some(Run {
-            needed_from: (continued.and_then(|run| run.needed_from)).or(is_needed.then_some(start)),
+            needed_from,
             end: Boundary {
                 segment: start.segment,
                 position: start.position + header.size_bytes() as u64,
                 offset: header.next_offset(),
             },
-            epoch,
+            epoch: header.leader_epoch,
             is_confirmed: same_epoch.is_some(),
-            unannounced_since_ms: same_epoch
-                .map_or(Some(header.max_timestamp), |run| run.unannounced_since_ms)
-                .filter(|_| !starts_epoch),
+            unannounced_since_ms,
         });
     }
 
+    /// Records a batch outside the run, unless the intact part contains its offsets.
+    fn add_after_run(&mut self, header: &BatchHeader) {
+        if header.next_offset() > self.end().end_offset {
+            self.record_after_run(header.leader_epoch, header.next_offset());
+        }
+    }
+
+    /// Returns where the first batch of an undamaged log begins.
+    fn log_start(&self) -> Boundary {
+        Boundary {
+            segment: 0,
+            position: 0,
+            offset: self.segments.first().map_or(0, |first| first.base_offset),
+        }
+    }
+
+    /// Returns whether neither bytes nor offsets lie between `end` and `start`.
     fn is_adjacent(&self, end: Boundary, start: Boundary) -> bool {
+        if end == start {
+            return true;
+        }
+
         let ends_segment = |segment: &Segment| segment.size_bytes == end.position;
         let starts_segment =
             |segment: &Segment| start.position == 0 && segment.base_offset == start.offset;
-        end == start
-            || (end.offset == start.offset
-                && self.segments.get(end.segment).is_some_and(ends_segment)
-                && self.segments.get(start.segment).is_some_and(starts_segment))
+        end.offset == start.offset
+            && self.segments.get(end.segment).is_some_and(ends_segment)
+            && self.segments.get(start.segment).is_some_and(starts_segment)
     }
 
     /// Removes the last batch from the run if its header may be the damaged one.
     pub fn drop_unconfirmed(&mut self) {
-        if let Some(run) = (self.run).filter(|run| !run.is_confirmed && run.needed_from.is_some()) {
+        if let Some(run) = self.run
+            && !run.is_confirmed
+            && run.needed_from.is_some()
+        {
             self.run = self.previous.take();
             self.record_after_run(run.epoch, run.end.offset);
         }
     }
 
     fn record_after_run(&mut self, epoch: i32, end_offset: i64) {
-        let known = self.after_run.unwrap_or(self.end());
+        let highest = self.after_run.unwrap_or(self.end());
         self.after_run = Some(LogPosition {
-            epoch: known.epoch.max(epoch),
-            end_offset: known.end_offset.max(end_offset),
+            epoch: highest.epoch.max(epoch),
+            end_offset: highest.end_offset.max(end_offset),
         });
     }
+}
+
+/// Returns whether the bytes of a segment from `position` on are fewer than the batch that begins
+/// there. Blocks.
+fn ends_in_partial_batch(segment: &Segment, position: u64) -> bool {
+    let remaining_bytes = segment.size_bytes - position;
+    if remaining_bytes < HEADER_BYTES as u64 {
+        return true;
+    }
+
+    let mut bytes = [0; HEADER_BYTES];
+    let read = File::open(&segment.path).and_then(|file| file.read_exact_at(&mut bytes, position));
+    if read.is_err() {
+        return false;
+    }
+    BatchHeader::parse(&bytes).is_ok_and(|header| header.size_bytes() as u64 > remaining_bytes)
 }
