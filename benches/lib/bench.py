@@ -101,11 +101,11 @@ class Bench:
             shutil.rmtree(self.part_dir)
 
 
-def main(prog, doc, parts=None):
-    """`parts`: the parts of rows.py that this command measures; all if it is empty."""
+def main(prog, doc):
+    """Measures the rows that the command line selects, and returns the exit code."""
     options = parse(prog, doc)
     sizes = sizes_of(options)
-    rows = [row for row in table_rows.rows(sizes) if chosen(row, parts, options)]
+    rows = [row for row in table_rows.rows(sizes) if chosen(row, options)]
     if not rows:
         raise SystemExit(f"no row has {' or '.join(options.only)} in its name")
     kinds = tuple(kind for kind in KINDS if kind != "kafka" or not options.no_kafka)
@@ -162,6 +162,6 @@ def sizes_of(options):
     return Sizes(**{name: value if getattr(options, name) is None else getattr(options, name) for name, value in vars(preset).items()})
 
 
-def chosen(row, parts, options):
+def chosen(row, options):
     is_asked_for = not options.only or any(text.lower() in row.name.lower() or text == row.part for text in options.only)
-    return is_asked_for and (parts is None or row.part in parts) and (row.in_smoke or not options.smoke)
+    return is_asked_for and (row.in_smoke or not options.smoke)
