@@ -103,7 +103,7 @@ compat-ci $OTTLA_BIN="target/debug/ottla":
     compat/run -m "ci and not alone" -n 4 --junitxml="$PWD/target/ci/compat.xml"
     OTTLA_TOOLS="$OTTLA_BIN" compat/run -m "ci and ottla_tools" -n 4 --junitxml="$PWD/target/ci/tools.xml"
     CONSOLE_RECORDS=10000 compat/run -m "ci and alone" --junitxml="$PWD/target/ci/browser.xml"
-    compat/upstream/run --ci -n 4 --out target/ci/upstream
+    compat/comparisons/upstream/run --ci -n 4 --out target/ci/upstream
 
 # Run all compat checks, except those that need Docker or programs from outside the package registries.
 compat-full: build
@@ -111,21 +111,21 @@ compat-full: build
     compat/run -m "alone and not (containers or outside)"
     OTTLA_TOOLS="$PWD/target/release/ottla" compat/run -m "ottla_tools and not alone" -n 4
 
-# Run Apache Kafka's own integration tests against Ottla. The arguments are those of compat/upstream/run, such as a pattern.
+# Run Apache Kafka's own integration tests against Ottla. The arguments are those of compat/comparisons/upstream/run, such as a pattern.
 upstream *arguments:
-    compat/upstream/run "$@"
+    compat/comparisons/upstream/run "$@"
 
 # Compare $OTTLA_BIN with Apache Kafka on generated configurations and requests. The arguments are those of campaign.py.
 differential *arguments:
     compat/lib/kafka-home.sh >/dev/null
     [ -n "${OTTLA_BIN:-}" ] || cargo build
-    OTTLA_BIN="$(realpath "${OTTLA_BIN:-target/debug/ottla}")" PYTHONPATH=compat/lib python3 -B compat/differential/campaign.py "$@"
+    OTTLA_BIN="$(realpath "${OTTLA_BIN:-target/debug/ottla}")" python3 -B -m compat.comparisons.differential.campaign "$@"
 
 # Compare the clients that $OTTLA_BIN and Apache Kafka admit, with generated security settings. The arguments are those of admission.py.
 admission *arguments:
     compat/lib/kafka-home.sh >/dev/null
     [ -n "${OTTLA_BIN:-}" ] || cargo build
-    OTTLA_BIN="$(realpath "${OTTLA_BIN:-target/debug/ottla}")" PYTHONPATH=compat/lib python3 -B compat/differential/admission.py "$@"
+    OTTLA_BIN="$(realpath "${OTTLA_BIN:-target/debug/ottla}")" python3 -B -m compat.comparisons.differential.admission "$@"
 
 # Build and test the container images and the packages.
 containers:
@@ -138,24 +138,24 @@ fuzz seconds="60":
 
 # Compare the instructions per request with benches/count.json.
 count *arguments:
-    benches/count "$@"
+    benches/run count "$@"
 
-# Measure Ottla beside Apache Kafka. The arguments are those of benches/vs_kafka.
+# Measure Ottla beside Apache Kafka. The arguments are those of benches/run vs_kafka.
 bench *arguments:
-    benches/vs_kafka "$@"
+    benches/run vs_kafka "$@"
 
 # Run the benchmarks briefly, which finds broken scripts and large regressions.
 bench-smoke:
-    benches/vs_kafka --smoke --out target/bench-smoke
-    benches/scale --smoke
-    benches/console --smoke
-    benches/transactions --smoke
-    benches/replication --smoke
-    benches/large_cluster --smoke
-    benches/repair --smoke
-    benches/balancing --smoke
-    benches/tiered --smoke
-    benches/failover --rounds 1 --broker ottla --client java --scenario controller --scenario transactions
+    benches/run vs_kafka --smoke --out target/bench-smoke
+    benches/run scale --smoke
+    benches/run console --smoke
+    benches/run transactions --smoke
+    benches/run replication --smoke
+    benches/run large_cluster --smoke
+    benches/run repair --smoke
+    benches/run balancing --smoke
+    benches/run tiered --smoke
+    benches/run failover --rounds 1 --broker ottla --client java --scenario controller --scenario transactions
 
 # Build the optimized binaries for Linux and macOS on an architecture: x86_64 or aarch64.
 binaries machine=arch():

@@ -8,13 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from harness import TARGET, Ctx, Suite
+from compat.lib.harness import Ctx, Suite
+from compat.lib.paths import TARGET
 
 
 def pytest_addoption(parser):
     group = parser.getgroup("compat")
     group.addoption("--peer", action="store_true", help="test Apache Kafka instead of Ottla, to validate the checks")
-    group.addoption("--record", action="store_true", help="with --peer: update the expected output in tools/data and tools/dialogues")
+    group.addoption("--record", action="store_true", help="with --peer: update the expected output in comparisons/tools")
     group.addoption("--keep", action="store_true", help="keep the directories and logs of the brokers even if all checks pass")
 
 

@@ -54,11 +54,11 @@ fn assert_tests_exist(page: &str) {
     for folder in [
         "src",
         "tests",
-        "compat/clients",
-        "compat/cluster",
-        "compat/operations",
-        "compat/protocol",
-        "compat/tiered",
+        "compat/comparisons/clients",
+        "compat/comparisons/cluster",
+        "compat/system/operations",
+        "compat/comparisons/protocol",
+        "compat/system/tiered",
     ] {
         read_all(&root.join(folder), &mut sources);
     }

@@ -401,7 +401,7 @@ fn users_see_one_vocabulary() {
 fn deliberate_bugs_match_the_source() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let lists = [
-        "compat/protocol/deliberate_bugs.json",
+        "compat/comparisons/protocol/deliberate_bugs.json",
         "tests/simulator/reverted_fixes.json",
     ];
     let bugs = lists

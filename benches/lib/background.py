@@ -1,7 +1,7 @@
 """The p99 of Produce at 1,000 requests per second, without and with expensive work in the broker.
 
 The clients that cause the work run at idle priority. They can still delay other threads, so the column "floor" of the replay has the p99 while
-`cat` reads the same files at idle priority. That is a control, not a lower bound. benches/tiered, benches/console and benches/repair measure the same
+`cat` reads the same files at idle priority. That is a control, not a lower bound. benches/run tiered, benches/run console and benches/run repair measure the same
 for transfers, searches and the scrubber."""
 
 import os
@@ -10,7 +10,7 @@ import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from side_by_side import create_topic, drive, driver_command
+from benches.lib.side_by_side import create_topic, drive, driver_command
 
 KINDS = SMOKE_KINDS = ("kafka", "ottla")
 IDLE = ("chrt", "--idle", "0")

@@ -1,4 +1,4 @@
-"""Common parts of all benchmarks: command line, alternating rounds, and one table. rows.py defines the rows, and one module per part
+"""The frame of the benchmark vs_kafka: command line, alternating rounds, and one table. rows.py defines the rows, and one module per part
 measures them."""
 
 import argparse
@@ -12,12 +12,13 @@ from contextlib import contextmanager
 from dataclasses import dataclass, fields
 from pathlib import Path
 
-import plot
-import report
-import rows as table_rows
-from jvm import ToolJvm
-from side_by_side import ROOT, TARGET, BenchBroker, Figures, build, in_turn
+from benches.lib import plot, report
+from benches.lib import rows as table_rows
+from benches.lib.side_by_side import BenchBroker, Figures, build, in_turn
+from compat.lib.jvm import ToolJvm
+from compat.lib.paths import ROOT, TARGET
 
+NAME = "vs_kafka"
 KINDS = ("floor", "kafka", "ottla")
 
 
@@ -90,7 +91,7 @@ class Bench:
         return self._prepared[key]
 
     def _run_part(self, name):
-        part = importlib.import_module(name)
+        part = importlib.import_module(f"benches.lib.{name}")
         self.part_dir.mkdir()
         try:
             kinds = part.SMOKE_KINDS if self.is_smoke else part.KINDS
@@ -101,9 +102,9 @@ class Bench:
             shutil.rmtree(self.part_dir)
 
 
-def main(prog, doc):
+def main(doc):
     """Measures the rows that the command line selects, and returns the exit code."""
-    options = parse(prog, doc)
+    options = parse(doc)
     sizes = sizes_of(options)
     rows = [row for row in table_rows.rows(sizes) if chosen(row, options)]
     if not rows:
@@ -120,7 +121,7 @@ def main(prog, doc):
     finally:
         shutil.rmtree(run_dir, ignore_errors=True)
         bad = list(report.regressions(figures, rows)) if options.smoke else []
-        write(options, Path(prog).name, figures, table_rows.rows(sizes))
+        write(options, NAME, figures, table_rows.rows(sizes))
     for line in bad:
         print(f"regression: {line}")
     return 1 if bad else 0
@@ -143,8 +144,8 @@ def write(options, name, figures, rows):
     print(text)
 
 
-def parse(prog, doc):
-    parser = argparse.ArgumentParser(prog=prog, description=doc, formatter_class=argparse.RawDescriptionHelpFormatter)
+def parse(doc):
+    parser = argparse.ArgumentParser(prog=f"benches/run {NAME}", description=doc, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--smoke", action="store_true", help="small sizes, one round; fails on a gross regression")
     parser.add_argument("--full", action="store_true", help="sizes for a quiet machine")
     parser.add_argument("--no-kafka", action="store_true", help="the floor and Ottla alone")

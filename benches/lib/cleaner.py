@@ -9,7 +9,7 @@ add up to 15 s. The floor of a compressed topic is the codec alone: two decompre
 import shutil
 import time
 
-from side_by_side import BenchBroker, cpu, create_topic, drive, in_turn
+from benches.lib.side_by_side import BenchBroker, cpu, create_topic, drive, in_turn
 
 SETTINGS = {"log.cleaner.backoff.ms": 100}
 CODECS = ("none", "lz4", "zstd")

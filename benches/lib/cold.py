@@ -2,7 +2,7 @@
 that topic are dropped from the page cache before each pass (benches/driver/src/catch_up.rs). For the floor, Ottla serves the traffic, and a
 thread without a protocol sends the file; the remaining effect is caused by the shared CPU and disk."""
 
-from side_by_side import drive
+from benches.lib.side_by_side import drive
 
 KINDS = ("floor", "kafka", "ottla")
 SMOKE_KINDS = ("ottla",)

@@ -6,9 +6,9 @@ import socket
 import threading
 from contextlib import closing, contextmanager
 
-from combined_nodes import wait_until
-from ports import free_ports
-from side_by_side import BenchBroker
+from benches.lib.cluster import wait_until
+from benches.lib.side_by_side import BenchBroker
+from compat.lib.ports import free_ports
 
 # The console has a limit for connections that do not stream yet.
 CONNECTING_MAX = 8

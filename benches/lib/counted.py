@@ -3,8 +3,8 @@
 import shutil
 import subprocess
 
-from side_by_side import Broker
-from toolchains import install_if_missing
+from benches.lib.side_by_side import Broker
+from compat.lib.toolchains import install_if_missing
 
 VGDB_TIMEOUT_S = 60
 

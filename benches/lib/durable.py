@@ -2,7 +2,7 @@
 
 The floor writes a record and syncs it, repeatedly. A broker that syncs once for several producers is faster."""
 
-from side_by_side import cpu, drive
+from benches.lib.side_by_side import cpu, drive
 
 KINDS = ("floor", "kafka", "ottla")
 SMOKE_KINDS = ("floor", "ottla")

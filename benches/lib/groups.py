@@ -11,7 +11,7 @@ minimum of a rebalance for each member.
 
 from dataclasses import dataclass
 
-from side_by_side import BenchBroker, cpu, create_topic, drive, in_turn
+from benches.lib.side_by_side import BenchBroker, cpu, create_topic, drive, in_turn
 
 # Classic: Heartbeat, JoinGroup and SyncGroup. Consumer: one heartbeat that returns the new epoch and one that
 # acknowledges it.

@@ -10,7 +10,7 @@ depends on the client as well. With a fixed rate, the latency of a record is mea
 has received it.
 """
 
-from side_by_side import drive
+from benches.lib.side_by_side import drive
 
 KINDS = SMOKE_KINDS = ("floor", "ottla", "kafka")
 READ_TOPIC = "read"

@@ -3,7 +3,7 @@
 The log is written once, with the append time in each batch, and both brokers use the same directory in turn. Each broker is started and stopped
 once before the measured start, so that it opens files that it has closed itself."""
 
-from side_by_side import cpu, drive
+from benches.lib.side_by_side import cpu, drive
 
 KINDS = ("kafka", "ottla")
 SMOKE_KINDS = ("ottla",)

@@ -8,7 +8,7 @@ measured from the start of the process to the first OffsetFetch that returns the
 import re
 import shutil
 
-from side_by_side import BenchBroker, cpu, drive, in_turn
+from benches.lib.side_by_side import BenchBroker, cpu, drive, in_turn
 
 # Use one partition, so that there is only one load, and prevent compaction before it.
 SETTINGS = {"offsets.topic.num.partitions": 1, "log.cleaner.min.cleanable.ratio": 1}

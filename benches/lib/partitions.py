@@ -5,7 +5,7 @@ read every log. The first acknowledgement after a start is measured on a partiti
 
 import time
 
-from side_by_side import cpu, drive
+from benches.lib.side_by_side import cpu, drive
 
 KINDS = ("floor", "kafka", "ottla")
 SMOKE_KINDS = ("floor", "ottla")

@@ -4,8 +4,8 @@ The tools need more CPU than either broker, so throughput mostly describes the t
 
 import time
 
-from hot import touch_memory
-from side_by_side import create_topic
+from benches.lib.hot import touch_memory
+from benches.lib.side_by_side import create_topic
 
 KINDS = SMOKE_KINDS = ("kafka", "ottla")
 WARM_UP_BYTES = 40_000_000

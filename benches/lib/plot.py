@@ -3,7 +3,7 @@
 import math
 from html import escape
 
-import report
+from benches.lib import report
 
 ROW_PX, TOP_PX, BOTTOM_PX = 20, 56, 24
 NAMES_PX, PANEL_PX, GAP_PX = 540, 340, 40

@@ -10,8 +10,8 @@ import time
 from collections import defaultdict
 from pathlib import Path
 
-from build import java_classes
-from jvm import java_command
+from compat.lib.build import java_classes
+from compat.lib.jvm import java_command
 
 TOPIC = "written"
 INTERVAL_S = 0.005

@@ -1,4 +1,4 @@
-"""Part of benches/replication: a cluster with 4,000 partitions, each with a replica on every node.
+"""Part of the benchmark `replication`: a cluster with 4,000 partitions, each with a replica on every node.
 
 After `kill -9` of a node, librdkafka writes a record to every partition; the failover ends with the last acknowledgement. The start of the node
 ends when it is in all ISRs again."""
@@ -6,9 +6,9 @@ ends when it is in all ISRs again."""
 import time
 from contextlib import closing
 
-import rows
-from combined_nodes import SETTLE_S, Cluster, wait_until
-from side_by_side import Unfinished, cpu, drive, optional_for_kafka
+from benches.lib import rows
+from benches.lib.cluster import SETTLE_S, Cluster, wait_until
+from benches.lib.side_by_side import Unfinished, cpu, drive, optional_for_kafka
 
 TOPICS, PER_TOPIC = [f"many-{number}" for number in range(40)], 100
 RATE = 500

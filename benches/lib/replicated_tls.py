@@ -1,4 +1,4 @@
-"""Part of benches/replication: TLS between the clients and the brokers, and between the brokers.
+"""Part of the benchmark `replication`: TLS between the clients and the brokers, and between the brokers.
 
 The clients are those of the other rows, behind a proxy that adds TLS. All connections use TLS 1.3 with AES-GCM.
 The floor adds one pass of that cipher for each connection that the records cross. The row with one replica has the CPU time of one node."""
@@ -6,10 +6,10 @@ The floor adds one pass of that cipher for each connection that the records cros
 import subprocess
 from contextlib import ExitStack, closing, contextmanager
 
-import rows
-from combined_nodes import Cluster, wait_until
-from hot import touch_memory
-from side_by_side import cpu, drive, driver_command
+from benches.lib import rows
+from benches.lib.cluster import Cluster, wait_until
+from benches.lib.hot import touch_memory
+from benches.lib.side_by_side import cpu, drive, driver_command
 
 BATCHES = {"batch_records": 250, "acks": -1}
 # A consumer reads the topic this often.

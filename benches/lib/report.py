@@ -2,7 +2,7 @@
 
 from statistics import median
 
-import rows
+from benches.lib import rows
 
 NAMES = {"kafka": "Kafka", "ottla": "Ottla", "floor": "floor"}
 BRIEF_HEADS = ("work", "unit", "Kafka", "Ottla", "better", "floor", "target", "met")

@@ -10,10 +10,9 @@ import time
 from contextlib import contextmanager
 from pathlib import Path
 
-from broker import Broker
-from jvm import KAFKA_HOME, TARGET
+from compat.lib.cluster.broker import Broker
+from compat.lib.paths import KAFKA_HOME, LIB, ROOT, TARGET
 
-ROOT = Path(__file__).resolve().parent.parent.parent
 KINDS = ("kafka", "ottla")
 DRIVER_TIMEOUT_S = 900
 # The checks in compat/ lower these settings to save time. Benchmarks use the default values.
@@ -92,7 +91,7 @@ def build(*packages, with_kafka=True):
     """Builds the required programs with the profile of released binaries, unless OTTLA_BIN names a broker. In that case, bench-driver must be in
     the same directory."""
     if with_kafka:
-        subprocess.run([ROOT / "compat" / "lib" / "kafka-home.sh"], check=True, stdout=subprocess.DEVNULL)
+        subprocess.run([LIB / "kafka-home.sh"], check=True, stdout=subprocess.DEVNULL)
     if "OTTLA_BIN" not in os.environ:
         packages = [option for package in ("ottla", *packages) for option in ("-p", package)]
         subprocess.run(["cargo", "build", "--release", "--bins", *packages], check=True, cwd=ROOT)

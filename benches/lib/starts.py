@@ -3,7 +3,7 @@ directory is formatted before the run."""
 
 import time
 
-from side_by_side import cpu, drive
+from benches.lib.side_by_side import cpu, drive
 
 KINDS = ("kafka", "ottla")
 SMOKE_KINDS = ("ottla",)

@@ -1,4 +1,4 @@
-// Writes data of every kind to a cluster, adds more, and prints everything that a client can read. tools/test_takeover.py
+// Writes data of every kind to a cluster, adds more, and prints everything that a client can read. test_takeover.py
 // compares the output before and after the brokers are replaced. Called like a console tool:
 //
 //   TakeoverData seed <server>

@@ -1,5 +1,5 @@
 // Writes records to topics, reads them, and waits until a group has read all of them. The checks of whole applications
-// (../streams) need this, and the console tools do not support it. Called like a console tool:
+// (../comparisons/streams) need this, and the console tools do not support it. Called like a console tool:
 //
 //   TopicData create <server> <topic>:<partitions>...
 //   TopicData send <server>

@@ -9,7 +9,8 @@ import sys
 from contextlib import contextmanager
 from pathlib import Path
 
-from jvm import KAFKA_HOME, LOW_CPU_OPTIONS, TARGET, clip
+from compat.lib.jvm import LOW_CPU_OPTIONS, clip
+from compat.lib.paths import KAFKA_HOME, TARGET
 
 # Compiled third-party crates of the Rust clients, shared by all clones of the repository.
 CARGO_CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "ottla-compat"
@@ -58,7 +59,7 @@ def java_classes(name, source_dir, jars=KAFKA_HOME / "libs", shared=()):
     return f"{jars}/*:{classes}"
 
 
-def rust_program(name, package, package_dir, source_dir, env=None, not_resumable=()):
+def rust_program(name, package, package_dir, env=None, not_resumable=()):
     """Builds the program `name` of a Cargo package and returns its path. Reuses the compiled dependencies in CARGO_CACHE.
     `not_resumable` lists the dependencies that cannot continue an interrupted build."""
     need("cargo")
@@ -78,7 +79,7 @@ def rust_program(name, package, package_dir, source_dir, env=None, not_resumable
             incomplete.unlink()
             shutil.copy(target / "debug" / name, program)
 
-    once(name, [package_dir / "Cargo.toml", package_dir / "Cargo.lock", *sorted(source_dir.rglob("*.rs"))], build)
+    once(name, [package_dir / "Cargo.toml", package_dir / "Cargo.lock", *sorted(package_dir.glob("*.rs"))], build)
     return str(program)
 
 

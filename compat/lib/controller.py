@@ -6,9 +6,9 @@ import struct
 import threading
 import uuid
 
-from batches import batch
-from jvm import KAFKA_HOME
-from kafka_codec import Layout, Schemas, uvarint
+from compat.lib.batches import batch
+from compat.lib.kafka_codec import Layout, Schemas, uvarint
+from compat.lib.paths import KAFKA_HOME
 
 NODE_ID, EPOCH = 101, 3
 NOT_LEADER, NOT_CONTROLLER, FENCED_LEADER_EPOCH = 6, 41, 74

@@ -3,9 +3,10 @@
 import os
 import shutil
 
-from build import need, once, run
-from harness import TARGET, expect
-from toolchains import install_if_missing
+from compat.lib.build import need, once, run
+from compat.lib.harness import expect
+from compat.lib.paths import TARGET
+from compat.lib.toolchains import install_if_missing
 
 
 def debian_archive(ctx):

@@ -26,10 +26,11 @@ import shlex
 import time
 from datetime import datetime, timedelta, timezone
 
-from batches import batch
-from harness import KAFKA_HOME, as_bytes, clip, eventually, expect, table
-from jvm import own_tools
-from kafka_codec import Connection, Schemas
+from compat.lib.batches import batch
+from compat.lib.harness import as_bytes, clip, eventually, expect
+from compat.lib.jvm import own_tools, table
+from compat.lib.kafka_codec import Connection, Schemas
+from compat.lib.paths import KAFKA_HOME
 
 # Patterns for text that differs between runs and is replaced.
 UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|(?<= )[\w-]{22}(?= +(instance-\d+ +)?/127\.0\.0\.1 )|(?<=TopicId: )[\w-]{22}")

@@ -9,9 +9,9 @@ import time
 import uuid
 from pathlib import Path
 
-from beside import PATIENCE
-from broker import Broker, BrokerError
-from jvm import COMPAT, KAFKA_HOME, TARGET, Result, ToolJvm, ToolProcess, ToolTimeout, clip, table  # noqa: F401
+from compat.lib.beside import PATIENCE
+from compat.lib.cluster.broker import Broker, BrokerError
+from compat.lib.jvm import Result, ToolJvm, ToolProcess, ToolTimeout, clip
 
 # Tools that read files, or that use another option for the server.
 _NO_BOOTSTRAP = {"keytool", "kafka-metadata-shell", "kafka-dump-log", "kafka-storage", "connect-distributed", "connect-standalone", "connect-mirror-maker", "kafka-replica-verification"}

@@ -8,8 +8,8 @@ import time
 from collections import namedtuple
 from pathlib import Path
 
-import build
-from harness import COMPAT
+from compat.lib import build
+from compat.lib.paths import ROOT
 
 # Roll and clean segments every few seconds, so that restarts find several segments and their indexes, and groups and
 # transactional ids must survive compaction.
@@ -69,9 +69,9 @@ def checker():
     if "OTTLA_BIN" in os.environ and beside.exists():
         return beside
     build.need("cargo")
-    build.run(["cargo", "build", "-p", "ottla-checker"], cwd=COMPAT.parent)
+    build.run(["cargo", "build", "-p", "ottla-checker"], cwd=ROOT)
     return target_dir() / "debug" / "ottla-checker"
 
 
 def target_dir():
-    return Path(os.environ.get("CARGO_TARGET_DIR", COMPAT.parent / "target")).resolve()
+    return Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()

@@ -12,12 +12,9 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from beside import PATIENCE, Beside
+from compat.lib.beside import PATIENCE, Beside
+from compat.lib.paths import KAFKA_HOME, LIB, TARGET
 
-LIB = Path(__file__).resolve().parent
-COMPAT = LIB.parent
-TARGET = COMPAT / "target"
-KAFKA_HOME = TARGET / "kafka-home"
 TOOL_HEAP = "-Xmx512m"
 KEYTOOL_PACKAGE = "sun.security.tools.keytool"
 # The JVMs of the checks run for seconds or minutes. These options reduce their CPU time, at the cost of peak throughput. The lower

@@ -4,10 +4,10 @@ import os
 import shutil
 import subprocess
 
-from beside import Beside
-from build import locked, need, run
-from harness import eventually
-from ports import free_ports
+from compat.lib.beside import Beside
+from compat.lib.build import locked, need, run
+from compat.lib.harness import eventually
+from compat.lib.ports import free_ports
 
 REALM = "OTTLA.TEST"
 MODULE = "com.sun.security.auth.module.Krb5LoginModule"

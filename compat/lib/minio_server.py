@@ -5,9 +5,9 @@ import os
 import subprocess
 from pathlib import Path
 
-import build
-from jvm import TARGET
-from ports import free_ports
+from compat.lib import build
+from compat.lib.paths import TARGET
+from compat.lib.ports import free_ports
 
 BUCKET, USER, PASSWORD = "bucket", "ottla", "secret-of-the-checks"
 POLICY = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Principal": "*", "Action": "s3:*", "Resource": f"arn:aws:s3:::{BUCKET}*"}]}

@@ -5,8 +5,8 @@ import shutil
 import subprocess
 from functools import cache
 
-import build
-from jvm import COMPAT, TARGET
+from compat.lib import build
+from compat.lib.paths import COMPAT, ROOT, TARGET
 
 # Stands for the previous version until there is a tag: the first commit with the Helm chart and its checks.
 BEFORE_FIRST_TAG = "6c811d04"
@@ -22,7 +22,7 @@ def source():
     def extract():
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir()
-        build.run(["bash", "-o", "pipefail", "-c", 'git archive "$0" | tar -x -C "$1"', revision, directory], cwd=COMPAT.parent)
+        build.run(["bash", "-o", "pipefail", "-c", 'git archive "$0" | tar -x -C "$1"', revision, directory], cwd=ROOT)
 
     build.once(directory.name, [], extract)
     return directory

@@ -6,8 +6,8 @@ import os
 import random
 import re
 
-from batches import HEADER
-from harness import eventually, expect, expect_in
+from compat.lib.batches import HEADER
+from compat.lib.harness import eventually, expect, expect_in
 
 BROKERS = (1, 2, 3)
 # Partition 0 is led by broker 1, partition 1 by broker 2, and partition 2 by broker 3.

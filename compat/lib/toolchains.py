@@ -10,11 +10,12 @@ import sys
 from functools import cache
 from pathlib import Path
 
-from build import copy_dependencies, java_classes, locked, maven_jars, need, once, run, rust_program
-from jvm import COMPAT, KAFKA_HOME, TARGET, java_command
+from compat.lib.build import copy_dependencies, java_classes, locked, maven_jars, need, once, run, rust_program
+from compat.lib.jvm import java_command
+from compat.lib.paths import COMPARISONS, COMPAT, KAFKA_HOME, ROOT, TARGET
 
 OLDER_VERSIONS = ("2.4.1", "2.8.2", "3.3.2", "3.4.1", "3.5.2", "3.6.2", "3.7.2", "3.8.1", "3.9.1", "4.0.1", "4.1.1", "4.2.0")
-CLIENTS = COMPAT / "clients"
+CLIENTS = COMPARISONS / "clients"
 KARAPACE = "3.16.0"
 
 
@@ -23,7 +24,7 @@ def rust():
     need("cmake or make", "gcc")
     # Optimizing librdkafka takes longer than all checks that use it.
     environment = {"CFLAGS": "-O0 -g0", "CXXFLAGS": "-O0 -g0"}
-    return [rust_program("rdkafka-client", "ottla-compat-rdkafka", COMPAT, CLIENTS / "rust", environment, not_resumable=["rdkafka-sys"])]
+    return [rust_program("rdkafka-client", "ottla-compat-rdkafka", CLIENTS / "rust", environment, not_resumable=["rdkafka-sys"])]
 
 
 @cache
@@ -60,9 +61,9 @@ def java_oldest(release=None):
 def older_kafka(release):
     """Returns the directory with the jars of the broker and the clients of a release such as "3.9". Those of 4.3 include Kafka Connect."""
     if release == "4.3":
-        return maven_jars("kafka-4.3", COMPAT / "tools" / "kafka-4.3.pom.xml")
+        return maven_jars("kafka-4.3", COMPARISONS / "tools" / "kafka-4.3.pom.xml")
     version = next(version for version in OLDER_VERSIONS if version.startswith(f"{release}."))
-    return maven_jars(f"kafka-{version}", COMPAT / "tools" / "older-kafka.pom.xml", f"-Dkafka.version={version}")
+    return maven_jars(f"kafka-{version}", COMPARISONS / "tools" / "older-kafka.pom.xml", f"-Dkafka.version={version}")
 
 
 @cache
@@ -78,13 +79,18 @@ def java_transactions(version=None):
     shared = [CLIENTS / "java" / f"{name}.java" for name in ("Check", "Steps")]
     name, jars = ("java-transactions-client", KAFKA_HOME / "libs")
     if version == "3.5":
-        name, jars = f"{name}-3.5", maven_jars("kafka-3.5", COMPAT / "streams" / "kafka-3.5.pom.xml")
+        name, jars = f"{name}-3.5", maven_jars("kafka-3.5", COMPARISONS / "streams" / "kafka-3.5.pom.xml")
     return java_command("-Xmx128m", "-cp", java_classes(name, CLIENTS / "java-transactions", jars, shared), "Transactions")
 
 
 def python(program):
-    """Returns the command for a program of clients/python."""
+    """Returns the command for a program of comparisons/clients/python."""
     return [python_interpreter(), str(CLIENTS / "python" / program)]
+
+
+def python_module(name):
+    """Returns the command that runs a module of this repository with the Python clients."""
+    return ["env", f"PYTHONPATH={ROOT}", python_interpreter(), "-B", "-m", name]
 
 
 @cache
@@ -121,7 +127,7 @@ def karapace():
 @cache
 def apicurio(*properties):
     """Returns the command for Apicurio Registry with in-memory storage, and with these system properties."""
-    home, pom = TARGET / "apicurio", COMPAT / "console" / "apicurio.pom.xml"
+    home, pom = TARGET / "apicurio", COMPAT / "system" / "console" / "apicurio.pom.xml"
 
     def install():
         shutil.rmtree(home, ignore_errors=True)
@@ -162,7 +168,7 @@ def node_modules(name, directory):
 @cache
 def playwright():
     """Returns the module playwright.sync_api. It is not in ../requirements.txt, because it is large and only the browser scenarios use it."""
-    home, requirements = TARGET / "playwright", COMPAT / "console" / "requirements.txt"
+    home, requirements = TARGET / "playwright", COMPAT / "system" / "console" / "requirements.txt"
 
     def install():
         shutil.rmtree(home, ignore_errors=True)
@@ -220,7 +226,7 @@ def _server_program(package, path):
 
 @cache
 def fault_injection():
-    """Installs the system's packages that lib/chaos requires."""
+    """Installs the system's packages that compat/system/chaos requires."""
     install_if_missing("nftables", lambda: shutil.which("nft"))
     install_if_missing("libfaketime", libfaketime)
     need("nft", "ip", "tc", "unshare", "nsenter", "mkfs.ext4")

@@ -11,7 +11,7 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
- * The Java clients of benches/failover, with default settings. Arguments: WORKLOAD BOOTSTRAP TOPIC PARTITIONS REQUEST_TIMEOUT_MS.
+ * The Java clients of benches/run failover, with default settings. Arguments: WORKLOAD BOOTSTRAP TOPIC PARTITIONS REQUEST_TIMEOUT_MS.
  *
  * <p>Prints the partition and the time in milliseconds for each acknowledgement. Transactions and offset commits count for partition 0. Any
  * error that the client does not retry ends the program.

@@ -1,0 +1,1 @@
+"""Parts of the benchmarks, and the code that they share."""

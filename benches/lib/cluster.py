@@ -1,0 +1,146 @@
+"""A cluster of three combined nodes and any number of additional brokers, with default timeouts, of Ottla or Apache Kafka."""
+
+import json
+import os
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+from benches.lib.side_by_side import BenchBroker, Unfinished
+from compat.lib import toolchains
+from compat.lib.ports import free_ports
+
+SETTLE_S = 120
+VOTERS = 3
+REPLICATED = {"min.insync.replicas": 2, "offsets.topic.replication.factor": 3, "transaction.state.log.replication.factor": 3, "transaction.state.log.min.isr": 2}
+
+
+class Node(BenchBroker):
+    def __init__(self, kind, node_id, work_dir, tools, settings):
+        super().__init__(kind, work_dir / f"node-{node_id}", tools, {**REPLICATED, **settings, "node.id": node_id})
+        self.node_id, self.nodes, self.format_options = node_id, [], []
+        self.tls_bootstrap = f"127.0.0.1:{free_ports(1)[0]}"
+
+    def properties(self):
+        properties = super().properties()
+        del properties["controller.quorum.bootstrap.servers"]
+        properties["controller.quorum.voters"] = ",".join(f"{node.node_id}@{node.controller}" for node in self.nodes[:VOTERS])
+        if self.node_id > VOTERS:
+            properties |= {"process.roles": "broker", "listeners": f"PLAINTEXT://{self.bootstrap}"}
+        if "metadata.log.dir" in properties:
+            properties["metadata.log.dir"] += f"/node-{self.node_id}"
+        if "ssl.keystore.location" in properties:
+            properties["listeners"] += f",SSL://{self.tls_bootstrap}"
+            properties["listener.security.protocol.map"] += ",SSL:SSL"
+        return properties
+
+
+class Cluster:
+    """With a key store in `settings`, each node also has a listener named SSL."""
+
+    def __init__(self, kind, work_dir, tools, settings=None, nodes=VOTERS):
+        self.work_dir = work_dir
+        self.nodes = [Node(kind, node_id, work_dir, tools, settings or {}) for node_id in range(1, nodes + 1)]
+        try:
+            self._start()
+        except BaseException:
+            self.close()
+            raise
+
+    def _start(self):
+        from confluent_kafka.admin import AdminClient
+        for node in self.nodes:
+            node.nodes, node.cluster_id = self.nodes, self.nodes[0].cluster_id
+            node.write_properties()
+            node._format()
+            node.launch()
+        for node in self.nodes:
+            node._wait_until_serving()
+        self.bootstrap = ",".join(node.bootstrap for node in self.nodes)
+        self.admin = AdminClient({"bootstrap.servers": self.bootstrap, "log_level": 0})
+        wait_until(lambda: len(self.admin.list_topics(timeout=10).brokers) == len(self.nodes))
+
+    def assignment(self, partition):
+        """Returns the replicas of a partition. The first partition is led by the first node, the second one by the second, and so on."""
+        ids = [node.node_id for node in self.nodes]
+        return ids[partition % len(ids):] + ids[:partition % len(ids)]
+
+    def create_topic(self, name, partitions, replication_factor=3):
+        from confluent_kafka.admin import NewTopic
+        replicas = [self.assignment(partition)[:replication_factor] for partition in range(partitions)]
+        self.admin.create_topics([NewTopic(name, partitions, replica_assignment=replicas)])[name].result()
+
+    def reassign(self, topic, partition, replicas):
+        plan = self.work_dir / "reassignment.json"
+        plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": topic, "partition": partition, "replicas": replicas}]}))
+        self.tool("kafka-reassign-partitions", "--execute", "--additional", "--reassignment-json-file", plan)
+        wait_until(lambda: self.partitions(topic)[partition].replicas == replicas)
+
+    def elect_preferred_leaders(self):
+        self.tool("kafka-leader-election", "--election-type", "preferred", "--all-topic-partitions")
+
+    def tool(self, *arguments):
+        """Runs one of Apache Kafka's tools from the Ottla binary, which works with both brokers."""
+        command = [os.environ["OTTLA_BIN"], arguments[0], "--bootstrap-server", self.bootstrap, *arguments[1:]]
+        return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False).stdout
+
+    def partitions(self, topic):
+        return self.admin.list_topics(topic, timeout=60).topics[topic].partitions
+
+    def leaders(self, topic):
+        """Returns the leader of each partition, or None if not every replica is in sync or the preferred leader."""
+        partitions = self.partitions(topic)
+        is_settled = partitions and all(len(partition.isrs) == len(partition.replicas) and partition.leader == partition.replicas[0] for partition in partitions.values())
+        return {number: partition.leader for number, partition in partitions.items()} if is_settled else None
+
+    def settle(self, topic):
+        """Waits until all nodes are back and lead their partitions."""
+        def is_settled():
+            self.elect_preferred_leaders()
+            return self.leaders(topic)
+        return wait_until(is_settled)
+
+    def controller(self):
+        return self.quorum_status("LeaderId")
+
+    def quorum_status(self, name):
+        status = self.tool("kafka-metadata-quorum", "describe", "--status")
+        return next(int(line.split()[-1]) for line in status.splitlines() if line.startswith(name))
+
+    def node(self, node_id):
+        return next(node for node in self.nodes if node.node_id == node_id)
+
+    def cpu_s(self):
+        """Returns the CPU time of all running nodes."""
+        return sum(sum(node.cpu()) for node in self.nodes if node.running())
+
+    def cpu_at_rest(self, seconds):
+        """Waits, and returns the CPU time of all nodes in seconds per second."""
+        start, before_s = time.monotonic(), self.cpu_s()
+        time.sleep(seconds)
+        return (self.cpu_s() - before_s) / (time.monotonic() - start)
+
+    def first_leader(self):
+        """Returns the driver's options for the leader of the first partition of each topic, and for the CPU time of all running nodes."""
+        return {"pid": ",".join(str(node.pid) for node in self.nodes if node.running()), "bootstrap": self.nodes[0].bootstrap}
+
+    def close(self):
+        for node in self.nodes:
+            node.kill9()
+
+
+def wait_until(condition):
+    deadline = time.monotonic() + SETTLE_S
+    while time.monotonic() < deadline:
+        if found := condition():
+            return found
+        time.sleep(0.1)
+    raise Unfinished("the cluster did not settle")
+
+
+def run_with_librdkafka():
+    """Restarts the benchmark in the virtual environment with librdkafka, unless it already runs there."""
+    python = toolchains.python_interpreter()
+    if Path(sys.prefix) != Path(python).parent.parent:
+        os.execv(python, [python, *sys.orig_argv[1:]])

@@ -1,0 +1,1 @@
+"""Comparisons with Apache Kafka: its tools, clients, responses and files."""

@@ -1,0 +1,1 @@
+"""Client libraries, frameworks, TLS and SASL. See README.md."""

@@ -1,0 +1,1 @@
+"""Generated configurations, requests and logins. See README.md."""

@@ -1,0 +1,1 @@
+"""The import from ZooKeeper, the live migration, and the move from a hosted cluster."""

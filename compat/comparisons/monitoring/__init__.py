@@ -1,0 +1,1 @@
+"""The metrics, compared with the JMX exporter on Apache Kafka."""

@@ -1,0 +1,1 @@
+"""Responses, compared with Apache Kafka's field by field."""

@@ -1,0 +1,1 @@
+"""Real text, written and read back."""

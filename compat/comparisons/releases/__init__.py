@@ -1,0 +1,1 @@
+"""The differences of a new Kafka release, which compat/whats-new prints."""

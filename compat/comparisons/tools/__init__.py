@@ -1,0 +1,1 @@
+"""The console tools, the broker's files, and switches between both brokers."""

@@ -1,0 +1,1 @@
+"""Code that starts brokers, tools and clients, for the checks and the benchmarks."""

@@ -1,0 +1,1 @@
+"""Brokers and clusters of Ottla and Apache Kafka."""

@@ -1,0 +1,213 @@
+"""A node of a cluster under test. Each has its own host name, address and /etc/hosts."""
+
+import base64
+import os
+import shutil
+import signal
+import ssl
+import uuid
+from contextlib import closing
+
+from compat.lib import text_batches
+from compat.lib.cluster import inter_node
+from compat.lib.cluster.broker import Broker
+from compat.lib.harness import CheckFailed, eventually, expect
+from compat.lib.kafka_codec import Connection, Schemas
+from compat.lib.paths import KAFKA_HOME
+from compat.lib.ports import free_ports
+
+BROKER, CONTROLLER, COMBINED = "broker", "controller", "broker,controller"
+CORRUPT_MESSAGE = 2
+# The versions that the scenarios use. They identify topics by name.
+VERSIONS = {
+    "AlterShareGroupOffsets": 0, "ConsumerGroupHeartbeat": 1, "CreateDelegationToken": 3, "DescribeDelegationToken": 3, "DescribeProducers": 0,
+    "DescribeUserScramCredentials": 0, "ListGroups": 5, "ShareGroupHeartbeat": 1, "StreamsGroupHeartbeat": 0, "WriteTxnMarkers": 1,
+    "AddOffsetsToTxn": 3, "AddPartitionsToTxn": 3, "AddRaftVoter": 0, "AlterClientQuotas": 1, "AlterPartitionReassignments": 0, "AlterReplicaLogDirs": 2,
+    "CreateAcls": 3, "CreatePartitions": 3, "CreateTopics": 7, "DeleteAcls": 3, "DeleteRecords": 2, "DeleteTopics": 5, "DescribeAcls": 3,
+    "DescribeClientQuotas": 1, "DescribeConfigs": 4, "DescribeLogDirs": 4, "DescribeQuorum": 2, "DescribeTopicPartitions": 0, "ElectLeaders": 2,
+    "EndTxn": 3, "Fetch": 12, "FindCoordinator": 3, "Heartbeat": 4, "IncrementalAlterConfigs": 1, "InitProducerId": 4, "JoinGroup": 7, "ListOffsets": 7,
+    "ListPartitionReassignments": 0, "Metadata": 12, "OffsetCommit": 8, "OffsetFetch": 7, "Produce": 11, "RemoveRaftVoter": 0, "SyncGroup": 5,
+    "AlterConfigs": 2, "TxnOffsetCommit": 3, "UnregisterBroker": 0, "UpdateFeatures": 1,
+}
+
+
+def new_id():
+    """Returns a cluster or directory id. Its first character is no dash, which tools would parse as an option."""
+    return "A" + base64.urlsafe_b64encode(uuid.uuid4().bytes).decode()[1:22]
+
+
+class Node(Broker):
+    """Brokers have the listeners PLAINTEXT (for a super user), APPS (SASL/PLAIN) and INTERNAL (TLS and SCRAM)."""
+
+    def __init__(self, cluster, role, node_id, log_dirs=1):
+        super().__init__(cluster.ctx.suite.kind, cluster.ctx.work_dir / cluster.ctx.unique(f"node-{node_id}"), cluster.ctx.tools, None, log_dirs, "-Xmx256m")
+        self.cluster, self.role, self.id = cluster, role, node_id
+        self.cluster_id, self.initial_directory_id = cluster.id, new_id()
+        self.name, self.address = f"node-{node_id}.{inter_node.DOMAIN}", f"127.0.1.{node_id}"
+        self.internal_port, self.apps_port = free_ports(2)
+        self.is_paused = False
+        # A command that runs the node, inside its mount namespace.
+        self.wrapper = []
+        # By default, the JVM caches addresses for 30 s.
+        self.env = {"KAFKA_OPTS": "-Dsun.net.inetaddr.ttl=1 -Dsun.net.inetaddr.negative.ttl=1"}
+
+    @property
+    def controller(self):
+        return f"{self.name}:{self.controller_port}"
+
+    @property
+    def hosts_path(self):
+        return self.work_dir / "hosts"
+
+    def properties(self):
+        """Returns the settings. An override with the value None removes a key."""
+        def listeners(host):
+            by_role = {BROKER: f"PLAINTEXT://{self.bootstrap},APPS://localhost:{self.apps_port},INTERNAL://{host}:{self.internal_port}",
+                       CONTROLLER: f"CONTROLLER://{host}:{self.controller_port}"}
+            return ",".join(by_role[role] for role in self.role.split(","))
+
+        own = {"process.roles": self.role, "node.id": self.id, "listeners": listeners(self.name), "log.dirs": ",".join(map(str, self.log_dirs))}
+        if self.cluster.is_advertised:
+            own |= {"listeners": listeners(self.address), "advertised.listeners": listeners(self.name)}
+        return {key: value for key, value in {**own, **self.cluster.properties(), **self.overrides}.items() if value is not None}
+
+    def format(self, *options):
+        """Formats the directories that have no meta.properties yet."""
+        credential = inter_node.FORMAT_OPTIONS if CONTROLLER in self.role else []
+        quorum = ["--no-initial-controllers"] if self.cluster.is_dynamic and not options else []
+        self.format_options = ["--ignore-formatted", *credential, *quorum, *options]
+        self._format()
+        return self
+
+    def launch(self):
+        self.write_properties()
+        self.cluster.update_dns()
+        self.is_paused = False
+        return super().launch()
+
+    def start(self):
+        self.launch()
+        self._wait_until_serving()
+        return self
+
+    def restart(self, settings=None):
+        self.stop()
+        self.overrides.update(settings or {})
+        return self.start()
+
+    def pause(self):
+        self.process.send_signal(signal.SIGSTOP)
+        # Other threads keep running until one of them has handled the signal.
+        os.waitid(os.P_PID, self.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+        self.is_paused = True
+
+    def resume(self):
+        self.process.send_signal(signal.SIGCONT)
+        self.is_paused = False
+
+    def wipe(self):
+        """Empties the log directories, like new disks."""
+        for log_dir in self.log_dirs:
+            shutil.rmtree(log_dir)
+            log_dir.mkdir()
+        return self
+
+    def connect(self, user=None):
+        """Connects to the listener PLAINTEXT, or to APPS as this user, whose password is its name."""
+        connection = Connection(Schemas(KAFKA_HOME / "libs"), f"127.0.0.1:{self.apps_port if user else self.port}")
+        return _log_in(connection, user, user) if user else connection
+
+    def call(self, api, user=None, wait_s=30, version=None, **fields):
+        """Sends a request on a new connection. A network error is a CheckFailed, which eventually() retries."""
+        return self._call(lambda: self.connect(user), api, fields, wait_s, version)
+
+    def call_controller(self, api, **fields):
+        def connect():
+            connection = Connection(Schemas(KAFKA_HOME / "libs"), f"{self.address}:{self.controller_port}")
+            tls = ssl.create_default_context(cafile=self.cluster.authority.trust_store)
+            connection.socket = tls.wrap_socket(connection.socket, server_hostname=self.name)
+            return _log_in(connection, inter_node.USER, inter_node.PASSWORD)
+        return self._call(connect, api, fields)
+
+    def live_brokers(self):
+        return sorted(broker["NodeId"] for broker in self.call("Metadata", Topics=[])["Brokers"])
+
+    def produce(self, topic, batch, partition=0, acks=-1, timeout_s=20, **fields):
+        """Returns the response for the partition."""
+        data = [{"Name": topic, "PartitionData": [{"Index": partition, "Records": batch}]}]
+        return self.call("Produce", Acks=acks, TimeoutMs=timeout_s * 1000, TopicData=data, **fields)["Responses"][0]["PartitionResponses"][0]
+
+    def fetch(self, topic, offset, partition=0, **fields):
+        """Returns the response for the partition."""
+        topics = [{"Topic": topic, "Partitions": [{"Partition": partition, "FetchOffset": offset, "PartitionMaxBytes": 1 << 20}]}]
+        return self.call("Fetch", Topics=topics, **fields)["Responses"][0]["Partitions"][0]
+
+    def read(self, topic, partition=0, offset=0):
+        """Reads like a consumer of committed records. Returns the values, and the error code that ended the read."""
+        values = []
+        while True:
+            response = self.fetch(topic, offset, partition, IsolationLevel=1)
+            batches = [batch for batch in text_batches.decode(response["Records"] or b"") if batch.last >= offset]
+            if response["ErrorCode"] or not batches:
+                return values, response["ErrorCode"]
+            damage = next((index for index, batch in enumerate(batches) if not batch.is_intact), None)
+            records = text_batches.visible(batches[:damage], response["AbortedTransactions"] or [])
+            values += [record.value and record.value.decode() for record in records if record.offset >= offset]
+            if damage is not None:
+                return values, CORRUPT_MESSAGE
+            offset = batches[-1].last + 1
+
+    def replica_dir(self, topic, partition=0):
+        """Returns the directory of the replica, or None."""
+        return next((path for log_dir in self.log_dirs if (path := log_dir / f"{topic}-{partition}").is_dir()), None)
+
+    def segments(self, topic, partition=0):
+        directory = self.replica_dir(topic, partition)
+        return sorted(directory.glob("*.log")) if directory else []
+
+    def stored(self, topic, partition=0):
+        """Returns the values of the intact data batches in the files of the replica."""
+        try:
+            batches = [batch for segment in self.segments(topic, partition) for batch in text_batches.decode(segment.read_bytes())]
+        except FileNotFoundError as error:
+            raise CheckFailed(f"a segment was deleted: {error}") from None
+        return [record.value and record.value.decode("latin-1") for record in text_batches.visible(batches, [])]
+
+    def flip_bit(self, topic, offset):
+        """Damages the records of the batch that contains this offset."""
+        for segment in self.segments(topic):
+            data = bytearray(segment.read_bytes())
+            for batch in text_batches.decode(data):
+                if batch.first <= offset <= batch.last:
+                    data[batch.position + batch.size - 2] ^= 1
+                    return segment.write_bytes(data)
+        raise CheckFailed(f"node {self.id} has no batch with offset {offset}")
+
+    def _call(self, connect, api, fields, wait_s=30, version=None):
+        try:
+            with closing(connect()) as connection:
+                connection.socket.settimeout(wait_s)
+                response = connection.call(api, VERSIONS[api] if version is None else version, fields)
+        except OSError as error:
+            raise CheckFailed(f"{api} request to node {self.id} failed: {error}") from None
+        expect(response, f"node {self.id} closed the connection after a {api} request")
+        return response
+
+    def _command(self):
+        # As with a pod, other nodes cannot resolve the name of the machine.
+        prepare = f'mount --bind "$0" /etc/hosts && hostname pod-{self.id} && exec "$@"'
+        return ["unshare", "--map-root-user", "--mount", "--uts", "sh", "-c", prepare, str(self.hosts_path), *self.wrapper, *super()._command()]
+
+    def _wait_until_serving(self):
+        def serves():
+            # Not a CheckFailed, which eventually() would retry.
+            assert self.running(), f"node {self.id} exited with {self.process.returncode}:\n{self.log_text()[-2000:]}"
+            return self.id in self.live_brokers() if BROKER in self.role else self.call_controller("DescribeQuorum", Topics=[])
+        eventually(serves, f"node {self.id} serves requests; see {self.log_path}", timeout_s=40)
+
+
+def _log_in(connection, user, password):
+    connection.call("SaslHandshake", 1, {"Mechanism": "PLAIN"})
+    response = connection.call("SaslAuthenticate", 2, {"AuthBytes": f"\0{user}\0{password}".encode()})
+    expect(response and not response["ErrorCode"], f"authentication of {user} failed: {response}")
+    return connection

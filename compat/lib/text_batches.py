@@ -1,0 +1,74 @@
+"""Record batches with text keys and values. A record is a value, or a pair of key and value."""
+
+import time
+from collections import namedtuple
+
+from compat.lib.batches import CONTROL, HEADER, TRANSACTIONAL, crc32c, varint, with_header
+from compat.lib.kafka_codec import Reader
+
+Record = namedtuple("Record", "offset key value")
+Batch = namedtuple("Batch", "position size first last attributes producer_id is_intact records")
+CRC_START = 21
+ABORT = b"\0\0\0\0"
+
+
+def numbered(count, prefix="v"):
+    return [f"{prefix}{number}" for number in range(count)]
+
+
+def encode(records, producer=(-1, -1), sequence=-1, is_transactional=False, timestamp=None):
+    def sized(text):
+        return varint(-1) if text is None else varint(len(text)) + text.encode()
+
+    body, now_ms = b"", timestamp or int(time.time() * 1000)
+    for delta, record in enumerate(records):
+        key, value = record if isinstance(record, tuple) else (None, record)
+        fields = b"\0\0" + varint(delta) + sized(key) + sized(value) + b"\0"
+        body += varint(len(fields)) + fields
+    return with_header(body, len(records), TRANSACTIONAL if is_transactional else 0, now_ms, now_ms, *producer, sequence)
+
+
+def decode(data):
+    """Yields the complete, uncompressed batches of a response or a segment. Damaged batches have no records."""
+    position = 0
+    while position + HEADER.size <= len(data):
+        first, length, _, _, crc, attributes, delta, _, _, producer_id, _, _, count = HEADER.unpack_from(data, position)
+        end = position + 12 + length
+        if length <= 0 or end > len(data):
+            return
+        is_intact = crc == crc32c(data[position + CRC_START : end])
+        reader = Reader(data[position + HEADER.size : end])
+        records = [_record(reader, first) for _ in range(count if is_intact else 0)]
+        yield Batch(position, end - position, first, first + delta, attributes, producer_id, is_intact, records)
+        position = end
+
+
+def visible(batches, aborted_transactions):
+    """Yields the records that a consumer returns."""
+    upcoming = sorted((transaction["FirstOffset"], transaction["ProducerId"]) for transaction in aborted_transactions)
+    aborted = set()
+    for batch in batches:
+        while upcoming and upcoming[0][0] <= batch.last:
+            aborted.add(upcoming.pop(0)[1])
+        if batch.attributes & CONTROL:
+            if batch.records and batch.records[0].key == ABORT:
+                aborted.discard(batch.producer_id)
+        elif not (batch.attributes & TRANSACTIONAL and batch.producer_id in aborted):
+            yield from batch.records
+
+
+def _record(reader, first_offset):
+    def signed():
+        number = reader.uvarint()
+        return number >> 1 ^ -(number & 1)
+
+    def sized():
+        size = signed()
+        return None if size < 0 else reader.take(size)
+
+    end = signed() + reader.at
+    reader.take(1)
+    signed()
+    record = Record(first_offset + signed(), sized(), sized())
+    reader.at = end
+    return record

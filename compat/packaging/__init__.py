@@ -1,0 +1,1 @@
+"""Checks of the images and packages that a release publishes."""

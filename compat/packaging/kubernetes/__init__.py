@@ -1,0 +1,1 @@
+"""The Helm chart and the image for Strimzi, on a real Kubernetes."""

@@ -1,0 +1,1 @@
+"""System tests: operations, failures and the web console."""

@@ -1,0 +1,1 @@
+"""The commands in the documentation, the alert rules and the dashboard."""

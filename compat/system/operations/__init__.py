@@ -1,0 +1,1 @@
+"""Procedures and incidents of operators."""

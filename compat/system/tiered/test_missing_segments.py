@@ -1,0 +1,207 @@
+"""Replicas of tiered topics whose local segments were removed or brought back while their broker was stopped (decision 41)."""
+
+import shutil
+import time
+
+import pytest
+
+from compat.lib import text_batches
+from compat.lib.cluster.requests import ottla, stays
+from compat.lib.harness import eventually, expect, expect_eq
+from compat.system.tiered.tiered import LATEST_TIERED, TIERED, expect_values, offset, three_segments, tier, tiered_cluster, wait_until_remote, write_segments
+
+pytestmark = [pytest.mark.ottla, pytest.mark.ci]
+# Each batch gets a segment, which stays on the disk and is not copied.
+DELAYED = {"remote_storage_enable": "true", "segment_ms": 1, "remote_copy_lag_ms": 3_600_000, "local_retention_ms": -2}
+
+
+def write_local_segments(cluster, count=4):
+    values = text_batches.numbered(count, "local")
+    for value in values:
+        time.sleep(0.01)
+        cluster.write("t", value)
+    return values
+
+
+def remove_segments(node, *base_offsets):
+    for base_offset in base_offsets:
+        for suffix in ("log", "index", "timeindex"):
+            (node.replica_dir("t") / f"{base_offset:020}.{suffix}").unlink()
+
+
+def restart_without(cluster, removed):
+    """Stops the replicas, removes the segments that `removed` lists for each, and starts them. Broker 1 is the only eligible leader."""
+    for node_id in sorted(removed, reverse=True):
+        cluster[node_id].stop()
+        remove_segments(cluster[node_id], *removed[node_id])
+    for node_id in sorted(removed):
+        cluster[node_id].start()
+
+
+def copy_all(cluster):
+    cluster.alter("t", remote_copy_lag_ms=0, local_retention_ms=1)
+    wait_until_remote(cluster, "t")
+
+
+def health(cluster):
+    return ottla("cluster", "health", "-b", cluster.any.bootstrap)
+
+
+@pytest.mark.parametrize("copied", [0, 2])
+def test_first_segments_are_removed_before_their_copy(ctx, copied):
+    """The leader hands over to the replica that has the records, and returns to the ISR when they are in the store."""
+    cluster = tiered_cluster(ctx, 3)
+    cluster.create("t", [1, 2], **TIERED)
+    values = write_segments(cluster, "t", *([value] for value in text_batches.numbered(copied, "remote")))
+    cluster.alter("t", **DELAYED)
+    values += write_local_segments(cluster)
+    restart_without(cluster, {1: [copied, copied + 1], 2: []})
+    cluster.wait_for("t", leader=2, isr=[2])
+    eventually(lambda: f"offsets {copied} to {copied + 1} are neither" in health(cluster)[1], "the health check has the cause")
+    expect_values(cluster, "t", values)
+    copy_all(cluster)
+    cluster.move("t", [1, 2])
+    expect_values(cluster, "t", values)
+    eventually(lambda: health(cluster)[0] == 0, "the cluster is healthy")
+
+
+def test_first_segments_are_removed_from_all_replicas(ctx):
+    """The replica with the most records leads. Records that no replica has are reported, and do not shrink the ISR."""
+    cluster = tiered_cluster(ctx, 3)
+    cluster.create("t", [1, 2], **DELAYED)
+    values = write_local_segments(cluster)
+    restart_without(cluster, {1: [0, 1], 2: [0]})
+    cluster.wait_for("t", leader=2, isr=[2])
+    copy_all(cluster)
+    cluster.move("t", [1, 2])
+    expect_values(cluster, "t", values[1:], start=1)
+    eventually(lambda: "has no segment with offset 0" in health(cluster)[1], "the health check has the loss")
+    expect_eq(sorted(cluster.state("t").isr), [1, 2])
+
+
+def test_all_segments_are_removed(ctx):
+    """The last leader has an empty log after a clean shutdown. The controller elects the replica that has the records."""
+    cluster = tiered_cluster(ctx, 3)
+    cluster.create("t", [1, 2], **TIERED)
+    values = write_segments(cluster, "t", ["remote"])
+    cluster.alter("t", **DELAYED)
+    values += write_local_segments(cluster)
+    restart_without(cluster, {1: [int(path.stem) for path in cluster[1].segments("t")], 2: []})
+    cluster.wait_for("t", isr=[1, 2])
+    cluster.move("t", [1, 2])
+    expect_values(cluster, "t", values)
+
+
+def test_empty_leader_waits_for_a_stopped_replica(ctx):
+    """Apache Kafka would elect the empty replica at once. The partition has no leader until the other one returns."""
+    cluster = tiered_cluster(ctx, 4)
+    cluster.create("t", [1, 2], **DELAYED)
+    values = write_local_segments(cluster)
+    cluster[2].stop()
+    restart_without(cluster, {1: [int(path.stem) for path in cluster[1].segments("t")]})
+    cluster.wait_for_brokers([1, 3, 4])
+    cluster.wait_for("t", leader=-1)
+    stays(lambda: cluster.state("t").leader == -1, "the partition has no leader", 2)
+    cluster[2].start()
+    cluster.wait_for("t", isr=[1, 2])
+    expect_values(cluster, "t", values)
+
+
+def test_producers_continue_with_incomplete_followers(ctx):
+    """An operator frees space on all brokers. The leader hands over, but the ISR does not stay below its minimum."""
+    cluster = tiered_cluster(ctx, 4)
+    cluster.create("t", [1, 2, 3], min_insync_replicas=2, **DELAYED)
+    values = write_local_segments(cluster)
+    restart_without(cluster, {1: [0, 1], 2: [0, 1], 3: []})
+    cluster.wait_for("t", leader=3, isr=[1, 2, 3])
+    cluster.write("t", "new")
+    expect_values(cluster, "t", [*values, "new"])
+
+
+def test_follower_keeps_records_that_the_leader_has_lost(ctx):
+    """The leader has copied the later records while the follower was stopped. The follower's first segments are the only copy."""
+    cluster = tiered_cluster(ctx, 4)
+    cluster.create("t", [1, 2], **DELAYED)
+    values = write_local_segments(cluster)
+    cluster[2].stop()
+    write_local_segments(cluster)
+    restart_without(cluster, {1: [0, 1]})
+    copy_all(cluster)
+    cluster[2].start()
+    cluster.wait_for("t", isr=[1, 2])
+    kept = b"".join(path.read_bytes() for path in cluster[2].log_dirs[0].glob("__quarantine*/**/*") if path.is_file())
+    expect(all(value.encode() in kept for value in values[:2]), "the quarantine lacks the records")
+
+
+def test_gap_is_not_copied_while_a_replica_may_have_it(ctx):
+    cluster = tiered_cluster(ctx, 4)
+    cluster.create("t", [1, 2], **DELAYED)
+    values = write_local_segments(cluster)
+    cluster[2].stop()
+    restart_without(cluster, {1: [1]})
+    cluster.alter("t", remote_copy_lag_ms=0)
+    eventually(lambda: "has a gap at offset 1" in health(cluster)[1], "the health check has the cause")
+    stays(lambda: offset(cluster, "t", LATEST_TIERED) == -1, "nothing is copied", 1)
+    cluster[2].start()
+    copy_all(cluster)
+    expect_values(cluster, "t", values)
+
+
+@pytest.mark.parametrize("replicas", [[1], [1, 2]], ids=["one", "two"])
+def test_gap_of_all_replicas(ctx, replicas):
+    """A gap that earlier compaction may have left stops neither consumers nor copies."""
+    cluster = tiered_cluster(ctx, 3)
+    cluster.create("t", replicas, **DELAYED)
+    values = write_local_segments(cluster)
+    restart_without(cluster, {replica: [1] for replica in replicas})
+    del values[1]
+    expect_values(cluster, "t", values)
+    copy_all(cluster)
+    expect_values(cluster, "t", values)
+    expect("offset gap between two segments" in cluster[1].log_text(), "the gap is not logged")
+
+
+@pytest.mark.parametrize(("first", "second"), [([1, 2], [2]), ([1, 2], [1]), ([1, 3], [3]), ([1], [0, 1])], ids=str)
+def test_replicas_lack_different_segments(ctx, first, second):
+    """Each record that one of the replicas has reaches the store."""
+    cluster = tiered_cluster(ctx, 3)
+    cluster.create("t", [1, 2], **DELAYED)
+    values = write_local_segments(cluster, 5)
+    restart_without(cluster, {1: first, 2: second})
+    copy_all(cluster)
+    cluster.move("t", [1, 2])
+    expect_values(cluster, "t", [value for index, value in enumerate(values) if index not in set(first) & set(second)])
+
+
+def test_copy_brings_back_old_segments(ctx):
+    """After a copy in two passes, consumers get the records between the old and the new segments from the store."""
+    cluster = tiered_cluster(ctx)
+    node, first_pass = cluster[1], ctx.work_dir / "first-pass"
+    cluster.create("t", [1], **DELAYED)
+    values = write_local_segments(cluster, 2)
+    shutil.copytree(node.replica_dir("t"), first_pass)
+    values += write_local_segments(cluster)
+    copy_all(cluster)
+    cluster.alter("t", **DELAYED)
+    values += write_local_segments(cluster, 1)
+    node.stop()
+    for file in first_pass.iterdir():
+        if not (node.replica_dir("t") / file.name).exists():
+            shutil.copy2(file, node.replica_dir("t"))
+    node.start()
+    expect_values(cluster, "t", values)
+    eventually(lambda: health(cluster)[0] == 0, "the cluster is healthy")
+
+
+def test_only_replica_is_lost(ctx):
+    """The partition starts again at offset 0, as in Apache Kafka. The health check names the command that recovers the remote records."""
+    cluster, values = three_segments(ctx, 1, [1])
+    cluster.alter("t", **DELAYED)
+    cluster[1].stop()
+    shutil.rmtree(cluster[1].replica_dir("t"))
+    cluster[1].start()
+    cluster.write("t", "new")
+    eventually(lambda: "offsets 0 to 8 of an earlier log" in health(cluster)[1], "the health check has the loss")
+    expect_eq(tier(cluster, "restore", "t", "--as", "recovered")[0], 0)
+    expect_values(cluster, "recovered", values)
+    expect_values(cluster, "t", ["new"])

@@ -1,9 +1,0 @@
-"""Fixtures of several modules in this directory."""
-
-import pytest
-from _stopped import Stopped
-
-
-@pytest.fixture(scope="module")
-def stopped(module_ctx):
-    return Stopped(module_ctx)
