@@ -17,7 +17,7 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from urllib.request import urlopen
 
-from benches.lib.cluster import Cluster, wait_until
+from benches.lib.cluster import BenchCluster, wait_until
 from benches.lib.console_broker import ConsoleBroker
 from benches.lib.replicated_tls import tls_settings
 from benches.lib.side_by_side import BenchBroker
@@ -105,22 +105,22 @@ def tools(cluster):
 def replication(work_dir, is_secured):
     work_dir.mkdir()
     settings = {**tls_settings(work_dir), **AUTHORIZER} if is_secured else {}
-    with closing(Cluster("ottla", work_dir, None, settings)) as cluster:
+    with closing(BenchCluster("ottla", work_dir, None, settings)) as cluster:
         client = {"bootstrap.servers": cluster.bootstrap, "log_level": 3}
         ottla(cluster, "topic create orders -p 6 -r 3")
         cluster.settle("orders")
         if is_secured:
             ottla(cluster, "acl allow User:CN=node all topic:orders")
             ottla(cluster, "quota set --client-defaults producer_byte_rate=1GiB consumer_byte_rate=1GiB request_percentage=1000")
-            client |= {"bootstrap.servers": cluster.nodes[0].tls_bootstrap, "security.protocol": "SSL", "ssl.key.location": str(work_dir / "key.pem"),
+            client |= {"bootstrap.servers": cluster.brokers[0].tls_bootstrap, "security.protocol": "SSL", "ssl.key.location": str(work_dir / "key.pem"),
                        **dict.fromkeys(("ssl.ca.location", "ssl.certificate.location"), str(work_dir / "certificate.pem"))}
         applications(client)
         tools(cluster)
         cluster.create_topic("wide", 300)
         cluster.settle("wide")
-        cluster.nodes[-1].restart()
+        cluster.brokers[-1].restart()
         cluster.settle("wide")
-        for node in cluster.nodes:
+        for node in cluster.brokers:
             stop(node)
 
 

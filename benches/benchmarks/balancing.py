@@ -27,7 +27,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 from benches.lib import report, rows
-from benches.lib.cluster import Cluster, run_with_librdkafka, wait_until
+from benches.lib.cluster import BenchCluster, run_with_librdkafka, wait_until
 from benches.lib.side_by_side import Figures, build, drive, in_turn
 from compat.lib.paths import TARGET
 
@@ -59,7 +59,7 @@ def create_topic(cluster, name, replicas, config):
 @contextmanager
 def new_cluster(run_dir):
     work_dir = Path(tempfile.mkdtemp(dir=run_dir))
-    with closing(Cluster("ottla", work_dir, None, SETTINGS)) as cluster:
+    with closing(BenchCluster("ottla", work_dir, None, SETTINGS)) as cluster:
         create_topic(cluster, LIVE, [1, 2, 3], LIVE_CONFIG)
         yield cluster
     shutil.rmtree(work_dir)
@@ -71,10 +71,10 @@ def old_files(node):
 
 def write_old_records(cluster, megabytes):
     for number in range(OLD_TOPICS):
-        node, topic = cluster.nodes[number % 2], f"old-{number}"
-        create_topic(cluster, topic, [node.node_id], {"min.insync.replicas": 1})
+        node, topic = cluster.brokers[number % 2], f"old-{number}"
+        create_topic(cluster, topic, [node.id], {"min.insync.replicas": 1})
         drive("produce", node, topic=topic, bytes=megabytes * 1_000_000 // OLD_TOPICS)
-    for path in (path for node in cluster.nodes for path in old_files(node)):
+    for path in (path for node in cluster.brokers for path in old_files(node)):
         with path.open("rb") as file:
             os.fsync(file.fileno())
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
@@ -90,7 +90,7 @@ def fill_command(cluster, rate):
 
 
 def copied_bytes(cluster):
-    return sum(path.stat().st_size for path in old_files(cluster.nodes[2]))
+    return sum(path.stat().st_size for path in old_files(cluster.brokers[2]))
 
 
 def records_per_s_max(cluster, megabytes):

@@ -32,7 +32,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from benches.lib.cluster import Cluster, run_with_librdkafka, wait_until
+from benches.lib.cluster import BenchCluster, run_with_librdkafka, wait_until
 from benches.lib.progress import CLIENTS, TOPIC
 from benches.lib.side_by_side import KINDS, build
 from compat.lib.jvm import ToolJvm
@@ -60,7 +60,7 @@ def move_leader(cluster, partition, node, keeps_replica):
     cluster.reassign(TOPIC, partition, replicas[1:] + replicas[:1] if keeps_replica else replicas[1:])
     if keeps_replica:
         cluster.elect_preferred_leaders()
-    wait_until(lambda: cluster.partitions(TOPIC)[partition].leader != node.node_id)
+    wait_until(lambda: cluster.partitions(TOPIC)[partition].leader != node.id)
     yield
     cluster.reassign(TOPIC, partition, replicas)
 
@@ -125,7 +125,7 @@ def interruptions_ms(cluster, clients, scenario):
     observe(clients)
     since = time.time()
     observe(clients)
-    with scenario.event(cluster, partition, cluster.node(leaders[partition])):
+    with scenario.event(cluster, partition, cluster[leaders[partition]]):
         observe(clients)
         affected = scenario.affected_partitions(leaders, partition)
         return [max(client.longest_gap_ms(partition, since) for partition in affected) for client in clients]
@@ -141,7 +141,7 @@ def run_scenarios(kind, options, work_dir, tools):
     """Prints a line per scenario and client. Returns the longest interruption in milliseconds."""
     rounds = options.kafka_rounds if kind == "kafka" else options.rounds
     longest_ms = 0
-    with closing(Cluster(kind, work_dir, tools, SETTINGS | dict(options.override))) as cluster:
+    with closing(BenchCluster(kind, work_dir, tools, SETTINGS | dict(options.override))) as cluster:
         cluster.create_topic(TOPIC, options.partitions)
         if options.idle_partitions:
             cluster.create_topic("idle", options.idle_partitions)

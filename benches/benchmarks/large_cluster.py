@@ -32,7 +32,7 @@ from functools import partial
 from pathlib import Path
 
 from benches.lib import plot, report
-from benches.lib.cluster import Cluster, run_with_librdkafka, wait_until
+from benches.lib.cluster import BenchCluster, run_with_librdkafka, wait_until
 from benches.lib.rows import NOISY, Figure, Row, at_most
 from benches.lib.side_by_side import KINDS, BenchBroker, Figures, build, cpu, drive, optional_for_kafka
 from compat.lib.jvm import ToolJvm
@@ -88,7 +88,7 @@ def measure_node(run, partitions):
 def counting_incidents(run, cluster):
     """Adds the failed heartbeats, fenced brokers and elections that occur within the context."""
     def counts():
-        logs = "".join(node.log_text() for node in cluster.nodes)
+        logs = "".join(node.log_text() for node in cluster.brokers)
         return {"failed_heartbeats": len(FAILED_HEARTBEAT.findall(logs)), "fenced": len(FENCING.findall(logs)), "elections": cluster.quorum_status("LeaderEpoch")}
 
     before = counts()
@@ -98,10 +98,10 @@ def counting_incidents(run, cluster):
 
 def measure_cluster(run, nodes, partitions):
     from confluent_kafka.admin import NewTopic
-    with closing(Cluster(run.kind, run.work_dir, run.tools, dict(run.options.override), nodes)) as cluster:
+    with closing(BenchCluster(run.kind, run.work_dir, run.tools, dict(run.options.override), nodes)) as cluster:
         def count_replicas():
             time.sleep(0.4)
-            return sum(name.startswith("topic-") and not name.endswith("-delete") for node in cluster.nodes for name in os.listdir(node.data_dir))
+            return sum(name.startswith("topic-") and not name.endswith("-delete") for node in cluster.brokers for name in os.listdir(node.data_dir))
 
         def change(request, topics, replicas):
             """Returns the seconds until the log directories contain this number of replicas."""
@@ -118,7 +118,7 @@ def measure_cluster(run, nodes, partitions):
             create_s = change(cluster.admin.create_topics, [NewTopic(name, PER_TOPIC, 3) for name in names], 3 * partitions)
             time.sleep(run.options.seconds / 6)
             run.add(run.kind, create_s=create_s, idle_percent=100 * cluster.cpu_at_rest(run.options.seconds / 2),
-                    rss_mb=sum(node.rss_mb() for node in cluster.nodes) / nodes)
+                    rss_mb=sum(node.rss_mb() for node in cluster.brokers) / nodes)
             run.add(run.kind, delete_s=change(cluster.admin.delete_topics, names, 0))
 
 
@@ -129,7 +129,7 @@ def measure_sessions(run, session_ms, heartbeat_ms):
                 "log.segment.bytes": 128 << 20, "log.retention.bytes": 256 << 20, "log.retention.check.interval.ms": 1000,
                 "log.initial.task.delay.ms": 0, "log.segment.delete.delay.ms": 1000}
     with (tempfile.TemporaryDirectory(prefix="bench-", dir=run.options.metadata_dir or run.options.dir) as metadata_dir,
-          closing(Cluster(run.kind, run.work_dir, run.tools, settings | {"metadata.log.dir": metadata_dir} | dict(run.options.override))) as cluster):
+          closing(BenchCluster(run.kind, run.work_dir, run.tools, settings | {"metadata.log.dir": metadata_dir} | dict(run.options.override))) as cluster):
         def produce(partition):
             """Returns the acknowledged bytes per second."""
             producer, value, errors = Producer({"bootstrap.servers": cluster.bootstrap, "acks": "all", "linger.ms": 0, "log_level": 0}), bytes(100_000), []

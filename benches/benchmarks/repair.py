@@ -31,7 +31,7 @@ from os import environ
 from pathlib import Path
 
 from benches.lib import report, rows
-from benches.lib.cluster import Cluster, run_with_librdkafka, wait_until
+from benches.lib.cluster import BenchCluster, run_with_librdkafka, wait_until
 from benches.lib.side_by_side import Figures, build, drive, in_turn
 from compat.lib.paths import TARGET
 from compat.lib.ports import free_ports
@@ -68,10 +68,10 @@ def written_bytes(node):
 
 def restart(cluster, settings, while_stopped=lambda: None):
     """Restarts the brokers of the large partition one by one. `while_stopped` runs while its leader is down."""
-    for node in reversed(cluster.nodes[:2]):
+    for node in reversed(cluster.brokers[:2]):
         node.stop()
         (node.data_dir / "scrub-checkpoint").unlink(missing_ok=True)
-        if node is cluster.nodes[0]:
+        if node is cluster.brokers[0]:
             while_stopped()
         node.start(settings)
         cluster.settle(LARGE)
@@ -91,7 +91,7 @@ def flip_bit(segment):
 
 
 def measure_repair(figures, name, cluster):
-    leader, offsets = cluster.nodes[0], []
+    leader, offsets = cluster.brokers[0], []
     closed = sorted(leader.partition_dir(LARGE).glob("*.log"))[:-1]
     segment = closed[len(closed) // 2]
     original = checksum(segment)
@@ -113,7 +113,7 @@ def checksum(path):
 
 
 def measure_scrubber(cluster, settings, seconds):
-    leader = cluster.nodes[0]
+    leader = cluster.brokers[0]
     restart(cluster, settings)
     start, before_bytes = time.monotonic(), metric(leader, "ottla_scrub_read_bytes_total")
     before_s = sum(leader.cpu())
@@ -129,8 +129,8 @@ def measure_scrubber(cluster, settings, seconds):
 
 def measure(figures, repair_row, options, work_dir):
     settings = {"log.initial.task.delay.ms": 0, "log.segment.bytes": min(1 << 30, options.megabytes * 250_000), **SCRUBBERS[OFF]}
-    with closing(Cluster("ottla", work_dir, None, settings)) as cluster:
-        cluster.nodes[0].overrides["ottla.metrics.listeners"] = f"127.0.0.1:{free_ports(1)[0]}"
+    with closing(BenchCluster("ottla", work_dir, None, settings)) as cluster:
+        cluster.brokers[0].overrides["ottla.metrics.listeners"] = f"127.0.0.1:{free_ports(1)[0]}"
         for topic, replicas in ((LARGE, 2), (LIVE, 3)):
             cluster.create_topic(topic, 1, replicas)
             cluster.settle(topic)

@@ -32,7 +32,7 @@ from contextlib import closing
 from pathlib import Path
 
 from benches.lib import plot, replicated_partitions, replicated_tls, report, rows
-from benches.lib.cluster import Cluster, run_with_librdkafka, wait_until
+from benches.lib.cluster import BenchCluster, run_with_librdkafka, wait_until
 from benches.lib.hot import touch_memory
 from benches.lib.side_by_side import KINDS, Figures, build, cpu, drive, in_turn
 from compat.lib.jvm import ToolJvm
@@ -110,7 +110,7 @@ def measure_floor(figures, measured, options, work_dir):
 
 
 def measure_cluster(figures, kind, measured, options, work_dir, tools):
-    with closing(Cluster(kind, work_dir, tools)) as cluster:
+    with closing(BenchCluster(kind, work_dir, tools)) as cluster:
         for number in range(WARM_UPS[kind]):
             warm_up(cluster, number, options)
         idle = cluster.cpu_at_rest(options.seconds)
@@ -123,7 +123,7 @@ def measure_cluster(figures, kind, measured, options, work_dir, tools):
                     phase["times_single"] = phase["p99_ms"] / produce(cluster, f"{one.key}-single", replicas=1, **work)["p99_ms"]
                 add(figures, one, kind, phase, idle)
             elif one.key == "rest":
-                figures.add(one.name, kind, cpu_ms=1000 * idle, rss_mb=sum(node.rss_mb() for node in cluster.nodes))
+                figures.add(one.name, kind, cpu_ms=1000 * idle, rss_mb=sum(node.rss_mb() for node in cluster.brokers))
             else:
                 add(figures, one, kind, catch_up(cluster, options.missing_megabytes * 1_000_000), idle)
 
@@ -146,10 +146,10 @@ def create(cluster, topic, replicas=REPLICAS):
 def catch_up(cluster, size_bytes):
     produce(cluster, "missed", **produced(1024, 15, 1).options, bytes=1_000_000)
     create(cluster, "live")
-    leader, follower = cluster.nodes[0], next(node for node in cluster.nodes[1:] if node.node_id != cluster.controller())
+    leader, follower = cluster.brokers[0], next(node for node in cluster.brokers[1:] if node.id != cluster.controller())
     follower.stop()
     drive("produce", **cluster.first_leader(), topic="missed", **produced(1024, 15, 1).options, bytes=size_bytes)
-    touch_memory(cluster.nodes[0].work_dir, size_bytes)
+    touch_memory(cluster.brokers[0].work_dir, size_bytes)
     log_bytes = sum(path.stat().st_size for path in leader.partition_dir("missed").glob("*.log"))
     follower.launch()
     phase = drive("follower-catch-up", **cluster.first_leader(), topic="live", replica_dir=follower.partition_dir("missed"), log_bytes=log_bytes, **LIVE)

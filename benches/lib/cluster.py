@@ -7,8 +7,10 @@ import sys
 import time
 from pathlib import Path
 
-from benches.lib.side_by_side import BenchBroker, Unfinished
+from benches.lib.side_by_side import PRODUCTION_SETTINGS, BenchBroker, Unfinished
 from compat.lib import toolchains
+from compat.lib.cluster.base import BROKER, COMBINED, Cluster, Node
+from compat.lib.cluster.broker import BASE_PROPERTIES
 from compat.lib.ports import free_ports
 
 SETTLE_S = 120
@@ -16,54 +18,58 @@ VOTERS = 3
 REPLICATED = {"min.insync.replicas": 2, "offsets.topic.replication.factor": 3, "transaction.state.log.replication.factor": 3, "transaction.state.log.min.isr": 2}
 
 
-class Node(BenchBroker):
-    def __init__(self, kind, node_id, work_dir, tools, settings):
-        super().__init__(kind, work_dir / f"node-{node_id}", tools, {**REPLICATED, **settings, "node.id": node_id})
-        self.node_id, self.nodes, self.format_options = node_id, [], []
+class BenchNode(Node, BenchBroker):
+    """A node with the measurements and the JVM flags of BenchBroker."""
+
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
         self.tls_bootstrap = f"127.0.0.1:{free_ports(1)[0]}"
 
-    def properties(self):
-        properties = super().properties()
-        del properties["controller.quorum.bootstrap.servers"]
-        properties["controller.quorum.voters"] = ",".join(f"{node.node_id}@{node.controller}" for node in self.nodes[:VOTERS])
-        if self.node_id > VOTERS:
-            properties |= {"process.roles": "broker", "listeners": f"PLAINTEXT://{self.bootstrap}"}
-        if "metadata.log.dir" in properties:
-            properties["metadata.log.dir"] += f"/node-{self.node_id}"
-        if "ssl.keystore.location" in properties:
-            properties["listeners"] += f",SSL://{self.tls_bootstrap}"
-            properties["listener.security.protocol.map"] += ",SSL:SSL"
-        return properties
+        if shared := self.cluster.settings.get("metadata.log.dir"):
+            self.overrides["metadata.log.dir"] = f"{shared}/node-{self.id}"
+
+    def client_listeners(self):
+        listeners = super().client_listeners()
+        if self.cluster.has_tls:
+            listeners["SSL"] = self.tls_bootstrap
+        return listeners
 
 
-class Cluster:
-    """With a key store in `settings`, each node also has a listener named SSL."""
+class BenchCluster(Cluster):
+    """A running cluster. With a key store in `settings`, each node also has a listener named SSL."""
 
-    def __init__(self, kind, work_dir, tools, settings=None, nodes=VOTERS):
-        self.work_dir = work_dir
-        self.nodes = [Node(kind, node_id, work_dir, tools, settings or {}) for node_id in range(1, nodes + 1)]
+    node_class = BenchNode
+    heap = "-Xmx512m"
+
+    def __init__(self, kind, directory, tools, settings=None, nodes=VOTERS):
+        super().__init__(kind, directory, tools, {**BASE_PROPERTIES, **PRODUCTION_SETTINGS, **REPLICATED, **(settings or {})})
+        self.has_tls = "ssl.keystore.location" in self.settings
+        if self.has_tls:
+            self.settings["listener.security.protocol.map"] += ",SSL:SSL"
+
+        for node_id in range(1, nodes + 1):
+            if node_id <= VOTERS:
+                self.add_voter(COMBINED, node_id)
+            else:
+                self.add(BROKER, node_id)
+
         try:
-            self._start()
+            self.start()
+            self._connect()
         except BaseException:
             self.close()
             raise
 
-    def _start(self):
+    def _connect(self):
         from confluent_kafka.admin import AdminClient
-        for node in self.nodes:
-            node.nodes, node.cluster_id = self.nodes, self.nodes[0].cluster_id
-            node.write_properties()
-            node._format()
-            node.launch()
-        for node in self.nodes:
-            node._wait_until_serving()
-        self.bootstrap = ",".join(node.bootstrap for node in self.nodes)
+
+        self.bootstrap = ",".join(node.bootstrap for node in self.brokers)
         self.admin = AdminClient({"bootstrap.servers": self.bootstrap, "log_level": 0})
         wait_until(lambda: len(self.admin.list_topics(timeout=10).brokers) == len(self.nodes))
 
     def assignment(self, partition):
         """Returns the replicas of a partition. The first partition is led by the first node, the second one by the second, and so on."""
-        ids = [node.node_id for node in self.nodes]
+        ids = [node.id for node in self.brokers]
         return ids[partition % len(ids):] + ids[:partition % len(ids)]
 
     def create_topic(self, name, partitions, replication_factor=3):
@@ -72,7 +78,7 @@ class Cluster:
         self.admin.create_topics([NewTopic(name, partitions, replica_assignment=replicas)])[name].result()
 
     def reassign(self, topic, partition, replicas):
-        plan = self.work_dir / "reassignment.json"
+        plan = self.directory / "reassignment.json"
         plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": topic, "partition": partition, "replicas": replicas}]}))
         self.tool("kafka-reassign-partitions", "--execute", "--additional", "--reassignment-json-file", plan)
         wait_until(lambda: self.partitions(topic)[partition].replicas == replicas)
@@ -108,12 +114,9 @@ class Cluster:
         status = self.tool("kafka-metadata-quorum", "describe", "--status")
         return next(int(line.split()[-1]) for line in status.splitlines() if line.startswith(name))
 
-    def node(self, node_id):
-        return next(node for node in self.nodes if node.node_id == node_id)
-
     def cpu_s(self):
         """Returns the CPU time of all running nodes."""
-        return sum(sum(node.cpu()) for node in self.nodes if node.running())
+        return sum(sum(node.cpu()) for node in self.brokers if node.running())
 
     def cpu_at_rest(self, seconds):
         """Waits, and returns the CPU time of all nodes in seconds per second."""
@@ -123,11 +126,10 @@ class Cluster:
 
     def first_leader(self):
         """Returns the driver's options for the leader of the first partition of each topic, and for the CPU time of all running nodes."""
-        return {"pid": ",".join(str(node.pid) for node in self.nodes if node.running()), "bootstrap": self.nodes[0].bootstrap}
+        return {"pid": ",".join(str(node.pid) for node in self.brokers if node.running()), "bootstrap": self[1].bootstrap}
 
     def close(self):
-        for node in self.nodes:
-            node.kill9()
+        self.kill()
 
 
 def wait_until(condition):

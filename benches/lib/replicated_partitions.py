@@ -7,7 +7,7 @@ import time
 from contextlib import closing
 
 from benches.lib import rows
-from benches.lib.cluster import SETTLE_S, Cluster, wait_until
+from benches.lib.cluster import SETTLE_S, BenchCluster, wait_until
 from benches.lib.side_by_side import Unfinished, cpu, drive, optional_for_kafka
 
 TOPICS, PER_TOPIC = [f"many-{number}" for number in range(40)], 100
@@ -28,7 +28,7 @@ ROWS = (REST, ONE_BUSY, FAILOVER, START)
 
 def measure(figures, kind, options, work_dir, tools):
     from confluent_kafka import Producer
-    with optional_for_kafka(kind, "4,000 partitions"), closing(Cluster(kind, work_dir, tools)) as cluster:
+    with optional_for_kafka(kind, "4,000 partitions"), closing(BenchCluster(kind, work_dir, tools)) as cluster:
         for topic in TOPICS:
             cluster.create_topic(topic, PER_TOPIC)
         producer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True, "log_level": 0})
@@ -39,9 +39,9 @@ def measure(figures, kind, options, work_dir, tools):
             phase = drive("produce", **cluster.first_leader(), topic=TOPICS[0], acks=-1, record_bytes=100, batch_records=1, in_flight=1000,
                           rate=RATE, bytes=int(100 * RATE * options.seconds))["produce"]
         figures.add(ONE_BUSY.name, kind, us_per_request=1e6 * cpu(phase) / phase["operations"], p50_ms=phase["p50_ms"], p99_ms=phase["p99_ms"])
-        figures.add(REST.name, kind, cpu_ms=1000 * cluster.cpu_at_rest(options.seconds), rss_mb=sum(node.rss_mb() for node in cluster.nodes))
+        figures.add(REST.name, kind, cpu_ms=1000 * cluster.cpu_at_rest(options.seconds), rss_mb=sum(node.rss_mb() for node in cluster.brokers))
 
-        node = next(node for node in cluster.nodes if node.node_id != cluster.controller())
+        node = next(node for node in cluster.brokers if node.id != cluster.controller())
         start = time.monotonic()
         node.kill9()
         write_to_all(producer)
@@ -66,4 +66,4 @@ def write_to_all(producer):
 
 def is_in_sync(cluster):
     topics = cluster.admin.list_topics(timeout=60).topics
-    return all(len(partition.isrs) == len(cluster.nodes) for topic in TOPICS for partition in topics[topic].partitions.values())
+    return all(len(partition.isrs) == len(cluster.brokers) for topic in TOPICS for partition in topics[topic].partitions.values())

@@ -7,7 +7,7 @@ import subprocess
 from contextlib import ExitStack, closing, contextmanager
 
 from benches.lib import rows
-from benches.lib.cluster import Cluster, wait_until
+from benches.lib.cluster import BenchCluster, wait_until
 from benches.lib.hot import touch_memory
 from benches.lib.side_by_side import cpu, drive, driver_command
 
@@ -34,8 +34,8 @@ def cluster_with_proxy(kind, work_dir, tools):
     """Yields a cluster with TLS, and the address of the proxy for its first node."""
     work_dir.mkdir(parents=True)
     settings = tls_settings(work_dir)
-    with closing(Cluster(kind, work_dir, tools, settings)) as cluster, ExitStack() as stack:
-        command = driver_command("tls-proxy", to=cluster.nodes[0].tls_bootstrap, certificate=settings["ssl.truststore.location"])
+    with closing(BenchCluster(kind, work_dir, tools, settings)) as cluster, ExitStack() as stack:
+        command = driver_command("tls-proxy", to=cluster.brokers[0].tls_bootstrap, certificate=settings["ssl.truststore.location"])
         proxy = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, text=True))
         stack.callback(proxy.kill)
         yield cluster, proxy.stdout.readline().strip()
@@ -50,7 +50,7 @@ def measure(figures, kind, options, work_dir, tools):
             cluster.create_topic(topic, 1, replicas)
             wait_until(lambda topic=topic: cluster.leaders(topic))
             touch_memory(work_dir, replicas * size_bytes)
-            target = {"bootstrap": bootstrap, "topic": topic, "pid": ",".join(str(node.pid) for node in cluster.nodes[:replicas])}
+            target = {"bootstrap": bootstrap, "topic": topic, "pid": ",".join(str(node.pid) for node in cluster.brokers[:replicas])}
             produced = drive("produce", **target, bytes=size_bytes, **BATCHES)
             consumed = drive("consume", **target, bytes=PASSES * size_bytes)
             if row:

@@ -40,8 +40,8 @@ class BenchBroker(Broker):
     # In a smoke test, Apache Kafka has the JVM flags of the compat checks. The optimizing compiler would use half of its CPU time.
     is_smoke_test = False
 
-    def properties(self):
-        return {**super().properties(), **PRODUCTION_SETTINGS, **self.overrides}
+    def default_properties(self):
+        return {**super().default_properties(), **PRODUCTION_SETTINGS}
 
     def launch(self):
         self.launched_s = time.monotonic()
@@ -51,7 +51,7 @@ class BenchBroker(Broker):
         """Starts the process. Returns the phase that ends with its first acknowledged record."""
         self.write_properties()
         if not (self.data_dir / "meta.properties").exists():
-            self._format()
+            self.format()
         self.launch()
         return drive("first-ack", self, since=self.launched_s, topic=topic, **options)["first-ack"]
 

@@ -35,7 +35,7 @@ class Listener:
         options = {"jwks.endpoint.uri": provider.url("keys"), "ssl.truststore.type": "PEM", "ssl.truststore.location": provider.certificate, **options}
         text = " ".join(f'oauth.{name}="{value}"' for name, value in options.items())
         # The tool that formats the directory lacks the library.
-        broker._format()
+        broker.format()
         broker.start({
             "listeners": f"PLAINTEXT://{broker.bootstrap},SASL_PLAINTEXT://{self.address},CONTROLLER://{broker.controller}",
             "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",

@@ -4,7 +4,8 @@ import re
 
 import pytest
 
-from compat.lib.cluster.mixed import BOTH, Cluster
+from compat.lib.cluster.base import COMBINED
+from compat.lib.cluster.mixed import MixedCluster
 from compat.lib.harness import eventually, expect_eq, expect_in, expect_match
 from compat.lib.jvm import table
 from compat.lib.replicas import BROKERS, expect_same_bytes, replicated, send, states, wait_in_sync
@@ -27,9 +28,9 @@ def snapshots(node):
 @pytest.mark.timeout(3600)
 def test_joined(ctx):
     """Brokers of both kinds join an Ottla node, and each of the three is killed in turn."""
-    cluster = Cluster(ctx, kind=ctx.suite.kind, role=BOTH)
+    cluster = MixedCluster(ctx, kind=ctx.suite.kind, role=COMBINED)
     first, java, ottla = cluster.brokers[0], cluster.broker("kafka", JAVA), cluster.broker(ctx.suite.kind, OTTLA)
-    cluster.wait_for(len(BROKERS))
+    cluster.wait_for_broker_count(len(BROKERS))
     topic, sent = replicated(ctx, java), []
     wait_in_sync(ctx, topic, first)
     send(ctx, topic, java, sent)
@@ -42,13 +43,13 @@ def test_joined(ctx):
         others = [broker for broker in cluster.brokers if broker is not victim]
         victim.kill9()
         if victim is not first:  # This node has the only controller, so no leader is elected without it.
-            wait_in_sync(ctx, topic, others[0], [broker.node_id for broker in others])
+            wait_in_sync(ctx, topic, others[0], [broker.id for broker in others])
             send(ctx, topic, others[0], sent)
         victim.start()
         wait_in_sync(ctx, topic, others[1])
         send(ctx, topic, victim, sent)
-        group = f"group-{victim.node_id}"
-        assert sorted(ctx.consume(topic, len(sent), "--group", group, broker=victim)) == sorted(sent), f"read through broker {victim.node_id}"
+        group = f"group-{victim.id}"
+        assert sorted(ctx.consume(topic, len(sent), "--group", group, broker=victim)) == sorted(sent), f"read through broker {victim.id}"
         described = ctx.tool("kafka-consumer-groups", "--describe", "--group", group, broker=others[0])
         expect_eq(sum(int(row["CURRENT-OFFSET"]) for row in table(described.out, "GROUP")), len(sent), "committed offsets", described)
 
@@ -63,13 +64,13 @@ def test_joined(ctx):
 def test_alone(ctx):
     """Two brokers of Apache Kafka with a dedicated Ottla controller."""
     # Small enough that nodes that join later start with a snapshot.
-    cluster = Cluster(ctx, kind=ctx.suite.kind, settings={"metadata.log.max.record.bytes.between.snapshots": "2000"})
+    cluster = MixedCluster(ctx, kind=ctx.suite.kind, settings={"metadata.log.max.record.bytes.between.snapshots": "2000"})
     controller, one = cluster.controllers[0], cluster.broker("kafka", 1)
     topic, lines = ctx.unique("t"), [f"line {number}" for number in range(200)]
     ctx.tool("kafka-topics", "--create", "--topic", topic, "--partitions", 20, broker=one)
     eventually(lambda: snapshots(controller), "a snapshot")
     two = cluster.broker("kafka", 2)
-    cluster.wait_for(2)
+    cluster.wait_for_broker_count(2)
     assert snapshots(two), "the second broker began with the snapshot"
 
     ctx.produce(topic, lines, broker=two)
@@ -90,7 +91,7 @@ def test_alone(ctx):
     result = ctx.tool("kafka-features", *direct, "describe")
     expect_in("metadata.version", result.out, result)
     result = ctx.tool("kafka-cluster", "cluster-id", *direct)
-    expect_in(cluster.cluster_id, result.out, result)
+    expect_in(cluster.id, result.out, result)
     ctx.tool("kafka-configs", *direct, "--alter", "--entity-type", "brokers", "--entity-name", 2, "--add-config", "log.cleaner.threads=2")
     describe = ("kafka-configs", "--describe", "--entity-type", "brokers", "--entity-name", 2)
     eventually(lambda: "log.cleaner.threads=2" in ctx.tool(*describe, broker=two).out, "broker 2 has log.cleaner.threads=2")
@@ -105,9 +106,9 @@ def test_alone(ctx):
 @pytest.mark.timeout(1800)
 def test_named(ctx):
     """With an Ottla controller in controller.quorum.voters."""
-    cluster = Cluster(ctx, kind=ctx.suite.kind, is_static=True)
+    cluster = MixedCluster(ctx, kind=ctx.suite.kind, is_static=True)
     java, ottla = cluster.broker("kafka", 1), cluster.broker(ctx.suite.kind, 2)
-    cluster.wait_for(2)
+    cluster.wait_for_broker_count(2)
     topic, lines = ctx.unique("t"), [f"line {number}" for number in range(200)]
     ctx.tool("kafka-topics", "--create", "--topic", topic, "--replica-assignment", "1:2,2:1", "--config", "min.insync.replicas=2", broker=ottla)
     eventually(lambda: states(ctx, topic, java) == [("1", [1, 2]), ("2", [1, 2])], "the replicas are in sync")

@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from compat.lib.cluster.mixed import Cluster
+from compat.lib.cluster.mixed import MixedCluster
 from compat.lib.harness import eventually, expect, expect_eq, expect_in, expect_match
 from compat.lib.jvm import table
 from compat.lib.replicas import states
@@ -20,9 +20,9 @@ KEYED = ("--property", "parse.key=true")
 
 
 def start(ctx, controllers=1):
-    cluster = Cluster(ctx, controllers)
+    cluster = MixedCluster(ctx, controllers)
     java, ottla = cluster.broker("kafka", JAVA), cluster.broker(ctx.suite.kind, OTTLA)
-    cluster.wait_for(2)
+    cluster.wait_for_broker_count(2)
     return cluster, java, ottla
 
 
@@ -59,8 +59,8 @@ def test_together(ctx):
         eventually(lambda: leaders(ctx, topic, broker) == [JAVA, OTTLA, JAVA, OTTLA], "the leaders")
     ctx.produce(topic, LINES, *KEYED, broker=ottla)
     for broker in (java, ottla):
-        assert sorted(ctx.consume(topic, len(LINES), "--group", f"group-{broker.node_id}", broker=broker)) == values(LINES), f"read through {broker.node_id}"
-        result = ctx.tool("kafka-consumer-groups", "--describe", "--group", f"group-{broker.node_id}", broker=ottla)
+        assert sorted(ctx.consume(topic, len(LINES), "--group", f"group-{broker.id}", broker=broker)) == values(LINES), f"read through {broker.id}"
+        result = ctx.tool("kafka-consumer-groups", "--describe", "--group", f"group-{broker.id}", broker=ottla)
         rows = table(result.out, "GROUP")
         expect_eq(sum(int(row["CURRENT-OFFSET"]) for row in rows), len(LINES), "committed offsets", result)
 
@@ -105,7 +105,7 @@ def test_failover(ctx):
     before = create(ctx, ottla)
     status = ctx.tool("kafka-metadata-quorum", "describe", "--status", broker=ottla)
     active = int(expect_match(r"^LeaderId: +(\d+)$", status.out, status).group(1))
-    next(node for node in cluster.controllers if node.node_id == active).kill9()
+    next(node for node in cluster.controllers if node.id == active).kill9()
     after = create(ctx, ottla)
     for topic in (before, after):
         ctx.produce(topic, LINES, *KEYED, broker=ottla)
@@ -135,9 +135,9 @@ def test_unwritable(ctx):
 
 def test_lost_dir(ctx):
     """After a log directory fails, other brokers lead its partitions only."""
-    cluster = Cluster(ctx)
+    cluster = MixedCluster(ctx)
     java, ottla = cluster.broker("kafka", JAVA), cluster.broker(ctx.suite.kind, OTTLA, log_dirs=2)
-    cluster.wait_for(2)
+    cluster.wait_for_broker_count(2)
     topic = ctx.unique("t")
     ctx.tool("kafka-topics", "--create", "--topic", topic, "--replica-assignment", ",".join([f"{OTTLA}:{JAVA}"] * 4), broker=java)
     ctx.produce(topic, LINES, *KEYED, "--producer-property", "acks=all", broker=ottla)

@@ -5,7 +5,8 @@ import re
 
 import pytest
 
-from compat.lib.cluster.mixed import FIRST_CONTROLLER, Cluster
+from compat.lib.cluster.base import FIRST_CONTROLLER
+from compat.lib.cluster.mixed import MixedCluster
 from compat.lib.harness import eventually, expect, expect_eq
 from compat.lib.jvm import table
 from compat.lib.replicas import states
@@ -48,9 +49,9 @@ def expect_same_metadata(nodes, last_topic):
 
 
 def outlives_each(ctx, kinds):
-    cluster = Cluster(ctx, controllers=kinds)
+    cluster = MixedCluster(ctx, controllers=kinds)
     one, two = cluster.broker(ctx.suite.kind, 1), cluster.broker("kafka", 2)
-    cluster.wait_for(2)
+    cluster.wait_for_broker_count(2)
     wait_for_voters(ctx, one)
     topic, sent, made = ctx.unique("t"), [], []
     ctx.tool("kafka-topics", "--create", "--topic", topic, "--replica-assignment", "1:2,2:1", "--config", "min.insync.replicas=2", broker=one)
@@ -86,7 +87,7 @@ def outlives_each(ctx, kinds):
     expect_eq(sorted(ctx.consume(topic, len(sent), broker=two)), sorted(sent), "everything that was acknowledged")
     listed = ctx.tool("kafka-topics", "--list", broker=one).out.split()
     expect_eq(sorted(set(made) - set(listed)), [], "created topics that are missing")
-    exited = [node.node_id for node in (*cluster.brokers, *cluster.controllers) if not node.running()]
+    exited = [node.id for node in (*cluster.brokers, *cluster.controllers) if not node.running()]
     expect_eq(exited, [], "nodes that have exited")
     for node in (*cluster.brokers, *cluster.controllers):
         node.stop()
@@ -109,9 +110,9 @@ def test_mixed(ctx):
 @pytest.mark.timeout(1800)
 def test_wrote_alone(ctx):
     """Uncommitted records of an isolated controller are truncated."""
-    cluster = Cluster(ctx, controllers=[ctx.suite.kind] * 3)
+    cluster = MixedCluster(ctx, controllers=[ctx.suite.kind] * 3)
     broker = cluster.broker(ctx.suite.kind, 1)
-    cluster.wait_for(1)
+    cluster.wait_for_broker_count(1)
     wait_for_voters(ctx, broker)
     alone = cluster.controllers[leader(ctx, broker)[0] - FIRST_CONTROLLER]
     others = [node for node in cluster.controllers if node is not alone]

@@ -4,7 +4,7 @@
 
 import pytest
 
-from compat.lib.cluster.mixed import Cluster
+from compat.lib.cluster.mixed import MixedCluster
 from compat.lib.harness import eventually, expect_eq
 from compat.lib.replicas import BROKERS, expect_same_bytes, replicated, send, states, wait_in_sync
 
@@ -12,11 +12,11 @@ OTTLA = 2
 
 
 def start(ctx):
-    cluster = Cluster(ctx)
+    cluster = MixedCluster(ctx)
     for node_id in BROKERS:
         cluster.broker(ctx.suite.kind if node_id == OTTLA else "kafka", node_id)
-    cluster.wait_for(len(BROKERS))
-    return {node.node_id: node for node in cluster.brokers}, replicated(ctx, cluster.brokers[0])
+    cluster.wait_for_broker_count(len(BROKERS))
+    return {node.id: node for node in cluster.brokers}, replicated(ctx, cluster.brokers[0])
 
 
 @pytest.mark.timeout(3600)
@@ -30,12 +30,12 @@ def test_killed_in_turn(ctx):
     for victim in (ottla, brokers[1], brokers[3]):
         others = [broker for broker in brokers.values() if broker is not victim]
         victim.kill9()
-        wait_in_sync(ctx, topic, others[0], [broker.node_id for broker in others])
+        wait_in_sync(ctx, topic, others[0], [broker.id for broker in others])
         send(ctx, topic, others[0], sent)
         victim.start()
         wait_in_sync(ctx, topic, others[1])
         send(ctx, topic, victim, sent)
-        assert sorted(ctx.consume(topic, len(sent), broker=victim)) == sorted(sent), f"read through broker {victim.node_id}"
+        assert sorted(ctx.consume(topic, len(sent), broker=victim)) == sorted(sent), f"read through broker {victim.id}"
     wait_in_sync(ctx, topic, ottla)
 
     result = ctx.tool("kafka-leader-election", "--election-type", "preferred", "--all-topic-partitions", broker=ottla)

@@ -3,7 +3,7 @@
 import pytest
 
 from compat.lib import text_batches
-from compat.lib.cluster.mixed import Cluster
+from compat.lib.cluster.mixed import MixedCluster
 from compat.lib.harness import eventually, expect_eq
 from compat.lib.kafka_codec import Connection, Schemas
 from compat.lib.paths import KAFKA_HOME
@@ -74,10 +74,10 @@ def test_retries_after_the_way_back(ctx):
 @pytest.mark.timeout(900)
 def test_retries_at_a_restarted_follower(ctx):
     """A follower of Apache Kafka detects the retries after it was restarted and elected."""
-    cluster = Cluster(ctx, kind="ottla")
+    cluster = MixedCluster(ctx, kind="ottla")
     leader = cluster.broker("ottla", 1)
     follower = cluster.broker("kafka", 2)
-    cluster.wait_for(2)
+    cluster.wait_for_broker_count(2)
     topic = ctx.unique("replicated")
     ctx.tool("kafka-topics", "--create", "--topic", topic, "--replica-assignment", "1:2", broker=leader)
     unanswered = _leave_batches_unanswered(leader, topic)

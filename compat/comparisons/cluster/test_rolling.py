@@ -18,7 +18,8 @@ import pytest
 from compat.lib import previous
 from compat.lib.beside import PATIENCE, Beside
 from compat.lib.build import java_classes
-from compat.lib.cluster.mixed import BOTH, Cluster, Node
+from compat.lib.cluster.base import COMBINED, Node
+from compat.lib.cluster.mixed import MixedCluster
 from compat.lib.consumer_protocol import PROMPT
 from compat.lib.harness import ToolTimeout, eventually, expect
 from compat.lib.jvm import java_command
@@ -110,13 +111,13 @@ class Load(Beside):
 class Rolling:
     """A cluster with clients, whose nodes are replaced one by one."""
 
-    def __init__(self, ctx, kind="kafka", role=BOTH, release=None):
+    def __init__(self, ctx, kind="kafka", role=COMBINED, release=None):
         self.ctx = ctx
-        cluster = Cluster(ctx, controllers=[kind] * len(BROKERS), role=role, settings=SETTINGS, release=release)
-        if role != BOTH:
+        cluster = MixedCluster(ctx, controllers=[kind] * len(BROKERS), role=role, settings=SETTINGS, release=release)
+        if role != COMBINED:
             for node_id in BROKERS:
                 cluster.broker(kind, node_id, settings=SETTINGS)
-        cluster.wait_for(len(BROKERS))
+        cluster.wait_for_broker_count(len(BROKERS))
         self.brokers, self.controllers = cluster.brokers, cluster.controllers
         self.topics = [self._topic("written"), self._topic("copied"), self._topic("kept", KEPT)]
         self.load = Load(ctx, self.brokers, self.topics, "classic" if release and release < "4.0" else "consumer")
@@ -152,7 +153,7 @@ class Rolling:
         started = time.monotonic()
         self.wait_in_sync(next(broker for broker in self.brokers if broker is not node), hurry)
         times = f"{ended - began:.1f} s to {end}, {started - ended:.1f} s to start, {time.monotonic() - started:.1f} s until all replicas are in sync"
-        self.load.step(f"{node.role} {node.node_id}, {was} -> {kind}, {times}", {was, *(broker.kind for broker in self.brokers)})
+        self.load.step(f"{node.role} {node.id}, {was} -> {kind}, {times}", {was, *(broker.kind for broker in self.brokers)})
 
     def _topic(self, name, settings=None):
         topic = self.ctx.unique(name)
@@ -204,7 +205,7 @@ def test_apart(ctx):
 
 @pytest.mark.ottla
 @pytest.mark.slow
-@pytest.mark.parametrize("role", [BOTH, "controller"])
+@pytest.mark.parametrize("role", [COMBINED, "controller"])
 def test_previous_version(ctx, monkeypatch, role):
     """A cluster that the previous version of Ottla has created is upgraded and downgraded under load, also after crashes."""
     with monkeypatch.context() as patched:

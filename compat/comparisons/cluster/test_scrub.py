@@ -6,7 +6,7 @@ import struct
 
 import pytest
 
-from compat.lib.cluster.mixed import Cluster
+from compat.lib.cluster.mixed import MixedCluster
 from compat.lib.harness import eventually, expect_eq, expect_in
 from compat.lib.replicas import BROKERS, batches, replicated, send, wait_in_sync
 
@@ -32,9 +32,9 @@ def remove_second_batch(broker, topic):
 @pytest.mark.timeout(1800)
 def test_inherited_gap(ctx):
     """A comparison finds a gap on a broker of Apache Kafka. After Ottla has taken over that broker, a scrub fills it."""
-    cluster = Cluster(ctx, kind="ottla")
+    cluster = MixedCluster(ctx, kind="ottla")
     brokers = {node_id: cluster.broker("ottla" if node_id == OTTLA else "kafka", node_id) for node_id in BROKERS}
-    cluster.wait_for(len(BROKERS))
+    cluster.wait_for_broker_count(len(BROKERS))
     topic, damaged = replicated(ctx, brokers[OTTLA]), brokers[3]
     wait_in_sync(ctx, topic, damaged)
     sent = []

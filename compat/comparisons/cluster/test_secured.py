@@ -4,8 +4,9 @@
 
 import pytest
 
+from compat.lib.cluster.base import BROKER
 from compat.lib.cluster.inter_node import PASSWORD, PLAIN, SCRAM, USER
-from compat.lib.cluster.mixed import Cluster
+from compat.lib.cluster.mixed import MixedCluster
 from compat.lib.harness import eventually, expect_eq, expect_in
 from compat.lib.kdc import Kdc
 from compat.lib.provider import CLASSES, MODULE, Provider
@@ -18,7 +19,7 @@ SASL_WITHOUT_TLS = {"listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,INTER
                     "inter.broker.listener.name": "INTERNAL"}
 
 
-class SecuredCluster(Cluster):
+class SecuredCluster(MixedCluster):
     """The default security, with a PKCS12 key store, client certificates at the controllers, delegation tokens and expiring sessions."""
 
     def security(self):
@@ -45,7 +46,7 @@ class SecuredCluster(Cluster):
         return path
 
 
-class TokenCluster(Cluster):
+class TokenCluster(MixedCluster):
     """Nodes authenticate each other with OAuth tokens. Controllers get theirs from the provider with a client secret, brokers read
     theirs from a file."""
 
@@ -56,10 +57,9 @@ class TokenCluster(Cluster):
         self.file.write_text(self.provider.token(USER, 3600))
         super().__init__(ctx, kind=kind)
 
-    def _node(self, kind, role, node_id):
-        node = super()._node(kind, role, node_id)
+    def prepare(self, node):
+        super().prepare(node)
         node.env["KAFKA_OPTS"] = f"{self.provider.allow('keys', f'token/{USER}')},file:{self.file}"
-        return node
 
     def security(self):
         of_listener = {
@@ -79,7 +79,7 @@ class TokenCluster(Cluster):
         }
 
 
-class TicketCluster(Cluster):
+class TicketCluster(MixedCluster):
     """Nodes log in with Kerberos tickets."""
 
     SERVICE = "kafka/localhost"
@@ -90,10 +90,9 @@ class TicketCluster(Cluster):
         self.keytab = self.kdc.keytab(self.SERVICE)
         super().__init__(ctx, kind=kind)
 
-    def _node(self, kind, role, node_id):
-        node = super()._node(kind, role, node_id)
+    def prepare(self, node):
+        super().prepare(node)
         node.env["KAFKA_OPTS"] = self.kdc.java
-        return node
 
     def security(self):
         login = self.kdc.login(self.SERVICE, self.keytab)
@@ -147,21 +146,21 @@ def exchange(ctx, cluster):
 def replicate(ctx, cluster):
     """Creates a topic with replicas on a broker of each kind, and writes records that both must replicate."""
     brokers = [cluster.broker("kafka", JAVA), cluster.broker(ctx.suite.kind, OTTLA)]
-    cluster.wait_for(2)
+    cluster.wait_for_broker_count(2)
     topic = ctx.unique("secured")
     # Each broker leads one partition and follows the other. With `min.insync.replicas=2`, every record needs both.
     created = ctx.tool("kafka-topics", "--create", "--topic", topic, "--replica-assignment", "1:2,2:1", "--config", "min.insync.replicas=2", broker=brokers[1])
     expect_in(f"Created topic {topic}.", created.out, created)
     sent = []
     for broker in brokers:
-        lines = [f"through {broker.node_id}: {number}" for number in range(COUNT)]
+        lines = [f"through {broker.id}: {number}" for number in range(COUNT)]
         # Without keys, the producer may leave a partition empty.
         keyed = [f"key-{number}\t{line}" for number, line in enumerate(lines)]
         options = ("--property", "parse.key=true", "--producer-property", "acks=all", "--producer-property", "batch.size=500")
         produced = ctx.produce(topic, keyed, *options, broker=broker)
         expect_eq("ERROR" in produced.all, False, "errors of the producer", produced)
         sent += lines
-        expect_eq(sorted(ctx.consume(topic, len(sent), "--group", ctx.unique("group"), broker=broker)), sorted(sent), f"read through {broker.node_id}")
+        expect_eq(sorted(ctx.consume(topic, len(sent), "--group", ctx.unique("group"), broker=broker)), sorted(sent), f"read through {broker.id}")
     for partition in range(2):
         copies = lambda: {b"".join(file.read_bytes() for file in sorted(broker.partition_dir(topic, partition).glob("*.log"))) for broker in brokers}
         eventually(lambda: len(found := copies()) == 1 and found != {b""}, f"both have the same bytes of partition {partition}")
@@ -179,10 +178,10 @@ def by_token(ctx, cluster, topic, maker, other):
 
 def refused(ctx, cluster):
     """A node with a wrong password logs the error with the address of the other node."""
-    node = cluster._node("ottla", "broker", STRANGER)
+    node = cluster.add(BROKER, STRANGER, kind="ottla")
     node.overrides["listener.name.controller.plain.sasl.jaas.config"] = f'{PLAIN} username="{USER}" password="a guess";'
     node.write_properties()
-    node._format()
+    node.format()
     node.launch()
     message = "rejected PLAIN authentication (listener CONTROLLER): SASL_AUTHENTICATION_FAILED"
     eventually(lambda: message in node.log_text(), "the authentication failure is logged")

@@ -5,7 +5,7 @@ them."""
 
 import pytest
 
-from compat.lib.cluster.mixed import Cluster
+from compat.lib.cluster.mixed import MixedCluster
 from compat.lib.harness import eventually
 from compat.lib.jvm import table
 
@@ -21,9 +21,9 @@ def lags(ctx, group, broker):
 @pytest.mark.timeout(1800)
 def test_shared(ctx):
     """Share groups with a broker of each kind."""
-    cluster = Cluster(ctx)
+    cluster = MixedCluster(ctx)
     java, ottla = cluster.broker("kafka", 1), cluster.broker(ctx.suite.kind, 2)
-    cluster.wait_for(2)
+    cluster.wait_for_broker_count(2)
     topic = ctx.unique("t")
     ctx.tool("kafka-topics", "--create", "--topic", topic, "--replica-assignment", "1,2,1,2", broker=java)
     ctx.produce(topic, LINES, "--property", "parse.key=true", broker=ottla)

@@ -12,7 +12,7 @@ import threading
 import pytest
 
 from compat.lib.batches import batch
-from compat.lib.cluster.mixed import Cluster
+from compat.lib.cluster.mixed import MixedCluster
 from compat.lib.harness import eventually, expect_eq
 from compat.lib.kafka_codec import Connection, Schemas
 from compat.lib.paths import KAFKA_HOME
@@ -38,7 +38,7 @@ class Producer:
         connection = Connection(self.schemas, through.bootstrap)
         answer = connection.call("FindCoordinator", 4, {"KeyType": 1, "CoordinatorKeys": [ID]})["Coordinators"][0]
         connection.close()
-        return next((broker for broker in self.brokers if answer["ErrorCode"] == 0 and broker.node_id == answer["NodeId"]), None)
+        return next((broker for broker in self.brokers if answer["ErrorCode"] == 0 and broker.id == answer["NodeId"]), None)
 
     def begin(self):
         answer = self.to_old.call("InitProducerId", 5, {"TransactionalId": ID, "TransactionTimeoutMs": 60_000})
@@ -65,13 +65,13 @@ class Producer:
 
 def commit_at_old_and_new_coordinator(ctx):
     """Returns the response of a coordinator that was suspended while another one replaced it, and the response of the new one."""
-    cluster = Cluster(ctx, kind=ctx.suite.kind, settings=SETTINGS)
+    cluster = MixedCluster(ctx, kind=ctx.suite.kind, settings=SETTINGS)
     brokers = [cluster.broker(ctx.suite.kind, node_id, settings=SETTINGS) for node_id in (1, 2)]
-    cluster.wait_for(2)
+    cluster.wait_for_broker_count(2)
     producer = Producer(Schemas(KAFKA_HOME / "libs"), brokers)
     old, new = producer.old, next(broker for broker in brokers if broker is not producer.old)
     topic = ctx.unique("t")
-    ctx.tool("kafka-topics", "--create", "--topic", topic, "--replica-assignment", f"{new.node_id}", broker=new)
+    ctx.tool("kafka-topics", "--create", "--topic", topic, "--replica-assignment", f"{new.id}", broker=new)
     producer.send(new, topic)
     expect_eq(producer.commit(producer.to_old), 0, "commit of the first transaction")
     eventually(producer.is_complete, "the first transaction is complete")

@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from compat.lib.cluster.mixed import Cluster
+from compat.lib.cluster.mixed import MixedCluster
 from compat.lib.harness import eventually, expect, expect_in
 from compat.lib.replicas import states
 
@@ -36,9 +36,9 @@ def move(ctx, broker, topic, to, *options):
 @pytest.mark.timeout(2700)
 def test_throttled(ctx):
     """Replication throttles limit the rate."""
-    cluster = Cluster(ctx)
+    cluster = MixedCluster(ctx)
     java, ottla = cluster.broker("kafka", JAVA), cluster.broker(ctx.suite.kind, OTTLA)
-    cluster.wait_for(2)
+    cluster.wait_for_broker_count(2)
     topic = ctx.unique("t")
     ctx.tool("kafka-topics", "--create", "--topic", topic, "--replica-assignment", JAVA, broker=java)
     ctx.tool("kafka-producer-perf-test", "--topic", topic, "--num-records", BYTES // 1000, "--record-size", 1000, "--throughput", -1, broker=java)

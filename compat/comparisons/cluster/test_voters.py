@@ -6,7 +6,8 @@ import shutil
 
 import pytest
 
-from compat.lib.cluster.mixed import BOTH, Cluster
+from compat.lib.cluster.base import COMBINED
+from compat.lib.cluster.mixed import MixedCluster
 from compat.lib.harness import eventually, expect_eq
 from compat.lib.jvm import table
 
@@ -31,15 +32,15 @@ def change(ctx, what, node, broker, *options, rc=0):
     """Adds or removes a controller. Repeats the request while the leader returns a retriable error."""
     command = {
         "add": ("--command-config", node.properties_path, "add-controller"),
-        "remove": ("remove-controller", "--controller-id", node.node_id, "--controller-directory-id", directory_id(node)),
+        "remove": ("remove-controller", "--controller-id", node.id, "--controller-directory-id", directory_id(node)),
     }[what]
     results = []
 
     def is_answered():
         results.append(ctx.tool("kafka-metadata-quorum", *command, *options, broker=broker, rc=None))
         return "TimeoutException" not in results[-1].err and "timed out" not in results[-1].err
-    eventually(is_answered, f"the leader responds to: {what} {node.node_id}", timeout_s=60)
-    expect_eq(results[-1].rc, rc, f"{what} {node.node_id}: {results[-1]}")
+    eventually(is_answered, f"the leader responds to: {what} {node.id}", timeout_s=60)
+    expect_eq(results[-1].rc, rc, f"{what} {node.id}: {results[-1]}")
     return results[-1]
 
 
@@ -53,7 +54,7 @@ def acknowledged(writer):
 @pytest.mark.timeout(2700)
 def test_grows_and_shrinks(ctx):
     """One node grows to three controllers and shrinks again under load."""
-    cluster = Cluster(ctx, controllers=[ctx.suite.kind], role=BOTH)
+    cluster = MixedCluster(ctx, controllers=[ctx.suite.kind], role=COMBINED)
     one = cluster.controllers[0]
     topic, made = ctx.topic("load", broker=one), []
     writer = ctx.tool_start("kafka-verifiable-producer", "--topic", topic, "--throughput", 200, "--acks", "-1", broker=one)
@@ -73,10 +74,10 @@ def test_grows_and_shrinks(ctx):
     make_progress(one, two, three)
 
     # Remove the leader from the voters. It remains a broker, and its controller becomes an observer.
-    nodes = {node.node_id: node for node in (one, two, three)}
+    nodes = {node.id: node for node in (one, two, three)}
     first_leader = nodes[int(status(ctx, one)["LeaderId"])]
     change(ctx, "remove", first_leader, two)
-    left = sorted(set(nodes) - {first_leader.node_id})
+    left = sorted(set(nodes) - {first_leader.id})
     eventually(lambda: voters(ctx, two) == left, f"voters {left}", timeout_s=60)
     make_progress(one, two, three)
     change(ctx, "add", first_leader, three)
@@ -107,13 +108,13 @@ def test_grows_and_shrinks(ctx):
 
 def dialogue(ctx, kind):
     """Returns the output of the tool while another node joins and leaves the quorum, without values that differ between runs."""
-    cluster = Cluster(ctx, controllers=[kind], role=BOTH)
+    cluster = MixedCluster(ctx, controllers=[kind], role=COMBINED)
     one, two = cluster.controllers[0], cluster.controller("kafka", 2)
     outputs = []
 
     def note(text):
         for node in (one, two):
-            text = text.replace(directory_id(node), f"<directory {node.node_id}>").replace(node.controller, f"<controller {node.node_id}>")
+            text = text.replace(directory_id(node), f"<directory {node.id}>").replace(node.controller, f"<controller {node.id}>")
         outputs.append(re.sub(r"^(ClusterId|LeaderEpoch|HighWatermark|MaxFollowerLag\w*): .*$", r"\1", text, flags=re.MULTILINE).strip())
 
     def describe():
@@ -158,7 +159,7 @@ def test_same_output(ctx):
 @pytest.mark.timeout(1800)
 def test_upgrades_and_is_joined(ctx):
     """kafka-features upgrades a static quorum, and a controller joins automatically."""
-    cluster = Cluster(ctx, controllers=[ctx.suite.kind, "kafka", ctx.suite.kind])
+    cluster = MixedCluster(ctx, controllers=[ctx.suite.kind, "kafka", ctx.suite.kind])
     broker = cluster.broker(ctx.suite.kind, 1)
     results = []
 
@@ -168,7 +169,7 @@ def test_upgrades_and_is_joined(ctx):
         return results[-1].rc == 0
     eventually(is_upgraded, "all voters know the level", timeout_s=60)
     assert results[-1].out.strip() == "kraft.version was upgraded to 1.", "output of the tool"
-    ids = [node.node_id for node in cluster.controllers]
+    ids = [node.id for node in cluster.controllers]
     assert voters(ctx, broker) == ids, "voters"
     for index, kind in enumerate((ctx.suite.kind, "kafka")):
         node_id = 200 + index

@@ -55,7 +55,7 @@ class Node(Broker):
 
         self.properties_path.write_text("".join(f"{key}={escape(value)}\n" for key, value in (own | BASE | self.settings.properties).items()))
 
-    def _format(self):
+    def format(self):
         """Formats with Ottla for both kinds, which saves a JVM, and without the generated settings, which may be invalid."""
         path = self.work_dir / "format.properties"
         super().write_properties(path)

@@ -14,7 +14,7 @@ from pathlib import Path
 from random import Random
 
 from compat.comparisons.differential.cases import write_case
-from compat.comparisons.differential.cluster import Cluster
+from compat.comparisons.differential.cluster import ComparedCluster
 from compat.comparisons.differential.compare import differences, is_placement
 from compat.comparisons.differential.generator import Generator
 from compat.comparisons.differential.session import READ_ONLY, Session, new_prefix
@@ -73,7 +73,7 @@ class Campaign:
 
     def start(self, config):
         for cluster in self.clusters:
-            cluster.start(config)
+            cluster.start_with(config)
         return [cluster.refusal for cluster in self.clusters]
 
     def run(self, steps, learn=lambda answers: None):
@@ -164,7 +164,7 @@ def main():
     # Apache Kafka never answers some invalid requests.
     kafka_codec.PATIENCE_S = 5
     with tempfile.TemporaryDirectory(prefix="differential-", dir="/dev/shm") as directory:
-        campaign = Campaign([Cluster(kind, Path(directory)) for kind in ("kafka", "ottla")], options.out)
+        campaign = Campaign([ComparedCluster(kind, Path(directory)) for kind in ("kafka", "ottla")], options.out)
         try:
             for seed in range(options.seed, options.seed + options.configs):
                 try:

@@ -8,7 +8,8 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 from compat.comparisons.differential.settings import BASE, INTERNAL_TOPICS
-from compat.lib.cluster.broker import Broker, BrokerError, serves
+from compat.lib.cluster.base import BROKER, COMBINED, Cluster, Node
+from compat.lib.cluster.broker import BrokerError, serves
 from compat.lib.harness import eventually
 from compat.lib.jvm import java_command
 from compat.lib.kafka_codec import Connection, Schemas
@@ -22,45 +23,46 @@ def schemas():
     return Schemas(KAFKA_HOME / "libs")
 
 
-class Node(Broker):
-    """A broker with a second listener for SASL. Node 1 is also the controller."""
+class ComparedNode(Node):
+    """A broker with a second listener for SASL."""
 
-    def __init__(self, kind, directory, node_id, config, first):
-        super().__init__(kind, directory / f"node-{node_id}", None)
-        self.node_id, self.config, self.first, self.cluster_id = node_id, config, first or self, CLUSTER_ID
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
         (self.sasl_port,) = free_ports(1)
-        self.format_options = [*([] if first else ["--standalone"]), *config.get("format", [])]
 
-    def properties(self):
-        is_controller = self.first is self
-        settings = {
-            "process.roles": "broker,controller" if is_controller else "broker",
-            "node.id": self.node_id,
-            "listeners": f"PLAINTEXT://{self.bootstrap},SASL_PLAINTEXT://127.0.0.1:{self.sasl_port}" + f",CONTROLLER://{self.controller}" * is_controller,
-            "controller.quorum.bootstrap.servers": self.first.controller,
-            "log.dirs": self.data_dir,
-        }
-        return {key: value for key, value in (settings | BASE | self.config.get("settings", {})).items() if value is not None}
+    def client_listeners(self):
+        return {**super().client_listeners(), "SASL_PLAINTEXT": f"127.0.0.1:{self.sasl_port}"}
 
 
-class Cluster:
-    """One cluster at a time of the kind "ottla" or "kafka"."""
+class ComparedCluster(Cluster):
+    """One cluster at a time of the kind "ottla" or "kafka". Node 1 is also the controller. All nodes of Apache Kafka share one JVM."""
+
+    node_class = ComparedNode
 
     def __init__(self, kind, directory):
-        self.kind, self.directory, self.schemas = kind, directory, schemas()
-        self.nodes, self.config, self.refusal, self.jvm, self.starts = [], None, None, None, 0
+        super().__init__(kind, directory, None, {}, is_dynamic=True)
+        self.id = CLUSTER_ID
+        self.schemas = schemas()
+
+        self.config = None
+        self.refusal = None
+        self.starts = 0
+        self.jvm = None
         self.thread_files = {}
 
-    def start(self, config):
+    def node_directory(self, node_id):
+        return self.directory / f"{self.kind}-{self.starts}" / f"node-{node_id}"
+
+    def start_with(self, config):
         """Replaces the cluster unless it has this configuration. If a node does not start, `refusal` has the reason."""
         if config == self.config:
             return
+
         self._stop_ottla()
         self.starts += 1
-        self.config, self.nodes, self.refusal = config, [], None
-        for index in range(config.get("nodes", 1)):
-            self.nodes.append(Node(self.kind, self.directory / f"{self.kind}-{self.starts}", index + 1, config, self.nodes[0] if index else None))
-            self.nodes[-1].write_properties()
+        self.refusal = None
+        self._replace_nodes(config)
+
         try:
             self._start_nodes()
         except BrokerError as error:
@@ -68,11 +70,12 @@ class Cluster:
             return
         finally:
             shutil.rmtree(self.directory / f"{self.kind}-{self.starts - 1}", ignore_errors=True)
-        eventually(lambda: all(serves(node.port, len(self.nodes)) for node in self.nodes), "all brokers are unfenced", interval_s=0.02)
+
+        eventually(lambda: all(serves(node.port, len(self.nodes)) for node in self.brokers), "all brokers are unfenced", interval_s=0.02)
         self._start_coordinators()
 
     def connect(self, node_id=1, user=None):
-        node = self.nodes[node_id - 1]
+        node = self[node_id]
         connection = Connection(self.schemas, f"127.0.0.1:{node.sasl_port if user else node.port}")
         if user:
             connection.call("SaslHandshake", 1, {"Mechanism": "PLAIN"})
@@ -81,7 +84,7 @@ class Cluster:
 
     def wait_until_idle(self):
         """Waits for a moment in which no thread can run. A request then has all effects that need no timer, also on a busy machine."""
-        pids = [self.jvm.pid] if self.jvm else [node.pid for node in self.nodes]
+        pids = [self.jvm.pid] if self.jvm else [node.pid for node in self.brokers]
 
         def cpu_times():
             # The clock ids are those that clock_getcpuclockid(3) returns on Linux.
@@ -109,28 +112,41 @@ class Cluster:
         return b") S " in os.pread(self.thread_files[thread], 40, 0)
 
     def _stop_ottla(self):
-        for node in self.nodes:
-            node.kill9()
+        self.kill()
         while self.thread_files:
             os.close(self.thread_files.popitem()[1])
 
+    def _replace_nodes(self, config):
+        self.config = config
+        self.settings = BASE | config.get("settings", {})
+        self.nodes = {}
+        self.voters = []
+
+        self.add_voter(COMBINED, 1)
+        for node_id in range(2, config.get("nodes", 1) + 1):
+            self.add(BROKER, node_id)
+
+        for node in self.brokers:
+            node.format_options += config.get("format", [])
+            node.write_properties()
+
     def _start_nodes(self):
         if self.kind == "ottla":
-            for node in self.nodes:
+            for node in self.brokers:
                 node.start_as_configured()
             return
         if not self.jvm or self.jvm.poll() is not None:
             command = java_command("-Xmx2g", "-Dkafka.loglevel=ERROR", "-cp", f"{KAFKA_HOME}/libs/*", Path(__file__).with_name("KafkaNodes.java"))
             with open(self.directory / "kafka.log", "ab") as log:
                 self.jvm = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
-        commands = (["format", "-t", CLUSTER_ID, *node.format_options, "-c", str(node.properties_path)] for node in self.nodes)
+        commands = (["format", "-t", CLUSTER_ID, *node.format_options, "-c", str(node.properties_path)] for node in self.brokers)
         print(";".join(map("\t".join, commands)), file=self.jvm.stdin, flush=True)
         if (answer := self.jvm.stdout.readline().strip()) != "started":
             raise BrokerError(answer or "the JVM has ended")
 
     def _start_coordinators(self):
         """Creates the internal topics with node 1 as their leader, and lets each broker fetch its first block of producer ids."""
-        settings, node_ids = self.nodes[0].properties(), [node.node_id for node in self.nodes]
+        settings, node_ids = self[1].properties(), [node.id for node in self.brokers]
         with closing(self.connect()) as connection:
             for key_type, (name, prefix) in enumerate(INTERNAL_TOPICS.items()):
                 if len(node_ids) > 1:

@@ -48,11 +48,11 @@ class Session:
         self.connections, self.waiting, self.sent = {}, [], []
         self.values, self.symbols = {}, {}
         self.texts = {prefix: "$"}
-        for node in cluster.nodes:
-            self.texts[str(node.data_dir)] = f"<dir {node.node_id}>"
+        for node in cluster.brokers:
+            self.texts[str(node.data_dir)] = f"<dir {node.id}>"
             for name in "port", "sasl_port", "controller_port":
-                self._bind("Port", getattr(node, name), f"<{name} {node.node_id}>")
-                self.texts[f":{getattr(node, name)}"] = f":<{name} {node.node_id}>"
+                self._bind("Port", getattr(node, name), f"<{name} {node.id}>")
+                self.texts[f":{getattr(node, name)}"] = f":<{name} {node.id}>"
         self._topics()
 
     def run(self, step, expected=()):
@@ -110,7 +110,7 @@ class Session:
 
     def _settle(self, api):
         self.cluster.wait_until_idle()
-        if len(self.cluster.nodes) > 1 and api in ("CreateTopics", "CreatePartitions", "AlterPartitionReassignments", "ElectLeaders", "EndTxn", "InitProducerId"):
+        if len(self.cluster.brokers) > 1 and api in ("CreateTopics", "CreatePartitions", "AlterPartitionReassignments", "ElectLeaders", "EndTxn", "InitProducerId"):
             # Only after replica.fetch.wait.max.ms do followers add a partition to their requests, or get the end of a transaction from Kafka.
             for _ in range(3):
                 time.sleep(0.1)

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from compat.comparisons.differential.cases import read_case, write_case
-from compat.comparisons.differential.cluster import Cluster
+from compat.comparisons.differential.cluster import ComparedCluster
 from compat.comparisons.differential.compare import ACCEPTED, differences
 from compat.comparisons.differential.session import Session, new_prefix
 from compat.lib.paths import ROOT
@@ -17,7 +17,7 @@ CASES = sorted((Path(__file__).parent / "cases").glob("*.jsonl"), key=lambda pat
 
 @pytest.fixture(scope="module")
 def cluster(module_ctx):
-    with closing(Cluster(module_ctx.suite.kind, module_ctx.work_dir)) as cluster:
+    with closing(ComparedCluster(module_ctx.suite.kind, module_ctx.work_dir)) as cluster:
         yield cluster
 
 
@@ -25,7 +25,7 @@ def cluster(module_ctx):
 @pytest.mark.parametrize("path", [pytest.param(path, id=path.stem, marks=[] if "nodes" in read_case(path)[0] else pytest.mark.ci) for path in CASES])
 def test_case(suite, cluster, path):
     config, steps, recorded = read_case(path)
-    cluster.start(config)
+    cluster.start_with(config)
     assert not cluster.refusal
     with closing(Session(cluster, new_prefix())) as session:
         answers = list(map(session.run, steps, recorded))

@@ -5,7 +5,8 @@ import re
 import pytest
 
 from compat.comparisons.connect.mirrors import committed_records, end_offsets, group_offsets, send, topic_configs
-from compat.lib.cluster.mixed import BOTH, Cluster
+from compat.lib.cluster.base import COMBINED
+from compat.lib.cluster.mixed import MixedCluster
 from compat.lib.harness import eventually
 from compat.lib.paths import ROOT
 from compat.lib.toolchains import older_kafka
@@ -15,9 +16,9 @@ from compat.lib.toolchains import older_kafka
 @pytest.mark.ottla
 def test_hosted_cluster(ctx):
     """Records, settings and offsets of Apache Kafka 3.6 arrive in a new cluster of three nodes."""
-    old = Cluster(ctx, role=BOTH, is_static=True, release="3.6").brokers[0]
-    cluster = Cluster(ctx, controllers=["ottla"] * 3, role=BOTH)
-    cluster.wait_for(3)
+    old = MixedCluster(ctx, role=COMBINED, is_static=True, release="3.6").brokers[0]
+    cluster = MixedCluster(ctx, controllers=["ottla"] * 3, role=COMBINED)
+    cluster.wait_for_broker_count(3)
     new, topic = cluster.brokers[0], ctx.topic(partitions=3, broker=old, retention_ms=7200000)
     send(ctx, old, topic, range(1000))
     guide, path = (ROOT / "docs/operating/migration.md").read_text(), ctx.work_dir / "mirror.properties"

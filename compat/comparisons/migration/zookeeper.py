@@ -108,7 +108,7 @@ def start(brokers, controllers=()):
         if not node.running():
             node.launch()
     for node in brokers:
-        node._wait_until_serving()
+        node.wait_until_serving()
     eventually(lambda: all(serves(node.port, len(brokers)) for node in brokers), "all brokers are registered", timeout_s=60)
 
 

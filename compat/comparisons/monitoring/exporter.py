@@ -6,7 +6,8 @@ import shutil
 from pathlib import Path
 
 from compat.lib.build import maven_jars
-from compat.lib.cluster.mixed import BOTH, Cluster
+from compat.lib.cluster.base import COMBINED
+from compat.lib.cluster.mixed import MixedCluster
 from compat.lib.jvm import java_command
 from compat.lib.ports import free_ports
 
@@ -18,9 +19,8 @@ TOPIC = "orders.eu-1"
 
 def start(ctx, kind, options):
     """Returns a cluster of a combined node, which has these KAFKA_OPTS, and a broker. The combined node leads all internal topics."""
-    cluster = Cluster(ctx, controllers=0)
-    node = cluster._node(kind, BOTH, 1)
-    cluster.controllers, cluster.brokers = [node], [node]
+    cluster = MixedCluster(ctx, controllers=0)
+    node = cluster.add_voter(COMBINED, 1, kind)
     node.env["KAFKA_OPTS"] = options
     # Ottla reports the quota of a client only while its windows have samples.
     node.start({"quota.window.size.seconds": 3600})
@@ -29,7 +29,7 @@ def start(ctx, kind, options):
              "--transaction-duration-ms", 100, broker=node)
     ctx.consume("first", 10, "--group", "classic", broker=node)
     cluster.broker(kind, 2)
-    cluster.wait_for(2)
+    cluster.wait_for_broker_count(2)
     ctx.tool("kafka-topics", "--create", "--topic", TOPIC, "--replica-assignment", "1:2,2:1", broker=node)
     for entity, quota in (("users", "producer_byte_rate"), ("clients", "consumer_byte_rate"), ("clients", "request_percentage")):
         ctx.tool("kafka-configs", "--alter", "--entity-type", entity, "--entity-default", "--add-config", f"{quota}=10000000", broker=node)

@@ -21,8 +21,6 @@ START_TIMEOUT_S = 60 * PATIENCE
 STOP_TIMEOUT_S = 60 * PATIENCE
 
 BASE_PROPERTIES = {
-    "process.roles": "broker,controller",
-    "node.id": "1",
     "controller.listener.names": "CONTROLLER",
     "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
     "offsets.topic.replication.factor": "1",
@@ -47,6 +45,11 @@ class BrokerError(AssertionError):
     """The broker did not start, stop or respond as expected."""
 
 
+def new_id():
+    """Returns a cluster or directory id. It has no dash, which tools would parse as an option."""
+    return base64.urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=").replace("-", "A")
+
+
 class Broker:
     """One node. `kind` is "ottla" or "kafka"; both use the same files and options."""
 
@@ -60,13 +63,15 @@ class Broker:
         self.heap = heap
         self.port, self.controller_port = free_ports(2)
         self.log_dirs = [self.work_dir / f"data-{i}" for i in range(log_dirs)]
-        self.overrides = {k: str(v) for k, v in (overrides or {}).items()}
-        self.cluster_id = base64.urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=").replace("-", "A")
+        self.overrides = {}
+        self.configure(overrides)
+        self.cluster_id = new_id()
         self.env = {}  # additional environment variables of the process
         self.jars = KAFKA_HOME / "libs"  # another directory is that of an older Apache Kafka
         self.format_options = ["--standalone"]
         self.process = None
         self.starts = 0
+        self.is_paused = False
 
     @property
     def bootstrap(self):
@@ -95,38 +100,82 @@ class Broker:
         return self.work_dir / f"broker-{self.starts}.log"
 
     def properties(self):
-        listeners = {
-            "listeners": f"PLAINTEXT://127.0.0.1:{self.port},CONTROLLER://{self.controller}",
+        """Returns the content of server.properties."""
+        merged = {**self.default_properties(), **self.overrides}
+        return {key: value for key, value in merged.items() if value is not None}
+
+    def default_properties(self):
+        """Returns the settings without the overrides. They are those of a cluster with one combined node."""
+        return {
+            "process.roles": "broker,controller",
+            "node.id": "1",
+            **BASE_PROPERTIES,
+            "listeners": f"PLAINTEXT://{self.bootstrap},CONTROLLER://{self.controller}",
             "controller.quorum.bootstrap.servers": self.controller,
             "log.dirs": ",".join(map(str, self.log_dirs)),
         }
-        return {**BASE_PROPERTIES, **listeners, **self.overrides}
 
-    def start(self, overrides=None):
-        """Starts the broker and waits until it serves clients. `overrides` are added to the overrides of earlier starts; a value of None
-        removes a key."""
+    def configure(self, overrides):
+        """Adds to the overrides of all later starts. The value None removes a key from server.properties."""
         for key, value in (overrides or {}).items():
             self.overrides.pop(key, None)
-            if value is not None:
-                self.overrides[key] = str(value)
+            self.overrides[key] = None if value is None else str(value)
+
+    def start(self, overrides=None):
+        """Starts the broker with these additional overrides, and waits until it serves clients."""
+        self.configure(overrides)
         self.write_properties()
         return self.start_as_configured()
 
     def start_as_configured(self):
         """Starts with the existing server.properties."""
         if not (self.data_dir / "meta.properties").exists():
-            self._format()
+            self.format()
         self.launch()
-        self._wait_until_serving()
+        self.wait_until_serving()
+        return self
+
+    def format(self, *options):
+        """Formats the log directories, with these options in addition to `format_options`."""
+        # A separate file, because settings that a check adds to server.properties may require the broker's environment.
+        path = self.work_dir / "format.properties"
+        self.write_properties(path)
+        arguments = ["format", "-t", self.cluster_id, *self.format_options, *options, "-c", str(path)]
+
+        if self.kind == "ottla":
+            done = subprocess.run([os.environ["OTTLA_BIN"], *arguments], capture_output=True, text=True, timeout=60, env={**os.environ, **self.env}, check=False)
+            if done.returncode != 0:
+                raise BrokerError(f"ottla format failed\n{done.stdout}{done.stderr}")
+        elif self.jars != KAFKA_HOME / "libs":
+            build.run(java_command(self.heap, "-cp", f"{self.jars}/*", "kafka.tools.StorageTool", *arguments))
+        else:
+            result = self.tools.call("kafka-storage", arguments, b"", 60)
+            if result.rc != 0:
+                raise BrokerError(f"kafka-storage format failed\n{result}")
         return self
 
     def launch(self):
         """Starts the process with the files that start() has written, without waiting."""
         self.starts += 1
+        self.is_paused = False
         with open(self.log_path, "wb") as log:
             self.process = subprocess.Popen(self._command(), stdout=log, stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL,
                                             cwd=self.work_dir, env={**os.environ, **self.env})
         return self
+
+    def wait_until_serving(self):
+        deadline = time.monotonic() + START_TIMEOUT_S
+        while time.monotonic() < deadline:
+            if self.process.poll() is not None:
+                raise BrokerError(f"{self.kind} ended with {self.process.returncode} at start; the end of {self.log_path}:\n{self.log_text()[-3000:]}")
+            if self.is_serving():
+                return
+            time.sleep(0.05)
+        self.kill9()
+        raise BrokerError(f"{self.kind} does not serve after {START_TIMEOUT_S} s; the end of {self.log_path}:\n{self.log_text()[-3000:]}")
+
+    def is_serving(self):
+        return serves(self.port)
 
     def write_properties(self, path=None):
         lines = (f"{key}={value}\n" for key, value in self.properties().items())
@@ -138,6 +187,23 @@ class Broker:
 
     def kill9(self):
         return self._signal(signal.SIGKILL)
+
+    def pause(self):
+        self.process.send_signal(signal.SIGSTOP)
+        # Other threads keep running until one of them has handled the signal.
+        os.waitid(os.P_PID, self.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+        self.is_paused = True
+
+    def resume(self):
+        self.process.send_signal(signal.SIGCONT)
+        self.is_paused = False
+
+    def wipe(self):
+        """Empties the log directories, like new disks."""
+        for log_dir in self.log_dirs:
+            shutil.rmtree(log_dir)
+            log_dir.mkdir()
+        return self
 
     def copy(self, kind, work_dir):
         """Copies a stopped broker's directories for a broker of any kind with the same ports and settings. Does not start it."""
@@ -180,35 +246,6 @@ class Broker:
         if self.kind == "kafka":
             return java_command(self.heap, *self.env.get("KAFKA_OPTS", "").split(), "-cp", f"{self.jars}/*", "-Dkafka.loglevel=INFO", "kafka.Kafka", str(self.properties_path))
         return [str(self.program or os.environ["OTTLA_BIN"]), "serve", str(self.properties_path)]
-
-    def _format(self):
-        # Format with the basic settings only, because settings that a check adds to the file may require the broker's
-        # environment.
-        path = self.work_dir / "format.properties"
-        self.write_properties(path)
-        arguments = ["format", "-t", self.cluster_id, *self.format_options, "-c", str(path)]
-        if self.kind == "ottla":
-            done = subprocess.run([os.environ["OTTLA_BIN"], *arguments], capture_output=True, text=True, timeout=60, env={**os.environ, **self.env}, check=False)
-            if done.returncode != 0:
-                raise BrokerError(f"ottla format failed\n{done.stdout}{done.stderr}")
-            return
-        if self.jars != KAFKA_HOME / "libs":
-            build.run(java_command(self.heap, "-cp", f"{self.jars}/*", "kafka.tools.StorageTool", *arguments))
-            return
-        result = self.tools.call("kafka-storage", arguments, b"", 60)
-        if result.rc != 0:
-            raise BrokerError(f"kafka-storage format failed\n{result}")
-
-    def _wait_until_serving(self):
-        deadline = time.monotonic() + START_TIMEOUT_S
-        while time.monotonic() < deadline:
-            if self.process.poll() is not None:
-                raise BrokerError(f"{self.kind} ended with {self.process.returncode} at start; the end of {self.log_path}:\n{self.log_text()[-3000:]}")
-            if serves(self.port):
-                return
-            time.sleep(0.05)
-        self.kill9()
-        raise BrokerError(f"{self.kind} does not serve after {START_TIMEOUT_S} s; the end of {self.log_path}:\n{self.log_text()[-3000:]}")
 
     def _signal(self, number):
         if not self.running():

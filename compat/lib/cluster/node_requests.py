@@ -1,22 +1,14 @@
-"""A node of a cluster under test. Each has its own host name, address and /etc/hosts."""
+"""Requests to one node of a ProductionCluster, and the files of its replicas."""
 
-import base64
-import os
-import shutil
-import signal
 import ssl
-import uuid
 from contextlib import closing
 
 from compat.lib import text_batches
 from compat.lib.cluster import inter_node
-from compat.lib.cluster.broker import Broker
-from compat.lib.harness import CheckFailed, eventually, expect
+from compat.lib.harness import CheckFailed, expect
 from compat.lib.kafka_codec import Connection, Schemas
 from compat.lib.paths import KAFKA_HOME
-from compat.lib.ports import free_ports
 
-BROKER, CONTROLLER, COMBINED = "broker", "controller", "broker,controller"
 CORRUPT_MESSAGE = 2
 # The versions that the scenarios use. They identify topics by name.
 VERSIONS = {
@@ -31,86 +23,8 @@ VERSIONS = {
 }
 
 
-def new_id():
-    """Returns a cluster or directory id. Its first character is no dash, which tools would parse as an option."""
-    return "A" + base64.urlsafe_b64encode(uuid.uuid4().bytes).decode()[1:22]
-
-
-class Node(Broker):
-    """Brokers have the listeners PLAINTEXT (for a super user), APPS (SASL/PLAIN) and INTERNAL (TLS and SCRAM)."""
-
-    def __init__(self, cluster, role, node_id, log_dirs=1):
-        super().__init__(cluster.ctx.suite.kind, cluster.ctx.work_dir / cluster.ctx.unique(f"node-{node_id}"), cluster.ctx.tools, None, log_dirs, "-Xmx256m")
-        self.cluster, self.role, self.id = cluster, role, node_id
-        self.cluster_id, self.initial_directory_id = cluster.id, new_id()
-        self.name, self.address = f"node-{node_id}.{inter_node.DOMAIN}", f"127.0.1.{node_id}"
-        self.internal_port, self.apps_port = free_ports(2)
-        self.is_paused = False
-        # A command that runs the node, inside its mount namespace.
-        self.wrapper = []
-        # By default, the JVM caches addresses for 30 s.
-        self.env = {"KAFKA_OPTS": "-Dsun.net.inetaddr.ttl=1 -Dsun.net.inetaddr.negative.ttl=1"}
-
-    @property
-    def controller(self):
-        return f"{self.name}:{self.controller_port}"
-
-    @property
-    def hosts_path(self):
-        return self.work_dir / "hosts"
-
-    def properties(self):
-        """Returns the settings. An override with the value None removes a key."""
-        def listeners(host):
-            by_role = {BROKER: f"PLAINTEXT://{self.bootstrap},APPS://localhost:{self.apps_port},INTERNAL://{host}:{self.internal_port}",
-                       CONTROLLER: f"CONTROLLER://{host}:{self.controller_port}"}
-            return ",".join(by_role[role] for role in self.role.split(","))
-
-        own = {"process.roles": self.role, "node.id": self.id, "listeners": listeners(self.name), "log.dirs": ",".join(map(str, self.log_dirs))}
-        if self.cluster.is_advertised:
-            own |= {"listeners": listeners(self.address), "advertised.listeners": listeners(self.name)}
-        return {key: value for key, value in {**own, **self.cluster.properties(), **self.overrides}.items() if value is not None}
-
-    def format(self, *options):
-        """Formats the directories that have no meta.properties yet."""
-        credential = inter_node.FORMAT_OPTIONS if CONTROLLER in self.role else []
-        quorum = ["--no-initial-controllers"] if self.cluster.is_dynamic and not options else []
-        self.format_options = ["--ignore-formatted", *credential, *quorum, *options]
-        self._format()
-        return self
-
-    def launch(self):
-        self.write_properties()
-        self.cluster.update_dns()
-        self.is_paused = False
-        return super().launch()
-
-    def start(self):
-        self.launch()
-        self._wait_until_serving()
-        return self
-
-    def restart(self, settings=None):
-        self.stop()
-        self.overrides.update(settings or {})
-        return self.start()
-
-    def pause(self):
-        self.process.send_signal(signal.SIGSTOP)
-        # Other threads keep running until one of them has handled the signal.
-        os.waitid(os.P_PID, self.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
-        self.is_paused = True
-
-    def resume(self):
-        self.process.send_signal(signal.SIGCONT)
-        self.is_paused = False
-
-    def wipe(self):
-        """Empties the log directories, like new disks."""
-        for log_dir in self.log_dirs:
-            shutil.rmtree(log_dir)
-            log_dir.mkdir()
-        return self
+class NodeRequests:
+    """The methods of ProductionNode that send requests, or that read and damage the files of replicas."""
 
     def connect(self, user=None):
         """Connects to the listener PLAINTEXT, or to APPS as this user, whose password is its name."""
@@ -192,18 +106,6 @@ class Node(Broker):
             raise CheckFailed(f"{api} request to node {self.id} failed: {error}") from None
         expect(response, f"node {self.id} closed the connection after a {api} request")
         return response
-
-    def _command(self):
-        # As with a pod, other nodes cannot resolve the name of the machine.
-        prepare = f'mount --bind "$0" /etc/hosts && hostname pod-{self.id} && exec "$@"'
-        return ["unshare", "--map-root-user", "--mount", "--uts", "sh", "-c", prepare, str(self.hosts_path), *self.wrapper, *super()._command()]
-
-    def _wait_until_serving(self):
-        def serves():
-            # Not a CheckFailed, which eventually() would retry.
-            assert self.running(), f"node {self.id} exited with {self.process.returncode}:\n{self.log_text()[-2000:]}"
-            return self.id in self.live_brokers() if BROKER in self.role else self.call_controller("DescribeQuorum", Topics=[])
-        eventually(serves, f"node {self.id} serves requests; see {self.log_path}", timeout_s=40)
 
 
 def _log_in(connection, user, password):

@@ -1,7 +1,4 @@
-"""A cluster as operators run it, and the requests with which scenarios operate it.
-
-By default it has more brokers than replicas, a dedicated controller, host names, TLS and SASL between the nodes, and an authorizer.
-"""
+"""The requests with which scenarios operate a ProductionCluster."""
 
 import os
 import subprocess
@@ -9,90 +6,24 @@ import time
 from collections import namedtuple
 
 from compat.lib import text_batches
-from compat.lib.cluster import inter_node
-from compat.lib.cluster.node_requests import BROKER, COMBINED, CONTROLLER, Node, new_id
-from compat.lib.cluster.proxy import Link
 from compat.lib.harness import eventually, expect, expect_eq
 
-FIRST_CONTROLLER = 101
-SESSION_TIMEOUT_S = 6
 TOPIC_RESOURCE, BROKER_RESOURCE = 2, 4
 UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, NOT_ENOUGH_REPLICAS = 3, 6, 19
 # REQUEST_TIMED_OUT, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR, CONCURRENT_TRANSACTIONS, UNSTABLE_OFFSET_COMMIT.
 RETRIED_AT_COORDINATOR = (7, 14, 15, 16, 51, 88)
 GROUP, TRANSACTION = 0, 1
-SETTINGS = {
-    "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,APPS:SASL_PLAINTEXT,INTERNAL:SASL_SSL,CONTROLLER:SASL_SSL",
-    "listener.name.apps.plain.sasl.jaas.config": f'{inter_node.PLAIN} user_alice="alice" user_bob="bob";',
-    "offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1, "transaction.state.log.min.isr": 1,
-    "auto.create.topics.enable": "false", "auto.leader.rebalance.enable": "false",
-    # The remaining settings shorten the scenarios.
-    "broker.session.timeout.ms": SESSION_TIMEOUT_S * 1000, "broker.heartbeat.interval.ms": 500, "replica.lag.time.max.ms": 5000,
-    "group.initial.rebalance.delay.ms": 0, "log.initial.task.delay.ms": 0, "log.retention.check.interval.ms": 500, "log.cleaner.backoff.ms": 500,
-    "log.segment.delete.delay.ms": 500, "log.cleaner.dedupe.buffer.size": 4 << 20,
-}
 
 State = namedtuple("State", "leader epoch replicas isr elr offline")
 
 
-class Cluster:
-    """Brokers with ids from 1 and controllers with ids from 101. Without controllers, the brokers are combined nodes. `cluster[id]` is a node.
-
-    `is_dynamic` stores the voters in the metadata log (KIP-853). `is_proxied` puts a proxy between each pair of nodes: see links().
-    With that or with `is_advertised`, the nodes listen on IP addresses and have `advertised.listeners`."""
-
-    def __init__(self, ctx, brokers=4, controllers=1, settings=None, log_dirs=1, is_dynamic=False, is_proxied=False, is_advertised=False, start=True):
-        self.ctx, self.id, self.is_dynamic, self.is_proxied = ctx, new_id(), is_dynamic, is_proxied
-        self.is_advertised = is_advertised or is_proxied
-        self.authority = inter_node.Authority(ctx.work_dir, ctx.unique("authority"))
-        replicas = min(3, max(1, brokers - 1))
-        self.settings = {**inter_node.settings(self.authority), **SETTINGS, "offsets.topic.replication.factor": replicas,
-                         "transaction.state.log.replication.factor": replicas, **(settings or {})}
-        self.nodes, self.more_hosts, self._links = {}, [], {}
-        self.voters = [self.add(CONTROLLER, FIRST_CONTROLLER + index) for index in range(controllers)]
-        for index in range(brokers):
-            self.add(BROKER if controllers else COMBINED, 1 + index, log_dirs)
-        self.voters = self.voters or self.brokers
-        ctx.processes.append(_Closing(self._links))
-        if start:
-            self.start()
-
-    def __getitem__(self, node_id):
-        return self.nodes[node_id]
-
-    @property
-    def brokers(self):
-        return [node for node in self.nodes.values() if BROKER in node.role]
+class ClusterRequests:
+    """The methods of ProductionCluster that send requests."""
 
     @property
     def any(self):
         """A broker that responds to requests."""
         return next(node for node in self.brokers if node.running() and not node.is_paused)
-
-    def properties(self):
-        if self.is_dynamic:
-            return {"controller.quorum.bootstrap.servers": ",".join(node.controller for node in self.voters), **self.settings}
-        return {"controller.quorum.voters": ",".join(f"{node.id}@{node.controller}" for node in self.voters), **self.settings}
-
-    def add(self, role, node_id, log_dirs=1):
-        """Returns a new node, which is neither formatted nor started."""
-        self.nodes[node_id] = self.ctx.register_broker(Node(self, role, node_id, log_dirs))
-        return self.nodes[node_id]
-
-    def start(self, *format_options):
-        """Formats all nodes, and starts them at the same time."""
-        initial = ["--initial-controllers", ",".join(f"{node.id}@{node.controller}:{node.initial_directory_id}" for node in self.voters)]
-        for node in self.nodes.values():
-            node.format(*format_options, *(initial if self.is_dynamic and node in self.voters else []))
-        self.launch()
-
-    def launch(self):
-        for node in self.nodes.values():
-            node.launch()
-        for node in self.brokers:
-            node._wait_until_serving()
-        for node in self.brokers:
-            self.wait_for_brokers([broker.id for broker in self.brokers], node)
 
     def roll(self, nodes, settings=None):
         """Restarts the nodes one by one, and waits for full ISRs after each."""
@@ -100,31 +31,6 @@ class Cluster:
             node.restart(settings)
             eventually(lambda: all(len(p["IsrNodes"]) == len(p["ReplicaNodes"]) for t in self.any.call("Metadata", Topics=None)["Topics"] for p in t["Partitions"]),
                        f"all replicas are in sync after the restart of node {node.id}", 30)
-
-    # Network
-
-    def update_dns(self):
-        """Writes the current addresses of the nodes to the /etc/hosts of each."""
-        for source in self.nodes.values():
-            lines = ["127.0.0.1 localhost", f"{source.address} pod-{source.id}", *self.more_hosts]
-            lines += [f"{self._address(source, target)} {target.name}" for target in self.nodes.values()]
-            # The file is a mount point and is read at any time, so it is neither replaced nor truncated.
-            source.hosts_path.touch()
-            with open(source.hosts_path, "r+") as file:
-                file.write("\n".join(lines).ljust(2000) + "\n")
-
-    def links(self, source=None, target=None):
-        """Returns the proxies from one node to another, by their ids. None selects all nodes."""
-        return [link for (from_id, to_id, _), link in self._links.items() if source in (None, from_id) and target in (None, to_id)]
-
-    def _address(self, source, target):
-        if not self.is_proxied:
-            return target.address
-        address = f"127.1.{source.id}.{target.id}"
-        for role, port in ((BROKER, target.internal_port), (CONTROLLER, target.controller_port)):
-            if role in target.role and (source.id, target.id, port) not in self._links:
-                self._links[source.id, target.id, port] = Link((address, port), (target.address, port))
-        return address
 
     # Metadata
 
@@ -296,17 +202,6 @@ class TransactionalProducer:
 
     def end(self, commit):
         succeeded(self.cluster.coordinate(TRANSACTION, self.id, "EndTxn", Committed=commit, **self.identity))
-
-
-class _Closing:
-    """Closes the proxies when the check ends."""
-
-    def __init__(self, links):
-        self.links = links
-
-    def stop(self):
-        for link in self.links.values():
-            link.close()
 
 
 def ottla(*arguments):

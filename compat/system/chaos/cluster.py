@@ -10,7 +10,8 @@ from pathlib import Path
 
 from compat.lib import build, history, toolchains
 from compat.lib.cluster import inter_node
-from compat.lib.cluster.broker import BASE_PROPERTIES, Broker
+from compat.lib.cluster.base import BROKER, COMBINED, CONTROLLER, Cluster, Node
+from compat.lib.cluster.broker import BASE_PROPERTIES
 from compat.lib.disks import Disk, DiskError
 from compat.lib.harness import CheckFailed, eventually, expect
 from compat.lib.jvm import ToolJvm
@@ -43,25 +44,29 @@ RECOVERY_TIMEOUT_S, RECOVERY_WITH_JAVA_TIMEOUT_S = 60, 200
 NO_MEMORY_FOR_THREAD = "failed to allocate an alternative stack|failed to spawn thread|can't spawn worker thread"
 
 
-class Node(Broker):
-    def __init__(self, cluster, kind, node_id):
-        super().__init__(kind, cluster.directory / f"node-{node_id}", cluster.tools, cluster.settings, heap="-Xmx256m")
-        self.node_id = node_id
-        self.is_realistic = cluster.plan.is_realistic
-        self.is_controller = node_id <= CONTROLLERS
-        self.is_broker = not (self.is_controller and self.is_realistic)
-        self.host = Host(node_id)
-        self.name = f"node-{node_id}.{inter_node.DOMAIN}" if self.is_realistic else self.host.address
+class ChaosNode(Node):
+    """A node in its own network namespace, where it uses the same ports as the others."""
+
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        plan = self.cluster.plan
+
+        self.host = Host(self.id)
+        self.name = f"node-{self.id}.{inter_node.DOMAIN}" if plan.is_realistic else self.host.address
+        self.port = BROKER_PORT
+        self.internal_port = INTERNAL_PORT
+        self.controller_port = CONTROLLER_PORT
+
         # Each segment occupies at least three blocks and inodes, and nothing deletes the topics or their discarded replicas.
-        self.disk = Disk(self.work_dir / "disk", 256 + cluster.plan.seconds // 10, can_fail=True)
+        self.disk = Disk(self.work_dir / "disk", 256 + plan.seconds // 10, can_fail=True)
         self.log_dirs = [self.disk.path / "data"]
-        self.format_options = [] if self.is_broker else [*inter_node.FORMAT_OPTIONS]
         self.env = {
             # The JVM's performance data is in a file that is named after the process id, which is not unique among runs.
             "KAFKA_OPTS": "-XX:-UsePerfData",
             # Rust's standard library deadlocks if an allocation fails while it prints a backtrace.
             "RUST_BACKTRACE": "0",
         }
+
         # Until this time, the process may exit because of a fault, and is then restarted.
         self.may_exit_until = 0
         # Whether files were damaged since the last scrub.
@@ -70,21 +75,15 @@ class Node(Broker):
 
     @property
     def bootstrap(self):
-        return f"{self.name}:{BROKER_PORT}"
-
-    @property
-    def controller(self):
-        return f"{self.name}:{CONTROLLER_PORT}"
+        return f"{self.name}:{self.port}"
 
     def properties(self):
-        listeners = {}
-        if self.is_broker:
-            listeners["broker"] = f"PLAINTEXT://{self.bootstrap}" + (f",INTERNAL://{self.name}:{INTERNAL_PORT}" if self.is_realistic else "")
-        if self.is_controller:
-            listeners["controller"] = f"CONTROLLER://{self.controller}"
-        own = {"process.roles": ",".join(listeners), "node.id": self.node_id, "listeners": ",".join(listeners.values()), "log.dirs": self.data_dir}
-        omitted = OPTIONAL_KEYS + (() if self.is_broker else BROKER_KEYS) if self.is_realistic else ()
-        return {key: value for key, value in {**BASE_PROPERTIES, **own, **self.overrides}.items() if not key.startswith(omitted)}
+        properties = super().properties()
+        if not self.cluster.plan.is_realistic:
+            return properties
+
+        omitted = OPTIONAL_KEYS if self.is_broker else OPTIONAL_KEYS + BROKER_KEYS
+        return {key: value for key, value in properties.items() if not key.startswith(omitted)}
 
     def set_clock(self, offset_s):
         """Shifts the wall clock of an Ottla node relative to the real time, within a second. The monotonic clock is not affected."""
@@ -98,14 +97,20 @@ class Node(Broker):
         return [*self.host.enter.split(), *(clock if self.kind == "ottla" else []), *super()._command()]
 
 
-class Cluster:
+class ChaosCluster(Cluster):
+    """The first three nodes are the voters. They are also brokers, unless the plan is realistic."""
+
+    node_class = ChaosNode
+
     def __init__(self, plan, directory):
-        self.plan, self.directory = plan, directory
-        self.tools = ToolJvm(directory)
+        super().__init__("ottla", directory, ToolJvm(directory), {**BASE_PROPERTIES, **SETTINGS})
+        self.plan = plan
         self.schemas = Schemas(KAFKA_HOME / "libs")
+
         has_java = plan.is_rolling or "kafka" in plan.kinds
-        self.settings = {**SETTINGS, **(WITH_JAVA if has_java else {}), **plan.overrides}
+        self.settings |= {**(WITH_JAVA if has_java else {}), **plan.overrides}
         self.recovery_timeout_s = RECOVERY_WITH_JAVA_TIMEOUT_S if has_java else RECOVERY_TIMEOUT_S
+
         if plan.is_durable:
             self.settings["log.flush.interval.messages"] = "1"
         if plan.is_tiered:
@@ -116,44 +121,47 @@ class Cluster:
         if plan.is_realistic:
             # The certificates must also be valid for a node whose clock is set back.
             yesterday = ["env", f"LD_PRELOAD={toolchains.libfaketime()}", "FAKETIME=-1d"]
-            self.settings.update(inter_node.settings(inter_node.Authority(directory, "cluster", yesterday)))
-        self.nodes = []
+            self.authority = inter_node.Authority(directory, "cluster", yesterday)
+            self.settings.update(inter_node.settings(self.authority))
 
-    @property
-    def brokers(self):
-        return [node for node in self.nodes if node.is_broker]
-
-    def start(self):
+    def start(self, *format_options):
+        # The nodes are created here, so that close() also releases their disks after a failure.
         for node_id, kind in enumerate(self.plan.kinds, 1):
-            self.nodes.append(Node(self, kind, node_id))
+            if node_id <= CONTROLLERS:
+                self.add_voter(CONTROLLER if self.plan.is_realistic else COMBINED, node_id, kind)
+            else:
+                self.add(BROKER, node_id, kind)
+
         if self.plan.is_realistic:
             hosts = self.directory / "hosts"
-            hosts.write_text(Path("/etc/hosts").read_text() + "".join(f"\n{node.host.address} {node.name}" for node in self.nodes) + "\n")
+            hosts.write_text(Path("/etc/hosts").read_text() + "".join(f"\n{node.host.address} {node.name}" for node in self.nodes.values()) + "\n")
             build.run(["mount", "--bind", hosts, "/etc/hosts"])
-        for node in self.nodes:
-            node.cluster_id = self.nodes[0].cluster_id
-            node.overrides["controller.quorum.voters"] = ",".join(f"{voter.node_id}@{voter.controller}" for voter in self.nodes[:CONTROLLERS])
-            node.write_properties()
-            node._format()
-            if node.kind == "kafka":
-                # Apache Kafka does not sync bootstrap.checkpoint, and cannot start without it.
-                build.run(["sync", "--file-system", node.data_dir])
-            node.launch()
-        self.tools.close()
-        self.wait_in_sync()
+
+        super().start(*format_options)
         if self.plan.is_realistic:
             self._create_small_topics()
 
+    def format_node(self, node, *options):
+        node.format(*options)
+        if node.kind == "kafka":
+            # Apache Kafka does not sync bootstrap.checkpoint, and cannot start without it.
+            build.run(["sync", "--file-system", node.data_dir])
+
+    def wait_until_serving(self):
+        # The JVM of the tools was only needed for formatting.
+        self.tools.close()
+        self.wait_in_sync()
+
     def kill(self):
-        for node in self.nodes:
+        for node in self.nodes.values():
             # A disk is unmounted or shut down if the run was aborted during a power cut. It is not frozen then.
             with suppress(DiskError, OSError):
                 node.disk.thaw()
-            node.kill9()
+        super().kill()
 
     def close(self, keep_data):
         self.kill()
-        for node in self.nodes:
+        for node in self.nodes.values():
             with node.disk:
                 if keep_data:
                     # The disk is unreadable if the run was aborted during a power cut.
@@ -162,11 +170,11 @@ class Cluster:
 
     def restart_exited(self):
         """Restarts the nodes that have exited because of a fault. Any other exit is a finding."""
-        for node in self.nodes:
+        for node in self.nodes.values():
             if not node.running():
                 # Not a CheckFailed, which eventually() would ignore.
-                assert time.monotonic() < node.may_exit_until, f"node {node.node_id} exited with {node.process.returncode}: {node.log_text()[-3000:]}"
-                print(f"node {node.node_id} exited with {node.process.returncode}; restarting", flush=True)
+                assert time.monotonic() < node.may_exit_until, f"node {node.id} exited with {node.process.returncode}: {node.log_text()[-3000:]}"
+                print(f"node {node.id} exited with {node.process.returncode}; restarting", flush=True)
                 node.launch()
 
     def wait_in_sync(self, with_reassignments=False):
@@ -180,9 +188,9 @@ class Cluster:
             self.restart_exited()
             for node in self.brokers:
                 metadata = self._metadata(node)
-                expect(len(metadata["Brokers"]) == len(self.brokers), f"node {node.node_id} lists the brokers {metadata['Brokers']}")
+                expect(len(metadata["Brokers"]) == len(self.brokers), f"node {node.id} lists the brokers {metadata['Brokers']}")
                 lagging = {name: state for name, state in _partitions(metadata).items() if not is_full(state)}
-                expect(not lagging, f"node {node.node_id} lists replicas outside the ISR: {lagging}")
+                expect(not lagging, f"node {node.id} lists replicas outside the ISR: {lagging}")
             return True
         eventually(is_in_sync, "all replicas are in sync", self.recovery_timeout_s, interval_s=0.4)
 
@@ -191,19 +199,19 @@ class Cluster:
         def is_intact(node):
             self.restart_exited()
             log = node.data_dir / METADATA_DIRECTORY
-            expect("is ready" in node.log_text() and not (log / "lost-offset").exists(), f"node {node.node_id} lacks metadata")
+            expect("is ready" in node.log_text() and not (log / "lost-offset").exists(), f"node {node.id} lacks metadata")
             if node.is_broker:
-                command = [os.environ["OTTLA_BIN"], "scrub", "--broker", str(node.node_id), "-b", node.bootstrap]
+                command = [os.environ["OTTLA_BIN"], "scrub", "--broker", str(node.id), "-b", node.bootstrap]
                 done = subprocess.run(command, capture_output=True, text=True, check=False)
                 print(done.stdout, done.stderr, sep="", end="", flush=True)
                 expect(done.returncode == 0, done.stdout + done.stderr)
             return True
-        for node in self.nodes:
+        for node in self.nodes.values():
             if node.is_damaged:
                 # The first scrub finds the damage. Its duration grows with the number of segments, so the timeout starts after it.
                 with suppress(CheckFailed):
                     is_intact(node)
-                eventually(lambda node=node: is_intact(node), f"node {node.node_id} is repaired", self.recovery_timeout_s, interval_s=1)
+                eventually(lambda node=node: is_intact(node), f"node {node.id} is repaired", self.recovery_timeout_s, interval_s=1)
                 node.is_damaged = False
 
     def expect_identical_replicas(self):
@@ -212,7 +220,7 @@ class Cluster:
             compared_bytes = 0
             for name, state in _partitions(self._metadata(self.brokers[0])).items():
                 if not name.startswith("__"):
-                    logs = {node_id: _log_bytes(self.nodes[node_id - 1].data_dir / name) for node_id in state["ReplicaNodes"]}
+                    logs = {node_id: _log_bytes(self[node_id].data_dir / name) for node_id in state["ReplicaNodes"]}
                     expect(len(set(logs.values())) == 1, f"{name} differs; sizes by node: { {node_id: len(log) for node_id, log in logs.items()} }")
                     compared_bytes += sum(map(len, logs.values()))
             expect(compared_bytes, "no replica has a segment with records")
@@ -221,7 +229,7 @@ class Cluster:
 
     def expect_only_remote_records(self):
         """Waits until all replicas of the tiered topics have deleted their records. The clocks may be minutes apart."""
-        for node in self.nodes:
+        for node in self.nodes.values():
             node.set_clock(600)
 
         def are_empty():
@@ -229,12 +237,12 @@ class Cluster:
             expect(tiered, "the store has no objects")
             for node in self.brokers:
                 left = [path.name for path in node.data_dir.iterdir() if path.name.rpartition("-")[0] in tiered and _log_bytes(path)]
-                expect(not left, f"node {node.node_id} has records of {left}")
+                expect(not left, f"node {node.id} has records of {left}")
             return True
         eventually(are_empty, "all records are only in remote storage", self.recovery_timeout_s, interval_s=1)
 
     def panics(self):
-        logs = (log for node in self.nodes for log in sorted(node.work_dir.glob("broker-*.log")))
+        logs = (log for node in self.nodes.values() for log in sorted(node.work_dir.glob("broker-*.log")))
         panics = ((log, panic) for log in logs for panic in re.findall(r"panicked at.*\n.*", log.read_text(errors="replace")))
         return [f"{log}: {panic}" for log, panic in panics if not re.search(NO_MEMORY_FOR_THREAD, panic)]
 
@@ -250,8 +258,8 @@ class Cluster:
             with closing(Connection(self.schemas, node.bootstrap)) as connection:
                 metadata = connection.call("Metadata", 9, {"Topics": None})
         except OSError as error:
-            raise CheckFailed(f"node {node.node_id} does not respond: {error}") from None
-        expect(metadata, f"node {node.node_id} closed the connection")
+            raise CheckFailed(f"node {node.id} does not respond: {error}") from None
+        expect(metadata, f"node {node.id} closed the connection")
         return metadata
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from compat.lib import history
 from compat.lib.beside import PATIENCE
 from compat.system.chaos import network, sandbox
-from compat.system.chaos.cluster import REPLICAS, Cluster
+from compat.system.chaos.cluster import REPLICAS, ChaosCluster
 from compat.system.chaos.faults import FAULTS
 from compat.system.chaos.plan import Plan, Report
 from compat.system.chaos.schedule import Schedule
@@ -21,7 +21,7 @@ def main(directory):
     sandbox.enter()
     plan, report = Plan.load(directory / "plan.json"), Report()
     network.create_bridge(plan.client_kbit)
-    cluster = Cluster(plan, directory)
+    cluster = ChaosCluster(plan, directory)
     try:
         cluster.start()
         check(cluster, report)

@@ -29,7 +29,7 @@ class Schedule:
         self.faults = [fault for fault in wanted if not fault.unavailable and fault.name != "replace"]
         # Faults are taken from a shuffled queue, so that even a short run has many different ones.
         self.queue = []
-        self.next_replaced = itertools.cycle(cluster.nodes)
+        self.next_replaced = itertools.cycle(cluster.nodes.values())
         self.cancelled = threading.Event()
 
     def run(self, clients, end):
@@ -44,7 +44,7 @@ class Schedule:
                 self.cluster.wait_in_sync()
             self._inject(chosen, end)
             # Some rounds start while the cluster still recovers, unless a JVM has to start.
-            if loses_data or any(node.kind == "kafka" for node in self.cluster.nodes) or self.chance.random() < 0.5:
+            if loses_data or any(node.kind == "kafka" for node in self.cluster.nodes.values()) or self.chance.random() < 0.5:
                 self.recover()
 
     def recover(self):
@@ -67,7 +67,7 @@ class Schedule:
             if not all(_can_combine(fault, other) for other in chosen):
                 continue
             busy = [node for other, victims in chosen.items() if Effect.NETWORK not in (fault.effect, other.effect) for node in victims]
-            candidates = [node for node in self.cluster.nodes if node not in busy and node.kind in fault.kinds]
+            candidates = [node for node in self.cluster.nodes.values() if node not in busy and node.kind in fault.kinds]
             if candidates:
                 chosen[fault] = self.chance.sample(candidates, self.chance.randint(1, len(candidates)) if fault.hits_several else 1)
             if candidates or not chosen:
@@ -86,8 +86,8 @@ class Schedule:
 
     def _injection(self, fault, victims, end):
         seconds = max(0, min(self.chance.uniform(SHORTEST, 1) * self.plan.longest_fault_s, end - time.monotonic()))
-        _log(f"{fault.name} for {seconds:.1f} s: " + ", ".join(f"node {node.node_id} ({node.kind}, {node.log_path.name})" for node in victims))
-        return Injection(self.cluster.nodes, victims, random.Random(self.chance.random()), seconds, self.cancelled)
+        _log(f"{fault.name} for {seconds:.1f} s: " + ", ".join(f"node {node.id} ({node.kind}, {node.log_path.name})" for node in victims))
+        return Injection(list(self.cluster.nodes.values()), victims, random.Random(self.chance.random()), seconds, self.cancelled)
 
 
 def _can_combine(first, second):

@@ -16,8 +16,9 @@ from pathlib import Path
 from compat.comparisons.connect.workers import Connect
 from compat.lib import toolchains
 from compat.lib.beside import Beside
+from compat.lib.cluster.base import COMBINED
 from compat.lib.cluster.inter_node import DOMAIN, SCRAM
-from compat.lib.cluster.mixed import BOTH, Cluster
+from compat.lib.cluster.mixed import MixedCluster
 from compat.lib.harness import eventually
 from compat.lib.ports import free_ports
 from compat.system.console.shop import PASSWORD, POISON_OFFSET, payload
@@ -81,7 +82,7 @@ class Program(Beside):
             return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
-class ShopCluster(Cluster):
+class ShopCluster(MixedCluster):
     """Each broker also has the listener CLIENTS, with SASL_SSL, and CERTIFIED, with client certificates."""
 
     def security(self):
@@ -99,15 +100,14 @@ class ShopCluster(Cluster):
             "broker.session.timeout.ms": 18000,
         }
 
-    def _node(self, kind, role, node_id):
-        node = super()._node(kind, role, node_id)
+    def prepare(self, node):
+        super().prepare(node)
         node.clients, certified = (f"localhost:{port}" for port in free_ports(2))
-        controller = [f"CONTROLLER://{node.controller}"] if role == BOTH else []
+        controller = [f"CONTROLLER://{node.controller}"] if node.is_controller else []
         listeners = [f"PLAINTEXT://{node.bootstrap}", f"INTERNAL://{node.internal}", f"CLIENTS://{node.clients}", f"CERTIFIED://{certified}"]
         node.overrides["listeners"] = ",".join(listeners + controller)
-        if kind == "ottla":
+        if node.kind == "ottla":
             node.overrides["ottla.client.telemetry.enable"] = "true"
-        return node
 
 
 class Deployment:
@@ -120,17 +120,17 @@ class Deployment:
         self.registry_url = f"http://127.0.0.1:{registry_port}/apis/ccompat/v6"
         self.registry = Program(ctx, "apicurio", toolchains.apicurio("quarkus.http.host=127.0.0.1", f"quarkus.http.port={registry_port}"), registry_port)
         own_tls = {"ottla.console.listeners": f"127.0.0.1:{tls_port}", "ottla.console.tls.listener": "CERTIFIED"}
-        self.cluster = ShopCluster(ctx, kind="ottla", role=BOTH, settings=own_tls)
+        self.cluster = ShopCluster(ctx, kind="ottla", role=COMBINED, settings=own_tls)
         self.authority = self.cluster.authority
         self.brokers = {1: self.cluster.brokers[0], 3: self.cluster.broker("ottla", 3), 4: self.cluster.broker("kafka", 4)}
-        self.cluster.wait_for(3)
+        self.cluster.wait_for_broker_count(3)
         self.place_topic("__consumer_offsets", OFFSETS_REPLICAS, "--config", "cleanup.policy=compact")
         for user, permissions in USERS.items():
             self.add_user(user, *permissions)
         # The console's settings contain the address of the worker, so its broker starts last.
         self.connect = self._start_connect()
         self.brokers[2] = self.cluster.broker("ottla", 2, settings=self._console_settings())
-        self.cluster.wait_for(4)
+        self.cluster.wait_for_broker_count(4)
         self._start_proxy(proxy_port)
         provider = ["node", HERE / "provider.js", provider_port, "console", PASSWORD, f"{self.url}api/v1/login/callback"]
         Program(ctx, "provider", provider, provider_port, {"NODE_PATH": str(node_modules())})

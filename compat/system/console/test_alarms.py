@@ -13,7 +13,8 @@ import pytest
 
 from compat.lib import toolchains
 from compat.lib.batches import batch
-from compat.lib.cluster.mixed import BOTH, Cluster
+from compat.lib.cluster.base import COMBINED
+from compat.lib.cluster.mixed import MixedCluster
 from compat.lib.harness import eventually, expect_eq
 from compat.lib.kafka_codec import Connection, Schemas
 from compat.lib.paths import KAFKA_HOME, ROOT
@@ -42,12 +43,12 @@ class Site:
     def __init__(self, ctx, browser):
         self.ctx, (console, self.prometheus, *metrics) = ctx, free_ports(6)
         targets = [f"127.0.0.1:{port}" for port in metrics]
-        self.cluster = Cluster(ctx, 3, "ottla", BOTH, SETTINGS)
+        self.cluster = MixedCluster(ctx, 3, "ottla", COMBINED, SETTINGS)
         self.bootstrap = ",".join(node.bootstrap for node in self.cluster.brokers)
         for node, target in zip(self.cluster.brokers, targets[:3], strict=True):
             node.stop()
             node.start({"ottla.metrics.listeners": target})
-        self.cluster.wait_for(3)
+        self.cluster.wait_for_broker_count(3)
         for topic, options in TOPICS.items():
             self.ottla("topic", "create", topic, *options)
         for topic in ("idle", "hanging"):
@@ -125,13 +126,13 @@ class Site:
 
     def restart(self, node):
         """Takes the steps of `ottla cluster roll` for one node."""
-        self.stay_quiet_during(lambda: self.ottla("broker", "maintenance", "begin", node.node_id, "--wait"))
+        self.stay_quiet_during(lambda: self.ottla("broker", "maintenance", "begin", node.id, "--wait"))
         self.stay_quiet_during(node.stop)
-        assert f"Node {node.node_id} is in maintenance" in self.ottla("health").out
-        expect(self.visitor.main).to_contain_text(f"Node {node.node_id} is in maintenance", timeout=30_000)
+        assert f"Node {node.id} is in maintenance" in self.ottla("health").out
+        expect(self.visitor.main).to_contain_text(f"Node {node.id} is in maintenance", timeout=30_000)
         self.ottla("health", "--wait", "1s", rc=1)
         self.stay_quiet_during(node.start)
-        self.stay_quiet_during(lambda: self.ottla("broker", "maintenance", "end", node.node_id, "--wait"))
+        self.stay_quiet_during(lambda: self.ottla("broker", "maintenance", "end", node.id, "--wait"))
 
     def hang_transaction(self):
         """Writes an old transactional batch that no coordinator knows. Only the leader accepts it."""

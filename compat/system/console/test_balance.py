@@ -6,7 +6,8 @@ from contextlib import closing
 
 import pytest
 
-from compat.lib.cluster.mixed import BOTH, Cluster
+from compat.lib.cluster.base import COMBINED
+from compat.lib.cluster.mixed import MixedCluster
 from compat.lib.ports import free_ports
 from compat.system.console.shop import PASSWORD
 from compat.system.console.visitor import DESKTOP, PHONE, Visitor, expect, route
@@ -24,16 +25,16 @@ class Shop:
     def __init__(self, ctx, browser, width):
         self.ctx, (port,) = ctx, free_ports(1)
         console = {"ottla.console.listeners": f"127.0.0.1:{port}", "ottla.console.login.listeners": "INTERNAL"}
-        self.cluster = Cluster(ctx, kind="ottla", role=BOTH, settings={**SETTINGS, **console})
+        self.cluster = MixedCluster(ctx, kind="ottla", role=COMBINED, settings={**SETTINGS, **console})
         for node_id in (2, 3):
             self.cluster.broker("ottla", node_id, settings=SETTINGS)
-        self.cluster.wait_for(3)
+        self.cluster.wait_for_broker_count(3)
         self.ottla("topic", "create", "orders", "--partitions", 12, "--replicas", 3)
         self.ottla("topic", "create", "carts", "--partitions", 4, "--replicas", 2)
         for partition in range(12):
             self.ottla("produce", "orders", "-p", partition, "-X", "batch.size=16384", input=("x" * 999 + "\n") * 300)
         self.cluster.broker("ottla", 4, log_dirs=2, settings=SETTINGS)
-        self.cluster.wait_for(4)
+        self.cluster.wait_for_broker_count(4)
         self.ottla("user", "create", "admin", input=PASSWORD)
         self.ottla("acl", "allow", "admin", "all", "topic:*", "cluster")
         self.visitor = Visitor(browser, f"http://localhost:{port}/", width).log_in("admin")

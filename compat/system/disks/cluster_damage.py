@@ -55,12 +55,12 @@ class Damager:
                 with contextlib.suppress(FileNotFoundError):
                     if description := self._damage(node, path):
                         count -= 1
-                        yield kind_of(path), f"{'running' if node.running() else 'stopped'} node {node.node_id}: {description}"
+                        yield kind_of(path), f"{'running' if node.running() else 'stopped'} node {node.id}: {description}"
 
     def _damage(self, node, path):
         is_metadata = path.parent.name == METADATA_DIR
         group = "log" if is_metadata and path.suffix == ".log" else PROTECTED.get(path.name)
-        protected = (node.node_id, node.starts, group)
+        protected = (node.id, node.starts, group)
         if path.name == "partition.metadata" and not is_metadata:
             group = protected = path.parent.name
         if path.name == "meta.properties" or path in self.paths or (group and self.protected.get(protected, path) != path):

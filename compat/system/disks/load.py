@@ -28,7 +28,7 @@ class Router:
     """Connections of one thread to all brokers. Repeats a request until a leader or a coordinator has accepted it."""
 
     def __init__(self, brokers, cancelled):
-        self.brokers, self.cancelled = {node.node_id: node for node in brokers}, cancelled
+        self.brokers, self.cancelled = {node.id: node for node in brokers}, cancelled
         self.clients, self.targets = {}, {}
 
     def close(self):

@@ -100,7 +100,7 @@ class Client:
     def __init__(self, broker):
         self.connection = Connection(schemas(), broker.bootstrap)
         self.connection.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.node_id, self.wait_s = getattr(broker, "node_id", 1), WAIT_S
+        self.node_id, self.wait_s = getattr(broker, "id", 1), WAIT_S
 
     def __enter__(self):
         return self

@@ -19,7 +19,7 @@ from collections import Counter
 
 import pytest
 
-from compat.lib.cluster.mixed import Cluster
+from compat.lib.cluster.mixed import MixedCluster
 from compat.lib.harness import eventually, expect
 from compat.system.disks.cluster_damage import Damager
 from compat.system.disks.corruption import kind_of
@@ -51,11 +51,11 @@ class DamagedCluster:
 
     def __init__(self, ctx, chance, counts):
         self.chance, self.counts = chance, counts
-        cluster = Cluster(ctx, 3, "ottla", settings=SETTINGS)
+        cluster = MixedCluster(ctx, 3, "ottla", settings=SETTINGS)
         self.controllers = cluster.controllers
         self.brokers = [cluster.broker("ottla", node_id, settings=SETTINGS) for node_id in BROKERS]
         self.nodes = self.controllers + self.brokers
-        cluster.wait_for(len(BROKERS))
+        cluster.wait_for_broker_count(len(BROKERS))
         with Client(self.brokers[0]) as client:
             for topic, count in PARTITIONS.items():
                 configs = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": 0.2} if topic == COMPACTED else {}
@@ -91,7 +91,7 @@ class DamagedCluster:
                 if not node.running() and any(text in node.log_text() for text in RESTART_REQUESTS):
                     self.counts["starts that were repeated, as by a service manager"] += 1
                     node.launch()
-                assert node.running(), f"node {node.node_id} has exited: {node.log_text().splitlines()[-1:]}"
+                assert node.running(), f"node {node.id} has exited: {node.log_text().splitlines()[-1:]}"
             return condition()
         return eventually(is_met, what, RECOVERY_TIMEOUT_S, interval_s=0.1)
 
@@ -108,7 +108,7 @@ class DamagedCluster:
         self.move_replicas()
         for node in down:
             end = chance.choice([node.stop, node.kill9])
-            self.note(f"{end.__name__} of node {node.node_id}, which ran with {node.log_path.name}")
+            self.note(f"{end.__name__} of node {node.id}, which ran with {node.log_path.name}")
             self.counts[end.__name__] += 1
             end()
         for kind, description in self.damager.damage(corruptions, self.ends):
@@ -234,7 +234,7 @@ def stored_batches(node, partition, start):
         batches = split(data)
         expect(sum(len(batch.data) for batch in batches) == len(data) and all(batch.has_valid_crc for batch in batches), f"{path} is damaged")
         found += [batch for batch in batches if batch.offset >= start]
-    expect(all(first.next_offset <= second.offset for first, second in itertools.pairwise(found)), f"the offsets of {partition} decrease on node {node.node_id}")
+    expect(all(first.next_offset <= second.offset for first, second in itertools.pairwise(found)), f"the offsets of {partition} decrease on node {node.id}")
     return found
 
 

@@ -14,7 +14,8 @@ from pathlib import Path
 import pytest
 
 from compat.lib.batches import batch
-from compat.lib.cluster.mixed import BOTH, Cluster
+from compat.lib.cluster.base import COMBINED
+from compat.lib.cluster.mixed import MixedCluster
 from compat.lib.disks import Disk
 from compat.lib.harness import eventually, expect, expect_eq
 from compat.system.chaos.limits import file_descriptors
@@ -71,7 +72,7 @@ def quorum_leader(node):
 
 
 def active(cluster, node):
-    return eventually(lambda: next((voter for voter in cluster.controllers if voter.node_id == quorum_leader(node)[0]), None), "an active controller", timeout_s=60)
+    return eventually(lambda: next((voter for voter in cluster.controllers if voter.id == quorum_leader(node)[0]), None), "an active controller", timeout_s=60)
 
 
 def metadata_log(node):
@@ -92,7 +93,7 @@ def fill_metadata_log(cluster):
     """Writes metadata until all nodes have opened the indexes of the metadata log, as in a cluster that has run for a minute."""
     broker = cluster.brokers[-1]
     with Client(broker) as client:
-        client.create_topic("filler", replicas=[(broker.node_id,)] * 100)
+        client.create_topic("filler", replicas=[(broker.id,)] * 100)
         client.delete_topic("filler")
     nodes = [node for node in cluster.brokers + cluster.controllers if node.running()]
     eventually(lambda: all(any((node.data_dir / METADATA).glob("*.timeindex")) for node in nodes), "the indexes", timeout_s=60)
@@ -124,7 +125,7 @@ def on_own_disk(ctx, node, index=0):
 @pytest.mark.parametrize("controller", ["ottla", "kafka"])
 def test_broker_without_descriptors(ctx, controller):
     """The broker leaves its ISRs, although no request reaches it."""
-    cluster = Cluster(ctx, kind=controller, settings=NO_TIMEOUTS)
+    cluster = MixedCluster(ctx, kind=controller, settings=NO_TIMEOUTS)
     sick, second, third, _ = (cluster.broker("ottla", node_id, settings=NO_TIMEOUTS) for node_id in (1, 2, 3, 4))
     fill_metadata_log(cluster)
     create(second, "orders", (1, 2, 3), (3, 1, 4))
@@ -161,7 +162,7 @@ def test_idle_segments_are_closed_for_connections(ctx):
 @pytest.mark.ci
 def test_follower_cannot_connect(ctx):
     """A restarted follower returns to the ISR, although the leader cannot accept its connection."""
-    cluster = Cluster(ctx, kind="ottla", settings=NO_TIMEOUTS)
+    cluster = MixedCluster(ctx, kind="ottla", settings=NO_TIMEOUTS)
     sick, second, third = (cluster.broker("ottla", node_id, settings=NO_TIMEOUTS) for node_id in (1, 2, 3))
     fill_metadata_log(cluster)
     create(second, "orders", (1, 2, 3))
@@ -176,7 +177,7 @@ def test_follower_cannot_connect(ctx):
 
 def test_all_brokers_without_descriptors(ctx):
     """Each partition keeps a leader with all records, and gets its ISR back."""
-    cluster = Cluster(ctx, kind="ottla", settings=NO_TIMEOUTS)
+    cluster = MixedCluster(ctx, kind="ottla", settings=NO_TIMEOUTS)
     brokers = [cluster.broker("ottla", node_id, settings=NO_TIMEOUTS) for node_id in (1, 2, 3)]
     fill_metadata_log(cluster)
     create(brokers[0], "orders", (1, 2, 3), (2, 3, 1), (3, 1, 2))
@@ -196,10 +197,10 @@ def test_all_brokers_without_descriptors(ctx):
         expect_eq([write(brokers[state(client, "orders", index)[0] - 1], "orders", index) for index in range(3)], [1, 1, 1], "offsets")
 
 
-@pytest.mark.parametrize("role", ["controller", BOTH])
+@pytest.mark.parametrize("role", ["controller", COMBINED])
 def test_controller_without_descriptors(ctx, role):
     """Another controller takes over, also after idle connections have expired. New brokers can then register."""
-    cluster = Cluster(ctx, controllers=3, kind="ottla", role=role, settings={"connections.max.idle.ms": 12_000})
+    cluster = MixedCluster(ctx, controllers=3, kind="ottla", role=role, settings={"connections.max.idle.ms": 12_000})
     broker = cluster.broker("ottla", 11)
     fill_metadata_log(cluster)
     sick = active(cluster, broker)
@@ -216,7 +217,7 @@ def test_controller_without_descriptors(ctx, role):
 
 
 def test_controllers_of_kafka_take_over(ctx):
-    cluster = Cluster(ctx, controllers=["ottla", "kafka", "kafka"])
+    cluster = MixedCluster(ctx, controllers=["ottla", "kafka", "kafka"])
     broker, sick = cluster.broker("ottla", 1), cluster.controllers[0]
     fill_metadata_log(cluster)
     while (leader := active(cluster, broker)) is not sick:
@@ -234,7 +235,7 @@ def test_controllers_of_kafka_take_over(ctx):
 @pytest.mark.parametrize(("voters", "sick"), [(1, 1), (3, 2), (3, 3)])
 def test_no_healthy_majority(ctx, voters, sick):
     """The active controller stays, and serves the brokers that are connected."""
-    cluster = Cluster(ctx, controllers=voters, kind="ottla", settings={"controller.quorum.fetch.timeout.ms": 10_000})
+    cluster = MixedCluster(ctx, controllers=voters, kind="ottla", settings={"controller.quorum.fetch.timeout.ms": 10_000})
     broker = cluster.broker("ottla", 1)
     fill_metadata_log(cluster)
     leader = active(cluster, broker)
@@ -248,13 +249,13 @@ def test_no_healthy_majority(ctx, voters, sick):
 def test_full_disk(ctx):
     """A leader hands over at its first failed write. When the reserve of the metadata log is used up, its node also stops being the active
     controller and the leader of partitions without writes."""
-    cluster = Cluster(ctx, controllers=3, kind="ottla", role=BOTH)
+    cluster = MixedCluster(ctx, controllers=3, kind="ottla", role=COMBINED)
     sick, second, third = cluster.brokers
-    cluster.wait_for(3)
+    cluster.wait_for_broker_count(3)
     with on_own_disk(ctx, sick) as disk:
         while (leader := active(cluster, sick)) is not sick:
             leader.restart()
-        cluster.wait_for(3)
+        cluster.wait_for_broker_count(3)
         create(second, "orders", (1, 2, 3), (1, 3, 2))
         reserve = sick.data_dir / METADATA / "disk-reserve"
         eventually(reserve.exists, "the reserve")
@@ -282,9 +283,9 @@ def test_full_disk(ctx):
 @contextlib.contextmanager
 def replicated_segment(ctx, replicas, batch_bytes):
     """Writes 20 batches to a partition on two of three brokers. Yields these brokers, and the disk and the segment of the first one."""
-    cluster = Cluster(ctx, controllers=1, kind="ottla")
+    cluster = MixedCluster(ctx, controllers=1, kind="ottla")
     sick, healthy, _ = brokers = [cluster.broker("ottla", node_id) for node_id in (1, 2, 3)]
-    cluster.wait_for(3)
+    cluster.wait_for_broker_count(3)
     with on_own_disk(ctx, sick) as disk:
         create(healthy, "orders", replicas)
         with Client(brokers[replicas[0] - 1]) as client:

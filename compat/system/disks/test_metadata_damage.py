@@ -2,7 +2,7 @@
 
 import pytest
 
-from compat.lib.cluster.mixed import Cluster
+from compat.lib.cluster.mixed import MixedCluster
 from compat.lib.harness import eventually, expect_in
 from compat.system.disks.corruption import METADATA_DIR
 from compat.system.disks.raw_client import Client
@@ -27,7 +27,7 @@ def has(node, text):
 
 def test_controller_is_repaired_by_kafka(ctx):
     """A controller fetches its damaged records from a leader of Apache Kafka, which can then take over the repaired directory."""
-    cluster = Cluster(ctx, ["kafka", "kafka", "ottla"])
+    cluster = MixedCluster(ctx, ["kafka", "kafka", "ottla"])
     victim, broker = cluster.controllers[2], cluster.broker("ottla", 1)
     directory = victim.data_dir / METADATA_DIR
     with Client(broker) as client:
@@ -46,7 +46,7 @@ def test_controller_is_repaired_by_kafka(ctx):
 
 def test_kafka_joins_a_damaged_leader(ctx):
     """A new broker of Apache Kafka gets a snapshot instead of the damaged records of the active controller."""
-    cluster = Cluster(ctx, 1, "ottla")
+    cluster = MixedCluster(ctx, 1, "ottla")
     controller = cluster.controllers[0]
     with Client(cluster.broker("ottla", 1)) as client:
         client.create_topic("before-the-damage")

@@ -14,7 +14,8 @@ import pytest
 
 from compat.lib import toolchains
 from compat.lib.beside import Beside
-from compat.lib.cluster.mixed import BOTH, Cluster
+from compat.lib.cluster.base import COMBINED
+from compat.lib.cluster.mixed import MixedCluster
 from compat.lib.harness import CheckFailed, eventually, expect
 from compat.lib.paths import ROOT
 from compat.lib.ports import free_ports
@@ -67,10 +68,10 @@ def interpolate(query, variables):
 def start_cluster(ctx):
     """Starts three brokers, one of which is the controller. Returns the first broker, and the addresses of the metrics."""
     targets = [f"127.0.0.1:{port}" for port in free_ports(3)]
-    cluster = Cluster(ctx, kind="ottla", role=BOTH, settings={"ottla.metrics.listeners": targets[0]})
+    cluster = MixedCluster(ctx, kind="ottla", role=COMBINED, settings={"ottla.metrics.listeners": targets[0]})
     for node_id, target in enumerate(targets[1:], start=2):
         cluster.broker("ottla", node_id, settings={"ottla.metrics.listeners": target})
-    cluster.wait_for(3)
+    cluster.wait_for_broker_count(3)
     return cluster.brokers[0], targets
 
 

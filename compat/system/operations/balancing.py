@@ -13,7 +13,8 @@ import time
 from contextlib import closing
 
 from compat.lib.beside import PATIENCE, Beside
-from compat.lib.cluster.requests import BROKER_RESOURCE, TOPIC_RESOURCE, Cluster, succeeded
+from compat.lib.cluster.production import ProductionCluster
+from compat.lib.cluster.requests import BROKER_RESOURCE, TOPIC_RESOURCE, succeeded
 from compat.lib.harness import CheckFailed, eventually, expect, expect_eq
 
 # With small fetches, a throttle takes effect although the partitions are small.
@@ -43,7 +44,7 @@ class Command(Beside):
 
 def start(ctx, brokers, controllers=1, kafka=(), racks="", settings=None, format_options=(), **options):
     """Starts a cluster. `kafka` has the ids of Apache Kafka's nodes, and `racks` one letter for each broker."""
-    cluster = Cluster(ctx, brokers, controllers, {**SETTINGS, **(settings or {})}, start=False, **options)
+    cluster = ProductionCluster(ctx, brokers, controllers, {**SETTINGS, **(settings or {})}, start=False, **options)
     for node_id in kafka:
         cluster[node_id].hand_over("kafka")
     for node, rack in zip(cluster.brokers, racks, strict=False):

@@ -8,7 +8,8 @@ from contextlib import closing
 import pytest
 
 from compat.lib.cluster import inter_node
-from compat.lib.cluster.requests import Cluster, stays, succeeded
+from compat.lib.cluster.production import ProductionCluster
+from compat.lib.cluster.requests import stays, succeeded
 from compat.lib.harness import eventually, expect_eq
 from compat.lib.kafka_codec import Connection, Schemas
 from compat.lib.paths import KAFKA_HOME
@@ -68,7 +69,7 @@ def exhaust_mutation_quota(cluster):
 
 def without_third_controller(ctx):
     """Returns a cluster with three static voters, of which 103 has never started."""
-    cluster = Cluster(ctx, 1, 3, start=False)
+    cluster = ProductionCluster(ctx, 1, 3, start=False)
     del cluster.nodes[103]
     cluster.start()
     return cluster
@@ -102,7 +103,7 @@ def can_log_in(node, user, password, extensions=""):
 @pytest.mark.ci
 def test_placement_during_maintenance(ctx):
     """Topics and partitions get all their replicas while a broker is stopped for maintenance."""
-    cluster = Cluster(ctx, 2)
+    cluster = ProductionCluster(ctx, 2)
     cluster.create("old", [2, 1])
     cluster[2].stop()
     cluster.wait_for_brokers([1])
@@ -116,7 +117,7 @@ def test_placement_during_maintenance(ctx):
 @pytest.mark.slow
 def test_leaders_in_racks(ctx):
     """All brokers of all racks lead partitions of a new topic."""
-    cluster = Cluster(ctx, start=False)
+    cluster = ProductionCluster(ctx, start=False)
     for broker in cluster.brokers:
         broker.overrides["broker.rack"] = f"rack-{broker.id % 2}"
     cluster.start()
@@ -130,7 +131,7 @@ def test_leaders_in_racks(ctx):
 @pytest.mark.slow
 def test_spread_failover(ctx):
     """The partitions of a failed broker are taken over by all other brokers."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     succeeded(create_placed(cluster, "t", 75, 2)["Topics"][0])
     led = {partition["PartitionIndex"] for partition in wait_for_partitions(cluster, "t", 75) if partition["LeaderId"] == 3}
     cluster[3].kill9()
@@ -148,7 +149,7 @@ def test_spread_failover(ctx):
 @pytest.mark.slow
 def test_forwarded_quota(ctx):
     """The controller mutation quota of one user covers all forwarded changes, and delays no other user."""
-    cluster = Cluster(ctx, 1)
+    cluster = ProductionCluster(ctx, 1)
     cluster.create("t", [1])
     exhaust_mutation_quota(cluster)
     changes = (("CreatePartitions", "Results", {"Topics": [{"Name": "t", "Count": 2, "Assignments": None}]}), ("DeleteTopics", "Responses", {"TopicNames": ["t"]}))
@@ -166,7 +167,7 @@ def test_forwarded_quota(ctx):
 @pytest.mark.slow
 def test_redirected_increase(ctx):
     """A running increase of the replication factor is redirected by a request that must not change the factor (KIP-860)."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1])
     cluster.write("t", "v")
     cluster[3].stop()
@@ -180,7 +181,7 @@ def test_redirected_increase(ctx):
 @pytest.mark.slow
 def test_lost_broker(ctx):
     """A partition whose only broker is lost and unregistered gets a new replica with an unclean election."""
-    cluster = Cluster(ctx, 2)
+    cluster = ProductionCluster(ctx, 2)
     cluster.create("t", [2])
     cluster.write("t", "lost")
     cluster[2].kill9()
@@ -199,7 +200,7 @@ def test_lost_broker(ctx):
 @pytest.mark.slow
 def test_unclean_cancellation(ctx):
     """A reassignment whose new replicas are the only ones in sync is cancelled only if unclean elections are enabled."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [2])
     cluster.write("t", "kept")
     cluster[3].stop()
@@ -219,7 +220,7 @@ def test_unclean_cancellation(ctx):
 @pytest.mark.slow
 def test_throttle_and_isr(ctx):
     """An exhausted throttle holds back a new replica, but not the in-sync replicas on the same brokers."""
-    cluster = Cluster(ctx, 2, settings={"replica.fetch.max.bytes": 20000})
+    cluster = ProductionCluster(ctx, 2, settings={"replica.fetch.max.bytes": 20000})
     throttled = {"leader_replication_throttled_replicas": "*", "follower_replication_throttled_replicas": "*"}
     cluster.create("moved", [1], **throttled)
     cluster.create("live", [1, 2], min_insync_replicas=2, **throttled)
@@ -239,7 +240,7 @@ def test_throttle_and_isr(ctx):
 @pytest.mark.slow
 def test_many_reassignments(ctx):
     """Hundreds of reassignments survive a crash of the controller, and one request elects all their preferred leaders."""
-    cluster, count = Cluster(ctx, 2, settings={"broker.session.timeout.ms": 30000, "replica.lag.time.max.ms": 30000}), 300
+    cluster, count = ProductionCluster(ctx, 2, settings={"broker.session.timeout.ms": 30000, "replica.lag.time.max.ms": 30000}), 300
     cluster.create("t", *[[1]] * count)
     topics = [{"Name": "t", "Partitions": [{"PartitionIndex": index, "Replicas": [2, 1]} for index in range(count)]}]
     for partition in succeeded(cluster.any.call("AlterPartitionReassignments", Topics=topics))["Responses"][0]["Partitions"]:
@@ -271,7 +272,7 @@ def test_address_of_absent_voter(ctx):
 @pytest.mark.slow
 def test_many_acls(ctx):
     """Thousands of ACLs are created in a batch above the fetch size, and deleted with filters that overlap."""
-    cluster = Cluster(ctx, 1, settings=SMALL_FETCHES)
+    cluster = ProductionCluster(ctx, 1, settings=SMALL_FETCHES)
     create_acls(cluster, "alice", numbered(6000))
     eventually(lambda: count_acls(cluster[1].call) == 6000, "the broker has all ACLs", 30)
     results = cluster[1].call("DeleteAcls", Filters=[acl_filter(PrincipalFilter="User:alice"), acl_filter(ResourceTypeFilter=TOPIC)])["FilterResults"]
@@ -283,7 +284,7 @@ def test_many_acls(ctx):
 @pytest.mark.slow
 def test_credentials(ctx):
     """A restarted broker applies the changes of SCRAM users and delegation tokens that it has missed."""
-    cluster = Cluster(ctx, 2, settings={
+    cluster = ProductionCluster(ctx, 2, settings={
         "delegation.token.secret.key": "secret", "metadata.log.max.record.bytes.between.snapshots": 200,
         "listener.name.apps.sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256", "listener.name.apps.scram-sha-256.sasl.jaas.config": f"{inter_node.SCRAM};"})
 
@@ -313,7 +314,7 @@ def test_credentials(ctx):
 @pytest.mark.slow
 def test_removal_without_majority(ctx):
     """The active controller is removed while another voter is down, and the quorum recovers when that returns."""
-    cluster = Cluster(ctx, 1, 3, is_dynamic=True)
+    cluster = ProductionCluster(ctx, 1, 3, is_dynamic=True)
     active, directories = cluster.active_controller(), voters(cluster)
     absent = next(node for node in cluster.voters if node is not active)
     absent.kill9()
@@ -329,7 +330,7 @@ def test_removal_without_majority(ctx):
 @pytest.mark.slow
 def test_removed_voter_with_snapshot(ctx):
     """A voter that was removed while it was down fetches a snapshot in many parts, and becomes the only voter."""
-    cluster = Cluster(ctx, 1, 3, is_dynamic=True, settings={**SHORT_METADATA_LOG, **SMALL_FETCHES})
+    cluster = ProductionCluster(ctx, 1, 3, is_dynamic=True, settings={**SHORT_METADATA_LOG, **SMALL_FETCHES})
     absent = next(node for node in cluster.voters if node is not cluster.active_controller())
     others = [node for node in cluster.voters if node is not absent]
     absent.stop()

@@ -8,9 +8,10 @@ import time
 import pytest
 
 from compat.lib import build
+from compat.lib.cluster.base import BROKER
 from compat.lib.cluster.inter_node import DOMAIN, Authority
-from compat.lib.cluster.node_requests import BROKER
-from compat.lib.cluster.requests import BROKER_RESOURCE, TOPIC_RESOURCE, Cluster, TransactionalProducer, stays, succeeded
+from compat.lib.cluster.production import ProductionCluster
+from compat.lib.cluster.requests import BROKER_RESOURCE, TOPIC_RESOURCE, TransactionalProducer, stays, succeeded
 from compat.lib.harness import eventually, expect_eq
 from compat.lib.text_batches import numbered
 
@@ -56,7 +57,7 @@ def expect_replication(cluster, topic="new"):
 @pytest.mark.ci
 def test_controller_settings(ctx):
     """Settings and log levels of a dedicated controller are changed through its listener (KIP-919)."""
-    cluster = Cluster(ctx, 1)
+    cluster = ProductionCluster(ctx, 1)
     call = cluster[101].call_controller
     succeeded(alter(call, LOGGER_RESOURCE, 101, {"root": "WARN"}))
     wait_for_value(call, LOGGER_RESOURCE, 101, "root", "WARN")
@@ -67,7 +68,7 @@ def test_controller_settings(ctx):
 @pytest.mark.ci
 def test_invalid_settings(ctx):
     """A broker ignores invalid dynamic settings that were sent to the controller directly."""
-    cluster = Cluster(ctx, 1)
+    cluster = ProductionCluster(ctx, 1)
     cluster.create("t", [1])
     cluster.write("t", "v")
     # The controller may refuse or store them.
@@ -79,7 +80,7 @@ def test_invalid_settings(ctx):
 @pytest.mark.slow
 def test_dynamic_provider(ctx):
     """A dynamic key store refers to its secrets through a config provider (KIP-421)."""
-    cluster = Cluster(ctx, 2, settings=PROVIDERS)
+    cluster = ProductionCluster(ctx, 2, settings=PROVIDERS)
     key, certificate = issue(cluster.authority, "/CN=node", f"DNS:*.{DOMAIN},DNS:localhost")
     prefix = "listener.name.internal.ssl.keystore"
     encrypted = ctx.work_dir / "encrypted.p12"
@@ -97,7 +98,7 @@ def test_dynamic_provider(ctx):
 @pytest.mark.slow
 def test_generated_settings(ctx):
     """Nodes use client certificates, mapping rules, config providers and listener names with ports."""
-    cluster = Cluster(ctx, 2, start=False)
+    cluster = ProductionCluster(ctx, 2, start=False)
     key, certificate = issue(cluster.authority, "/O=example, inc/CN=My-Cluster", f"DNS:*.{DOMAIN}")
     names = {"INTERNAL": "REPLICATION-9091", "CONTROLLER": "CONTROLPLANE-9090"}
     cluster.settings = {key: value for key, value in cluster.settings.items() if not key.startswith(("ssl.", "listener.name.internal", "listener.name.controller"))}
@@ -124,7 +125,7 @@ def test_generated_settings(ctx):
 @pytest.mark.slow
 def test_wildcard_with_ipv6(ctx):
     """Listeners on 0.0.0.0 are reachable if the host names only have IPv6 addresses."""
-    cluster = Cluster(ctx, 2, is_advertised=True, start=False)
+    cluster = ProductionCluster(ctx, 2, is_advertised=True, start=False)
     for node in cluster.nodes.values():
         node.overrides["listeners"] = node.properties()["listeners"].replace(node.address, "0.0.0.0")
         node.address = "::1"
@@ -136,7 +137,7 @@ def test_wildcard_with_ipv6(ctx):
 @pytest.mark.slow
 def test_ipv6_literals(ctx):
     """Dynamic voters and brokers advertise IPv6 addresses, which their certificates contain."""
-    cluster = Cluster(ctx, 2, is_dynamic=True, is_advertised=True, start=False)
+    cluster = ProductionCluster(ctx, 2, is_dynamic=True, is_advertised=True, start=False)
     issue(cluster.authority, "/CN=node", "IP:::1")
     for node in cluster.nodes.values():
         node.name, node.address = "[0:0:0:0:0:0:0:1]", "[::]"
@@ -151,7 +152,7 @@ def test_ipv6_literals(ctx):
 @pytest.mark.slow
 def test_replaced_stores(ctx):
     """Running nodes stay connected after their store files were replaced with those of another authority."""
-    cluster = Cluster(ctx, 2, is_proxied=True)
+    cluster = ProductionCluster(ctx, 2, is_proxied=True)
     expect_replication(cluster, "t")
     new = Authority(ctx.work_dir, "new")
     shutil.copy(new.key_store, cluster.authority.key_store)
@@ -169,7 +170,7 @@ def test_replaced_stores(ctx):
 @pytest.mark.slow
 def test_renewed_authority(ctx):
     """An expired authority is renewed with its key, and then replaced by one with the same name."""
-    cluster = Cluster(ctx, 2, start=False)
+    cluster = ProductionCluster(ctx, 2, start=False)
     old, expired = cluster.authority, ctx.work_dir / "expired.pem"
     openssl("x509", "-in", old.trust_store, "-signkey", old.trust_store.with_suffix(".key"), "-days", "-1", "-out", expired)
     old.key_store.write_text(old.key_store.read_text() + expired.read_text())
@@ -186,7 +187,7 @@ def test_renewed_authority(ctx):
 @pytest.mark.ci
 def test_added_listener(ctx):
     """Replicas on brokers that do not have a new listener yet are offline for its clients."""
-    cluster = Cluster(ctx, 2, start=False)
+    cluster = ProductionCluster(ctx, 2, start=False)
     cluster[2].overrides["listeners"] = ",".join(entry for entry in cluster[2].properties()["listeners"].split(",") if not entry.startswith("APPS"))
     cluster.settings["super.users"] += ";User:alice"
     cluster.start()
@@ -200,7 +201,7 @@ def test_added_listener(ctx):
 @pytest.mark.slow
 def test_late_names(ctx):
     """A new cluster forms if the names of its nodes are published only after their start."""
-    cluster = Cluster(ctx, 2, 0, is_advertised=True, start=False)
+    cluster = ProductionCluster(ctx, 2, 0, is_advertised=True, start=False)
     publish, cluster.update_dns = cluster.update_dns, lambda: None
     for node in cluster.brokers:
         node.hosts_path.write_text(f"127.0.0.1 localhost\n{node.address} pod-{node.id}\n")
@@ -220,7 +221,7 @@ def test_late_names(ctx):
 @pytest.mark.slow
 def test_long_session(ctx):
     """The replacement of an unreachable broker waits for the end of a long session."""
-    cluster = Cluster(ctx, 2, settings={"broker.session.timeout.ms": 20000})
+    cluster = ProductionCluster(ctx, 2, settings={"broker.session.timeout.ms": 20000})
     expect_replication(cluster)
     cluster[2].pause()
     replacement = cluster.add(BROKER, 2)
@@ -232,7 +233,7 @@ def test_long_session(ctx):
 @pytest.mark.slow
 def test_uncontrolled_shutdown(ctx):
     """A broker without controlled shutdown stops cleanly within the grace period while the controller hangs."""
-    cluster = Cluster(ctx, 1, settings={"controlled.shutdown.enable": "false"})
+    cluster = ProductionCluster(ctx, 1, settings={"controlled.shutdown.enable": "false"})
     cluster.create("t", [1])
     cluster.write("t", "v")
     cluster[101].pause()
@@ -244,7 +245,7 @@ def test_uncontrolled_shutdown(ctx):
 @pytest.mark.slow
 def test_interrupted_start(ctx):
     """A broker that is stopped while it waits for the quorum remains an eligible leader."""
-    cluster = Cluster(ctx, 2)
+    cluster = ProductionCluster(ctx, 2)
     expect_replication(cluster, "t")
     cluster[2].stop()
     cluster.wait_for("t", isr=[1], elr=[2])
@@ -264,7 +265,7 @@ def test_interrupted_start(ctx):
 @pytest.mark.slow
 def test_short_grace_period(ctx):
     """A broker that is killed during its controlled shutdown leads again after its restart."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     expect_replication(cluster, "t")
     cluster.create("alone", [1])
     cluster.write("alone", "v")
@@ -284,7 +285,7 @@ def test_short_grace_period(ctx):
 @pytest.mark.slow
 def test_rebalancer_throttles(ctx):
     """A rebalancer appends throttles, reads them back, and removes them during a reassignment."""
-    cluster = Cluster(ctx, 2, settings={"replica.fetch.max.bytes": 50000})
+    cluster = ProductionCluster(ctx, 2, settings={"replica.fetch.max.bytes": 50000})
     cluster.create("t", [1])
     values = [value.ljust(50000) for value in numbered(40)]
     cluster.write("t", *values)

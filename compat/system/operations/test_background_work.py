@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 import pytest
 
 from compat.lib.batches import record, with_header
-from compat.lib.cluster.requests import Cluster
+from compat.lib.cluster.production import ProductionCluster
 from compat.lib.harness import eventually
 from compat.system.tiered import stores
 from compat.system.tiered.tiered import LATEST_TIERED, TIERED, offset, tiered_cluster
@@ -39,7 +39,7 @@ def large_batch():
 
 def test_compaction_on_a_saturated_core(ctx):
     """Each replica is compacted."""
-    cluster = Cluster(ctx, settings={"log.cleaner.backoff.ms": 100})
+    cluster = ProductionCluster(ctx, settings={"log.cleaner.backoff.ms": 100})
     cluster.create("t", [1, 2, 3], cleanup_policy="compact", min_cleanable_dirty_ratio=1, segment_bytes=1 << 20)
     lines = "".join(f"{number % 1000}:{os.urandom(20).hex()}\n" for number in range(RECORDS))
     subprocess.run([os.environ["OTTLA_BIN"], "produce", "t", "-K", ":", "-z", "zstd", "-b", cluster[1].bootstrap], input=lines, text=True, check=True)
@@ -64,7 +64,7 @@ def test_upload_on_a_saturated_core(ctx):
 
 def test_large_compressed_batches_on_a_saturated_core(ctx):
     """The broker validates large batches, and recompresses them with each other codec."""
-    cluster = Cluster(ctx, brokers=1, controllers=0)
+    cluster = ProductionCluster(ctx, brokers=1, controllers=0)
     with saturated_core(cluster[1]):
         for codec in ("producer", "snappy", "lz4", "zstd"):
             cluster.create(codec, [1], compression_type=codec)

@@ -4,7 +4,8 @@ import shutil
 
 import pytest
 
-from compat.lib.cluster.requests import Cluster, TransactionalProducer, ottla, stays, succeeded
+from compat.lib.cluster.production import ProductionCluster
+from compat.lib.cluster.requests import TransactionalProducer, ottla, stays, succeeded
 from compat.lib.harness import eventually
 
 pytestmark = pytest.mark.ottla
@@ -34,7 +35,7 @@ def prepare(*nodes):
 
 
 def with_records(ctx, brokers, controllers, **options):
-    cluster = Cluster(ctx, brokers, controllers, **options)
+    cluster = ProductionCluster(ctx, brokers, controllers, **options)
     cluster.create("t", [1, 2, 3], min_insync_replicas=2)
     cluster.write("t", "a", "b")
     cluster.commit("g", "t", 1)

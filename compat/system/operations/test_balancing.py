@@ -11,8 +11,9 @@ from pathlib import Path
 import pytest
 
 from compat.lib import history
-from compat.lib.cluster.node_requests import BROKER
-from compat.lib.cluster.requests import Cluster, stays, succeeded
+from compat.lib.cluster.base import BROKER
+from compat.lib.cluster.production import ProductionCluster
+from compat.lib.cluster.requests import stays, succeeded
 from compat.lib.harness import eventually, expect, expect_in
 from compat.system.operations.balancing import (
     FOLLOWER_RATE,
@@ -119,7 +120,7 @@ def test_hanging_broker(ctx):
 
 def test_slow_connections(ctx):
     """A broker is observed although a connection to it takes longer than an observation waits, as with a slow login."""
-    cluster, proxies = Cluster(ctx, 2, start=False), Proxies()
+    cluster, proxies = ProductionCluster(ctx, 2, start=False), Proxies()
     ctx.processes.append(proxies)
     proxies.add(cluster[1])
     cluster.start()
@@ -131,7 +132,7 @@ def test_slow_connections(ctx):
 
 def test_driver_killed_after_each_write(ctx):
     """A command that is killed after any of its writes can be run again, and leaves only the throttles of the operator."""
-    cluster, proxies = Cluster(ctx, 2, 0, SETTINGS, start=False), Proxies()
+    cluster, proxies = ProductionCluster(ctx, 2, 0, SETTINGS, start=False), Proxies()
     ctx.processes.append(proxies)
     for node in cluster.brokers:
         proxies.add(node.hand_over("kafka"))
@@ -167,7 +168,7 @@ def test_stale_list(ctx):
 
 def test_unequal_disks(ctx):
     """No destination exceeds 95 % while producers write, although half of the replicas would fill one. A drain that does not fit is refused."""
-    cluster = Cluster(ctx, 3, start=False)
+    cluster = ProductionCluster(ctx, 3, start=False)
     for node, mebibytes in zip(cluster.brokers, (100, 12, 70), strict=True):
         limit_disk(node, mebibytes)
     cluster.start()
@@ -250,7 +251,7 @@ def expect_reason(cluster, reason):
 
 def test_reasons(ctx):
     """The status names the reason of each stalled drain, and the log has one line for it."""
-    cluster = Cluster(ctx, 5, 1, SETTINGS, start=False)
+    cluster = ProductionCluster(ctx, 5, 1, SETTINGS, start=False)
     for node, rack in zip(cluster.brokers, "aabbc", strict=True):
         node.overrides["broker.rack"] = rack
     limit_disk(cluster[4], 16)
@@ -374,7 +375,7 @@ def test_way_back(ctx):
 
 def test_only_kafka(ctx):
     """The commands balance a cluster of Apache Kafka and empty a log directory. They hand over when an Ottla broker joins."""
-    cluster = Cluster(ctx, 2, 0, {**SETTINGS, **NO_AUTHORIZER}, log_dirs=2, start=False)
+    cluster = ProductionCluster(ctx, 2, 0, {**SETTINGS, **NO_AUTHORIZER}, log_dirs=2, start=False)
     for node in cluster.brokers:
         node.hand_over("kafka")
     cluster.start()

@@ -6,7 +6,7 @@ import time
 import pytest
 
 from compat.lib import text_batches
-from compat.lib.cluster.node_requests import BROKER, CONTROLLER
+from compat.lib.cluster.base import BROKER, CONTROLLER
 from compat.lib.cluster.requests import stays
 from compat.lib.harness import eventually, expect_in
 from compat.system.operations.balancing import (

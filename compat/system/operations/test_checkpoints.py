@@ -3,7 +3,7 @@
 import pytest
 
 from compat.lib import text_batches
-from compat.lib.cluster.requests import Cluster
+from compat.lib.cluster.production import ProductionCluster
 from compat.lib.harness import eventually, expect_eq
 from compat.lib.text_batches import numbered
 
@@ -40,7 +40,7 @@ DAMAGES = [
 def test_damaged_file(ctx, victim, stop):
     """After each damage, the broker starts, and both replicas get the same batches with all acknowledged records."""
     intervals = {f"log.flush.{name}.checkpoint.interval.ms": 100 for name in ("offset", "start.offset")}
-    cluster, values = Cluster(ctx, 3, settings=intervals), numbered(6)
+    cluster, values = ProductionCluster(ctx, 3, settings=intervals), numbered(6)
     cluster.create("t", [2, 1])
     cluster.write("t", *values[:3])
     cluster.move("t", [1, 2])

@@ -5,7 +5,8 @@ import time
 import pytest
 
 from compat.lib import text_batches
-from compat.lib.cluster.requests import Cluster, TransactionalProducer
+from compat.lib.cluster.production import ProductionCluster
+from compat.lib.cluster.requests import TransactionalProducer
 from compat.lib.harness import eventually, expect_eq
 
 pytestmark = pytest.mark.ottla
@@ -35,7 +36,7 @@ def expect_values(cluster, node_id, values):
 @pytest.mark.parametrize("leader", [pytest.param("ottla", marks=pytest.mark.ci), "kafka"])
 def test_absent_follower(ctx, leader):
     """A follower that has missed a tombstone, an abort marker and a commit marker agrees with the leader, also after a leader change."""
-    cluster = Cluster(ctx, 4, start=False)
+    cluster = ProductionCluster(ctx, 4, start=False)
     cluster[2].hand_over(leader)
     cluster.start()
     cluster.create("t", [1, 2, 3], **COMPACTED)
@@ -61,7 +62,7 @@ def test_absent_follower(ctx, leader):
 
 def test_slow_new_replica(ctx):
     """A key that is deleted while a new replica copies the log is deleted there too."""
-    cluster = Cluster(ctx, 3, settings={"replica.fetch.max.bytes": 1000})
+    cluster = ProductionCluster(ctx, 3, settings={"replica.fetch.max.bytes": 1000})
     large = [(f"k{index}", "x" * 5000) for index in range(10)]
     cluster.create("t", [1, 2], **COMPACTED, follower_replication_throttled_replicas="0:3")
     cluster.alter(3, follower_replication_throttled_rate=1)

@@ -5,17 +5,18 @@ import time
 import pytest
 
 from compat.lib import text_batches
+from compat.lib.cluster.base import BROKER
 from compat.lib.cluster.inter_node import DOMAIN, Authority
-from compat.lib.cluster.node_requests import BROKER
+from compat.lib.cluster.production import SESSION_TIMEOUT_S, ProductionCluster
 from compat.lib.cluster.proxy import Link, unresponsive
-from compat.lib.cluster.requests import SESSION_TIMEOUT_S, Cluster, TransactionalProducer, stays, succeeded
+from compat.lib.cluster.requests import TransactionalProducer, stays, succeeded
 from compat.lib.harness import eventually, expect_eq
 from compat.lib.ports import free_ports
 
 
 def test_proxy_restart(ctx):
     """The restart of a proxy causes no unclean election."""
-    cluster = Cluster(ctx, 2, is_proxied=True, settings={"broker.session.timeout.ms": 20000})
+    cluster = ProductionCluster(ctx, 2, is_proxied=True, settings={"broker.session.timeout.ms": 20000})
     cluster.create("t", [1, 2], unclean_leader_election_enable="true")
     cluster.write("t", "old")
     (replication,) = cluster.links(2, 1)
@@ -37,7 +38,7 @@ def test_proxy_restart(ctx):
 @pytest.mark.slow
 def test_stale_dns(ctx):
     """A broker stays active after stale DNS has led it to a standby controller."""
-    cluster = Cluster(ctx, 2, 2, is_proxied=True, settings={"broker.session.timeout.ms": 9000})
+    cluster = ProductionCluster(ctx, 2, 2, is_proxied=True, settings={"broker.session.timeout.ms": 9000})
     cluster.create("t", [2])
     epoch, active = cluster.state("t").epoch, cluster.active_controller()
     (standby,) = (voter for voter in cluster.voters if voter is not active)
@@ -54,7 +55,7 @@ def test_stale_dns(ctx):
 @pytest.mark.ci
 def test_listener_without_host(ctx):
     """Static voters form a quorum if their controller listener has no host."""
-    cluster = Cluster(ctx, 3, 0, is_advertised=True, start=False)
+    cluster = ProductionCluster(ctx, 3, 0, is_advertised=True, start=False)
     for node in cluster.brokers:
         settings = node.properties()
         node.overrides["listeners"] = settings["listeners"].replace(f"CONTROLLER://{node.address}", "CONTROLLER://")
@@ -68,13 +69,13 @@ def test_simultaneous_start(ctx):
     """All brokers join new clusters whose nodes start at the same time."""
     # The brokers race with the registration of the active controller.
     for _ in range(1 if ctx.peer else 5):
-        for node in Cluster(ctx, 3, 3).nodes.values():
+        for node in ProductionCluster(ctx, 3, 3).nodes.values():
             node.kill9()
 
 
 def rotate_certificates(ctx):
     """Returns a cluster whose brokers have moved to a new certificate authority with dynamic settings."""
-    cluster = Cluster(ctx, 2, is_proxied=True)
+    cluster = ProductionCluster(ctx, 2, is_proxied=True)
     cluster.create("t", [1, 2], min_insync_replicas=2)
     cluster.write("t", "before")
     new, both = Authority(ctx.work_dir, "new"), ctx.work_dir / "both.pem"
@@ -106,7 +107,7 @@ def test_certificate_rotation_and_restart(ctx):
 def test_large_fetch(ctx):
     """A follower catches up with Fetch responses above 100 MiB."""
     limits = dict.fromkeys(("fetch.max.bytes", "replica.fetch.max.bytes", "replica.fetch.response.max.bytes"), 200 << 20)
-    cluster = Cluster(ctx, 2, settings=limits, start=False)
+    cluster = ProductionCluster(ctx, 2, settings=limits, start=False)
     cluster[2].heap = "-Xmx700m"
     cluster.start()
     cluster.create("t", [1, 2])
@@ -121,7 +122,7 @@ def test_large_fetch(ctx):
 @pytest.mark.slow
 def test_several_addresses(ctx):
     """A broker tries the other addresses of a name if the first one does not respond (KIP-302)."""
-    cluster = Cluster(ctx, 1, is_dynamic=True)
+    cluster = ProductionCluster(ctx, 1, is_dynamic=True)
     (port,) = free_ports(1)
     sockets = unresponsive(("127.0.0.2", port))
     link = Link(("127.0.0.3", port), (cluster[101].address, cluster[101].controller_port))
@@ -136,7 +137,7 @@ def test_several_addresses(ctx):
 @pytest.mark.slow
 def test_silent_coordinator(ctx):
     """A leader replaces a silent connection to the transaction coordinator."""
-    cluster = Cluster(ctx, 2, is_proxied=True, settings={"request.timeout.ms": 8000})
+    cluster = ProductionCluster(ctx, 2, is_proxied=True, settings={"request.timeout.ms": 8000})
     producer = TransactionalProducer(cluster)
     coordinator = cluster.leader("__transaction_state")
     leader = cluster[3 - coordinator.id]
@@ -154,7 +155,7 @@ def test_silent_coordinator(ctx):
 @pytest.mark.slow
 def test_firewall_restart(ctx):
     """The cluster recovers after a firewall has forgotten all connections."""
-    cluster = Cluster(ctx, 3, 3, is_proxied=True, settings={"request.timeout.ms": 8000, "replica.socket.timeout.ms": 8000})
+    cluster = ProductionCluster(ctx, 3, 3, is_proxied=True, settings={"request.timeout.ms": 8000, "replica.socket.timeout.ms": 8000})
     cluster.create("t", [1, 2], [2, 3], min_insync_replicas=2)
     producer = TransactionalProducer(cluster)
     producer.write("t", "before")
@@ -172,7 +173,7 @@ def test_firewall_restart(ctx):
 @pytest.mark.slow
 def test_new_addresses(ctx):
     """Every node gets a new address in a rolling restart."""
-    cluster = Cluster(ctx, 3, 3)
+    cluster = ProductionCluster(ctx, 3, 3)
     cluster.create("t", [1, 2], [2, 3], [3, 1])
     producer = TransactionalProducer(cluster)
     for node in cluster.nodes.values():
@@ -187,7 +188,7 @@ def test_new_addresses(ctx):
 @pytest.mark.slow
 def test_swapped_addresses(ctx):
     """Two brokers swap their addresses while DNS still has the old ones."""
-    cluster = Cluster(ctx, 3, is_proxied=True)
+    cluster = ProductionCluster(ctx, 3, is_proxied=True)
     cluster.create("t", [1, 3], min_insync_replicas=2)
     cluster.create("single", [1])
     cluster.write("t", "before")
@@ -210,7 +211,7 @@ def test_swapped_addresses(ctx):
 @pytest.mark.slow
 def test_new_advertised_address(ctx):
     """A broker returns with another host name and port."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2], min_insync_replicas=2)
     producer = TransactionalProducer(cluster)
     producer.write("t", "before")
@@ -226,7 +227,7 @@ def test_new_advertised_address(ctx):
 @pytest.mark.slow
 def test_isolated_leader(ctx):
     """An isolated leader acknowledges nothing with acks=all, and truncates its log when it returns."""
-    cluster = Cluster(ctx, 3, is_proxied=True)
+    cluster = ProductionCluster(ctx, 3, is_proxied=True)
     cluster.create("t", [1, 2])
     cluster.write("t", "before")
     cut = cluster.links(source=1) + cluster.links(target=1)
@@ -244,7 +245,7 @@ def test_isolated_leader(ctx):
 @pytest.mark.slow
 def test_idle_connections(ctx):
     """Idle connections and expiring SASL sessions do not disturb the cluster."""
-    cluster = Cluster(ctx, 3, settings={"connections.max.idle.ms": 3000, "connections.max.reauth.ms": 2500})
+    cluster = ProductionCluster(ctx, 3, settings={"connections.max.idle.ms": 3000, "connections.max.reauth.ms": 2500})
     cluster.create("t", [1, 2], min_insync_replicas=2)
     producer, before = TransactionalProducer(cluster), cluster.state("t")
     for value in text_batches.numbered(3):

@@ -7,8 +7,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from compat.lib import text_batches
-from compat.lib.cluster.node_requests import BROKER, new_id
-from compat.lib.cluster.requests import BROKER_RESOURCE, NOT_ENOUGH_REPLICAS, UNKNOWN_TOPIC_OR_PARTITION, Cluster, stays, succeeded
+from compat.lib.cluster.base import BROKER
+from compat.lib.cluster.broker import new_id
+from compat.lib.cluster.production import ProductionCluster
+from compat.lib.cluster.requests import BROKER_RESOURCE, NOT_ENOUGH_REPLICAS, UNKNOWN_TOPIC_OR_PARTITION, stays, succeeded
 from compat.lib.harness import eventually, expect_eq
 
 ELR = "eligible.leader.replicas.version"
@@ -42,7 +44,7 @@ def look_up(node, topic, **options):
 @pytest.mark.ci
 def test_elr_and_broker_min_isr(ctx):
     """Enabling ELR removes the min.insync.replicas of single brokers (KIP-966)."""
-    cluster = Cluster(ctx, 2, start=False)
+    cluster = ProductionCluster(ctx, 2, start=False)
     cluster.start("--feature", f"{ELR}=0")
     cluster.create("t", [1, 2])
     cluster.alter(None, min_insync_replicas=2)
@@ -57,7 +59,7 @@ def test_elr_and_broker_min_isr(ctx):
 
 def disable_elr_while_offline(ctx):
     """Returns a cluster in which ELR was disabled while both replicas of `t` were stopped."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [2, 3], min_insync_replicas=2)
     cluster.write("t", "v")
     for broker in (3, 2):
@@ -95,7 +97,7 @@ def test_elr_disabled_and_new_disk(ctx):
 @pytest.mark.slow
 def test_elr_enabled_again(ctx):
     """After ELR was enabled again, a partition waits for its leader although an earlier eligible replica is running."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [2, 3], min_insync_replicas=2)
     cluster.write("t", "v")
     cluster[3].stop()
@@ -114,7 +116,7 @@ def test_elr_enabled_again(ctx):
 @pytest.mark.slow
 def test_unregistered_voter(ctx):
     """Features are not upgraded until every voter has registered (KIP-919)."""
-    cluster = Cluster(ctx, 1, 3, start=False)
+    cluster = ProductionCluster(ctx, 1, 3, start=False)
     for node in cluster.nodes.values():
         node.format("--feature", "transaction.version=1")
     for node_id in (101, 102):
@@ -128,7 +130,7 @@ def test_unregistered_voter(ctx):
 @pytest.mark.ci
 def test_auto_creation_defaults(ctx):
     """Automatically created topics get the num.partitions and default.replication.factor of the broker (KIP-1211)."""
-    cluster = Cluster(ctx, 2, settings=AUTO_CREATION, start=False)
+    cluster = ProductionCluster(ctx, 2, settings=AUTO_CREATION, start=False)
     cluster[1].overrides.update({"num.partitions": 3, "default.replication.factor": 2})
     cluster[101].overrides["num.partitions"] = 2
     cluster.start()
@@ -141,7 +143,7 @@ def test_auto_creation_defaults(ctx):
 @pytest.mark.slow
 def test_auto_creation_as_client(ctx):
     """Topics are created automatically with the permissions and the quota of the client, not of the broker (KIP-590)."""
-    cluster = Cluster(ctx, 1, settings={**AUTO_CREATION, "num.partitions": 20})
+    cluster = ProductionCluster(ctx, 1, settings={**AUTO_CREATION, "num.partitions": 20})
     cluster.create("source", [1])
     cluster.commit("g", "source", 0)
     allow(cluster, "node", CLUSTER, "kafka-cluster", CLUSTER_ACTION)
@@ -166,7 +168,7 @@ def test_auto_creation_as_client(ctx):
 @pytest.mark.slow
 def test_requests_without_controller(ctx):
     """Clients get responses during an outage of the controller, although they need a new topic or producer id."""
-    cluster = Cluster(ctx, 1, settings=AUTO_CREATION)
+    cluster = ProductionCluster(ctx, 1, settings=AUTO_CREATION)
     broker = cluster[1]
     cluster[101].stop()
     # Later requests of the connection, such as Produce requests for other topics, wait for these responses.
@@ -182,7 +184,7 @@ def test_requests_without_controller(ctx):
 @pytest.mark.slow
 def test_forwarding_during_failover(ctx):
     """Forwarded requests complete at the next controller if the active one hangs (KIP-590)."""
-    cluster = Cluster(ctx, 1, 3, settings={"controller.socket.timeout.ms": 5000, "request.timeout.ms": 5000})
+    cluster = ProductionCluster(ctx, 1, 3, settings={"controller.socket.timeout.ms": 5000, "request.timeout.ms": 5000})
     cluster.create("t", [1])
     former = cluster.active_controller()
     former.pause()
@@ -203,7 +205,7 @@ def test_forwarding_during_failover(ctx):
 @pytest.mark.slow
 def test_complete_snapshot(ctx):
     """A restarted controller and a new broker get every kind of metadata from a snapshot (KIP-630)."""
-    cluster = Cluster(ctx, 2, settings={"metadata.log.max.record.bytes.between.snapshots": 2000, "metadata.log.segment.ms": 1000,
+    cluster = ProductionCluster(ctx, 2, settings={"metadata.log.max.record.bytes.between.snapshots": 2000, "metadata.log.segment.ms": 1000,
                                         "metadata.max.retention.bytes": 1, "metadata.max.retention.ms": 1, "delegation.token.secret.key": "secret"})
     cluster.create("eligible", [1, 2], min_insync_replicas=2)
     cluster.create("offline", [2])
@@ -254,7 +256,7 @@ def test_complete_snapshot(ctx):
 @pytest.mark.slow
 def test_mixed_replication_factors(ctx):
     """A topic with one replica accepts acks=all despite a higher min.insync.replicas, and does not delay a controlled shutdown."""
-    cluster = Cluster(ctx, 3, settings={"min.insync.replicas": 2})
+    cluster = ProductionCluster(ctx, 3, settings={"min.insync.replicas": 2})
     cluster.create("single", [2])
     cluster.create("t", [2, 3])
     for topic in ("single", "t"):
@@ -280,7 +282,7 @@ def test_mixed_replication_factors(ctx):
 @pytest.mark.slow
 def test_truncated_compacted_log(ctx):
     """A former leader truncates its compacted log after an unclean election, and compacts the new records."""
-    cluster = Cluster(ctx, 2)
+    cluster = ProductionCluster(ctx, 2)
     cluster.create("t", [1, 2], cleanup_policy="compact", segment_ms=100, min_cleanable_dirty_ratio=0)
     cluster.write("t", ("kept", "kept"))
     cluster[2].stop()

@@ -7,8 +7,9 @@ from contextlib import closing
 import pytest
 
 from compat.lib import text_batches
-from compat.lib.cluster.node_requests import new_id
-from compat.lib.cluster.requests import GROUP, RETRIED_AT_COORDINATOR, Cluster, TransactionalProducer, first_partition, stays, succeeded
+from compat.lib.cluster.broker import new_id
+from compat.lib.cluster.production import ProductionCluster
+from compat.lib.cluster.requests import GROUP, RETRIED_AT_COORDINATOR, TransactionalProducer, first_partition, stays, succeeded
 from compat.lib.harness import eventually, expect, expect_eq
 from compat.lib.text_batches import numbered
 
@@ -159,7 +160,7 @@ def groups(node):
 @pytest.mark.ci
 def test_more_internal_partitions(ctx):
     """Running brokers keep their groups and transactions when partitions are added to the internal topics."""
-    cluster = Cluster(ctx, 2)
+    cluster = ProductionCluster(ctx, 2)
     cluster.create("t", [1])
     # With two partitions, this name belongs to the second one.
     producer = TransactionalProducer(cluster, "a")
@@ -177,7 +178,7 @@ def test_more_internal_partitions(ctx):
 @pytest.mark.slow
 def test_load_below_min_isr(ctx):
     """A new coordinator lists its groups while the offsets topic is below min.insync.replicas."""
-    cluster = Cluster(ctx, 2, settings={"offsets.topic.replication.factor": 2, "min.insync.replicas": 2})
+    cluster = ProductionCluster(ctx, 2, settings={"offsets.topic.replication.factor": 2, "min.insync.replicas": 2})
     cluster.create("t", [1])
     cluster.commit("g", "t", 1)
     cluster.move(OFFSETS, [1, 2])
@@ -197,7 +198,7 @@ def test_load_below_min_isr(ctx):
 @pytest.mark.slow
 def test_compacted_consumer_group(ctx):
     """Members of a consumer group keep their partitions when a compacted offsets partition moves (KAFKA-19857)."""
-    cluster = Cluster(ctx, 2, settings=GROUP_SETTINGS)
+    cluster = ProductionCluster(ctx, 2, settings=GROUP_SETTINGS)
     cluster.create("t", *[[1]] * 6)
     cluster.create("u", [1])
     cluster.commit("g", "u", 5)
@@ -220,7 +221,7 @@ def test_compacted_consumer_group(ctx):
 @pytest.mark.slow
 def test_compacted_streams_group(ctx):
     """A streams group that has replaced a consumer group is loaded from a compacted offsets partition (KIP-1071)."""
-    cluster = Cluster(ctx, 2, settings=GROUP_SETTINGS)
+    cluster = ProductionCluster(ctx, 2, settings=GROUP_SETTINGS)
     cluster.create("t", *[[1]] * 4)
     cluster.commit("g", "t", 5)
     topology = {"Subtopologies": [{"SubtopologyId": "0", "SourceTopics": ["t"], "StateChangelogTopics": [{"Name": "g-changelog"}]}]}
@@ -242,7 +243,7 @@ def test_compacted_streams_group(ctx):
 @pytest.mark.slow
 def test_regex_without_coordinator(ctx):
     """A regex subscription follows the topics that changed while its coordinator was down (KIP-848)."""
-    cluster = Cluster(ctx, 2, settings=GROUP_SETTINGS)
+    cluster = ProductionCluster(ctx, 2, settings=GROUP_SETTINGS)
     for topic in ("t-grown", "t-deleted", "t-recreated"):
         cluster.create(topic, [1])
     member = Member(cluster, "g", SubscribedTopicRegex="t-.*")
@@ -262,7 +263,7 @@ def test_regex_without_coordinator(ctx):
 @pytest.mark.slow
 def test_expiry_after_move(ctx):
     """After a move of the coordinator, only the offsets without a subscriber expire (KIP-211)."""
-    cluster = Cluster(ctx, 2, settings={**GROUP_SETTINGS, "offsets.retention.minutes": 1, "offsets.retention.check.interval.ms": 500})
+    cluster = ProductionCluster(ctx, 2, settings={**GROUP_SETTINGS, "offsets.retention.minutes": 1, "offsets.retention.check.interval.ms": 500})
     for topic in "tu":
         cluster.create(topic, [1])
     members = {"named": Member(cluster, "named", SubscribedTopicNames=["t"]), "regex": Member(cluster, "regex", SubscribedTopicRegex="t.*"),
@@ -293,7 +294,7 @@ def start_share_group(cluster, topic, offset):
 def test_pruned_share_state(ctx):
     """A share group keeps its delivery counts when its pruned state, its coordinator and its leader move (KIP-932)."""
     settings = {"share.coordinator.state.topic.prune.interval.ms": 500, "share.coordinator.snapshot.update.records.per.snapshot": 3}
-    cluster = Cluster(ctx, 3, settings={**GROUP_SETTINGS, **settings})
+    cluster = ProductionCluster(ctx, 3, settings={**GROUP_SETTINGS, **settings})
     cluster.create("t", [1])
     member = ShareMember(cluster, "g", SubscribedTopicNames=["t"])
     settle([member], 1)
@@ -315,7 +316,7 @@ def test_pruned_share_state(ctx):
 @pytest.mark.slow
 def test_share_state_offline(ctx):
     """A share group reads a partition that was added while its state was offline, and is reset after moves (KIP-932)."""
-    cluster = Cluster(ctx, 2, settings=GROUP_SETTINGS)
+    cluster = ProductionCluster(ctx, 2, settings=GROUP_SETTINGS)
     cluster.create("t", [1])
     cluster.write("t", numbered(3))
     member = ShareMember(cluster, "g", SubscribedTopicNames=["t"])
@@ -342,7 +343,7 @@ def test_share_state_offline(ctx):
 @pytest.mark.slow
 def test_epoch_per_transaction(ctx):
     """A producer switches to transaction.version 2, and its retries reach new coordinators and leaders (KIP-890)."""
-    cluster = Cluster(ctx, 2, start=False)
+    cluster = ProductionCluster(ctx, 2, start=False)
     cluster.start("--feature", "transaction.version=1")
     cluster.create("t", [1])
     producer = TransactionalProducer(cluster)
@@ -379,7 +380,7 @@ def test_epoch_per_transaction(ctx):
 @pytest.mark.slow
 def test_hanging_transactions(ctx):
     """Hanging transactions of a topic and of the offsets topic are aborted on new replicas (KIP-664)."""
-    cluster = Cluster(ctx, 2, settings={"transaction.partition.verification.enable": "false"})
+    cluster = ProductionCluster(ctx, 2, settings={"transaction.partition.verification.enable": "false"})
     cluster.create("t", [1])
     cluster.commit("g", "t", 1)
     producer = TransactionalProducer(cluster)

@@ -2,7 +2,8 @@
 
 import pytest
 
-from compat.lib.cluster.requests import Cluster, TransactionalProducer, stays
+from compat.lib.cluster.production import ProductionCluster
+from compat.lib.cluster.requests import TransactionalProducer, stays
 from compat.lib.harness import eventually
 from compat.lib.text_batches import numbered
 
@@ -19,7 +20,7 @@ def damage(cluster, node_id, offset):
 @pytest.mark.ci
 def test_reassignment(ctx):
     """A reassignment does not delete the only intact copy of a batch."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
     cluster.write("t", *numbered(5))
     damage(cluster, 1, offset=2)
@@ -32,7 +33,7 @@ def test_reassignment(ctx):
 @pytest.mark.slow
 def test_abort_marker(ctx):
     """A damaged abort marker does not make aborted records visible on a new replica."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
     producer = TransactionalProducer(cluster)
     for value, commit in (("aborted", False), ("committed", True)):
@@ -47,7 +48,7 @@ def test_abort_marker(ctx):
 
 def test_eligible_replica(ctx):
     """An eligible replica keeps the records after a damaged batch."""
-    cluster = Cluster(ctx, 2)
+    cluster = ProductionCluster(ctx, 2)
     cluster.create("t", [1, 2], min_insync_replicas=2)
     cluster.write("t", *numbered(20))
     damage(cluster, 2, offset=1)

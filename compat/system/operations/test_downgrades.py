@@ -6,8 +6,9 @@ from contextlib import closing
 
 import pytest
 
-from compat.lib.cluster.node_requests import new_id
-from compat.lib.cluster.requests import GROUP, Cluster, succeeded
+from compat.lib.cluster.broker import new_id
+from compat.lib.cluster.production import ProductionCluster
+from compat.lib.cluster.requests import GROUP, succeeded
 from compat.lib.harness import eventually
 from compat.lib.text_batches import numbered
 
@@ -27,7 +28,7 @@ def test_consumer_and_streams_groups(ctx):
     """Members fall back to the classic protocol with their offsets after group.version and streams.version were downgraded."""
     timeouts = {f"group.{kind}.{bound}{key}": value for kind in ("consumer", "streams") for bound in ("", "min.")
                 for key, value in (("session.timeout.ms", 6000), ("heartbeat.interval.ms", 1000))}
-    cluster = Cluster(ctx, 1, 0, settings=timeouts)
+    cluster = ProductionCluster(ctx, 1, 0, settings=timeouts)
     cluster.create("t", [1])
     joins = {
         "ConsumerGroupHeartbeat": {"SubscribedTopicNames": ["t"], "TopicPartitions": []},
@@ -59,7 +60,7 @@ def test_consumer_and_streams_groups(ctx):
 def test_share_group(ctx):
     """A share group gets only its unacknowledged records after share.version was downgraded and upgraded again (KIP-932)."""
     state_topic = {f"share.coordinator.state.topic.{key}": 1 for key in ("num.partitions", "replication.factor", "min.isr")}
-    cluster = Cluster(ctx, 1, 0, settings={**state_topic, "group.share.record.lock.duration.ms": 15000, "group.share.assignment.interval.ms": 0})
+    cluster = ProductionCluster(ctx, 1, 0, settings={**state_topic, "group.share.record.lock.duration.ms": 15000, "group.share.assignment.interval.ms": 0})
     cluster.create("t", [1])
     cluster.write("t", numbered(4))
     setting = {"ResourceType": 32, "ResourceName": "g", "Configs": [{"Name": "share.auto.offset.reset", "Value": "earliest"}]}

@@ -7,7 +7,8 @@ from contextlib import ExitStack
 import pytest
 
 from compat.lib import text_batches
-from compat.lib.cluster.requests import Cluster, TransactionalProducer, ottla, succeeded
+from compat.lib.cluster.production import ProductionCluster
+from compat.lib.cluster.requests import TransactionalProducer, ottla, succeeded
 from compat.lib.disks import Disk
 from compat.lib.harness import eventually
 from compat.lib.ports import free_ports
@@ -44,7 +45,7 @@ def expect_no_loss_if_broker_1_starts_first(cluster):
 @pytest.mark.ottla
 def test_deleted_replica(ctx):
     """An eligible replica whose directory was deleted to free space is not elected."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     with_two_eligible_replicas(cluster)
     shutil.rmtree(cluster[1].replica_dir("t"))
     expect_no_loss_if_broker_1_starts_first(cluster)
@@ -54,7 +55,7 @@ def test_deleted_replica(ctx):
 @pytest.mark.slow
 def test_intact_partition_waits(ctx):
     """A broker with a missing log also leaves the ELR of an intact partition, which waits for its other replica."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("intact", [1, 2], min_insync_replicas=2)
     cluster.write("intact", "v")
     with_two_eligible_replicas(cluster)
@@ -70,7 +71,7 @@ def test_intact_partition_waits(ctx):
 @pytest.mark.slow
 def test_removed_disk(ctx):
     """An eligible replica whose disk was removed from log.dirs is not elected."""
-    cluster = Cluster(ctx, 2, log_dirs=2)
+    cluster = ProductionCluster(ctx, 2, log_dirs=2)
     removed = cluster[1].log_dirs[1]
     cluster[1].call("AlterReplicaLogDirs", Dirs=[{"Path": str(removed), "Topics": [{"Name": "t", "Partitions": [0]}]}])
     with_two_eligible_replicas(cluster)
@@ -82,7 +83,7 @@ def test_removed_disk(ctx):
 def test_hole_in_metadata_log(ctx):
     """A broker fetches the metadata that a power failure has lost in the middle of its log."""
     # `ottla check` runs outside the node, where its host name is unknown.
-    cluster = Cluster(ctx, 2, is_advertised=True)
+    cluster = ProductionCluster(ctx, 2, is_advertised=True)
     cluster.create("t", [1, 2])
     cluster.write("t", "v")
     cluster[2].kill9()
@@ -107,7 +108,7 @@ def cut_power_with_holes(cluster, index):
 @pytest.mark.ci
 def test_holes_in_all_replicas(ctx):
     """A partition continues by itself after a power failure has damaged the same unsynced batch on all its replicas."""
-    cluster = Cluster(ctx, 2)
+    cluster = ProductionCluster(ctx, 2)
     cluster.create("t", [1, 2], min_insync_replicas=2)
     cluster.write("t", *numbered(20))
     cut_power_with_holes(cluster, 15)
@@ -119,7 +120,7 @@ def test_holes_in_all_replicas(ctx):
 @pytest.mark.ottla
 def test_holes_in_all_replicas_with_transactions(ctx):
     """The hole has replaced an abort marker. The partition continues, and the next marker does not commit the aborted record."""
-    cluster = Cluster(ctx, 2)
+    cluster = ProductionCluster(ctx, 2)
     cluster.create("t", [1, 2], min_insync_replicas=2)
     producer = TransactionalProducer(cluster)
     for value, commit in (("aborted", False), ("committed", True)):
@@ -140,7 +141,7 @@ def test_holes_in_all_replicas_with_transactions(ctx):
 @pytest.mark.slow
 def test_full_disks(ctx):
     """DeleteRecords frees space on all replicas after their disks have run full."""
-    cluster = Cluster(ctx, 2, start=False)
+    cluster = ProductionCluster(ctx, 2, start=False)
     with ExitStack() as stack:
         for broker in cluster.brokers:
             stack.enter_context(Disk(broker.log_dirs[0], size_mib=24))
@@ -166,7 +167,7 @@ def test_full_disks(ctx):
 def test_negative_offset(ctx):
     """A committed offset of -1 causes no lag in the metrics."""
     (port,) = free_ports(1)
-    cluster = Cluster(ctx, 1, start=False)
+    cluster = ProductionCluster(ctx, 1, start=False)
     cluster[1].overrides["ottla.metrics.listeners"] = f"127.0.0.1:{port}"
     cluster.start()
     cluster.create("t", [1])
@@ -185,7 +186,7 @@ def test_negative_offset(ctx):
 @pytest.mark.slow
 def test_health_through_isolated_broker(ctx):
     """The health check names the cause if its broker is cut off from the controller."""
-    cluster = Cluster(ctx, 3, is_proxied=True)
+    cluster = ProductionCluster(ctx, 3, is_proxied=True)
     cluster.create("t", [1, 2, 3], min_insync_replicas=2)
     for link in cluster.links(3, 101):
         link.drop()

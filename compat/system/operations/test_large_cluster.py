@@ -14,7 +14,8 @@ from functools import partial
 import pytest
 
 from compat.lib import history
-from compat.lib.cluster.requests import Cluster, succeeded
+from compat.lib.cluster.production import ProductionCluster
+from compat.lib.cluster.requests import succeeded
 from compat.lib.harness import eventually
 from compat.lib.text_batches import encode, numbered
 
@@ -70,7 +71,7 @@ def test_history(ctx):
     """Exactly once on 20 nodes with 20,000 partitions, while brokers and the active controller are killed, stopped and paused.
 
     The checker writes to its own topics. The other partitions have one record each. They fail over too, and the checker reassigns some."""
-    cluster = Cluster(ctx, 17, 3, settings={**DEFAULT_INTERVALS, "min.insync.replicas": 2, "transaction.state.log.min.isr": 2,
+    cluster = ProductionCluster(ctx, 17, 3, settings={**DEFAULT_INTERVALS, "min.insync.replicas": 2, "transaction.state.log.min.isr": 2,
                                             "offsets.topic.num.partitions": 17, "transaction.state.log.num.partitions": 17})
     names = create_topics(cluster, 200)
     assert write_to_all(cluster, names) == {0}
@@ -97,7 +98,7 @@ def test_history(ctx):
 def test_connections_leave_files_for_segments(ctx):
     """A broker whose clients use all connections leads and follows more replicas than it has file descriptors left (decision 38)."""
     open_files = 4096
-    cluster = Cluster(ctx, settings=DEFAULT_INTERVALS, start=False)
+    cluster = ProductionCluster(ctx, settings=DEFAULT_INTERVALS, start=False)
     crowded = cluster[1]
     crowded.wrapper = ["prlimit", f"--nofile={open_files}"]
     cluster.start()
@@ -121,7 +122,7 @@ def test_connections_leave_files_for_segments(ctx):
 
 def test_replica_limit(ctx):
     """A broker at its limit gets no new partitions, also after a controller failover. It still serves and accepts reassignments (decision 39)."""
-    cluster = Cluster(ctx, 4, 3, start=False)
+    cluster = ProductionCluster(ctx, 4, 3, start=False)
     cluster[1].overrides["ottla.broker.max.replicas"] = str(PER_TOPIC)
     cluster.start()
     assert "limits new partitions limit=100" in cluster[1].log_text()
@@ -161,7 +162,7 @@ def fenced_brokers(cluster):
 def test_short_sessions_with_a_hanging_controller(ctx):
     """The next controller fences a broker that hangs too, but none of those that still wait for its predecessor (decision 40)."""
     # The election begins shortly after the brokers have repeated their first request to the hanging controller.
-    cluster = Cluster(ctx, 4, 3, settings={**SHORT_SESSIONS, "controller.quorum.fetch.timeout.ms": 3000})
+    cluster = ProductionCluster(ctx, 4, 3, settings={**SHORT_SESSIONS, "controller.quorum.fetch.timeout.ms": 3000})
     cluster.create("orders", [4, 1, 2])
     cluster.write("orders", *numbered(1))
     cluster.active_controller().pause()
@@ -174,7 +175,7 @@ def test_short_sessions_with_a_hanging_controller(ctx):
 @pytest.mark.alone
 def test_flood_of_admin_requests(ctx):
     """Slow admin requests neither end the sessions of healthy brokers nor prevent a failover, and each one gets a response (decision 40)."""
-    cluster = Cluster(ctx, 4, 3, settings={"broker.session.timeout.ms": 2000})
+    cluster = ProductionCluster(ctx, 4, 3, settings={"broker.session.timeout.ms": 2000})
     cluster.create("orders", [4, 1, 2])
     controller, epoch = cluster.active_controller(), cluster.quorum()["LeaderEpoch"]
     acl = {"ResourceType": 2, "ResourcePatternType": 3, "Principal": "User:alice", "Host": "*", "Operation": 3, "PermissionType": 3}

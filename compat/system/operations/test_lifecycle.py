@@ -8,9 +8,10 @@ from contextlib import suppress
 import pytest
 
 from compat.lib import build
+from compat.lib.cluster.base import BROKER
 from compat.lib.cluster.inter_node import DOMAIN, PASSWORD, PLAIN, USER
-from compat.lib.cluster.node_requests import BROKER
-from compat.lib.cluster.requests import BROKER_RESOURCE, TOPIC_RESOURCE, Cluster, TransactionalProducer, stays, succeeded
+from compat.lib.cluster.production import ProductionCluster
+from compat.lib.cluster.requests import BROKER_RESOURCE, TOPIC_RESOURCE, TransactionalProducer, stays, succeeded
 from compat.lib.harness import CheckFailed, eventually, expect
 from compat.lib.text_batches import numbered
 
@@ -19,7 +20,7 @@ CLUSTER_RESOURCE, LITERAL, ALLOW, CREATE, CLUSTER_ACTION = 4, 3, 3, 5, 9
 
 def two_brokers(ctx, settings=None, start=True, **options):
     """Returns a cluster of the combined node 1 and the broker 2."""
-    cluster = Cluster(ctx, 1, 0, settings, start=False, **options)
+    cluster = ProductionCluster(ctx, 1, 0, settings, start=False, **options)
     cluster.add(BROKER, 2)
     if start:
         cluster.start()
@@ -48,7 +49,7 @@ def metadata_bytes(node):
 
 def with_default_signals(ctx):
     """Returns a cluster of one node that inherits no ignored signal, even if the suite runs with nohup or in the background."""
-    cluster = Cluster(ctx, 1, 0, start=False)
+    cluster = ProductionCluster(ctx, 1, 0, start=False)
     command = cluster[1]._command
     cluster[1]._command = lambda: ["env", "--default-signal", *command()]
     cluster.start()
@@ -63,7 +64,7 @@ def with_default_signals(ctx):
 @pytest.mark.slow
 def test_refused_registration(ctx):
     """A broker with the directory id of its predecessor waits until that broker is unregistered."""
-    cluster = Cluster(ctx, 1)
+    cluster = ProductionCluster(ctx, 1)
     cluster[1].stop()
     successor = cluster.add(BROKER, 2).format()
     old, new = (node.data_dir / "meta.properties" for node in cluster.brokers)
@@ -121,7 +122,7 @@ def test_unregistered_while_running(ctx):
 @pytest.mark.slow
 def test_least_privilege(ctx):
     """Brokers that are no super users replicate transactions with ClusterAction and Create."""
-    cluster = Cluster(ctx, 2, start=False)
+    cluster = ProductionCluster(ctx, 2, start=False)
     login = "listener.name.controller.plain.sasl.jaas.config"
     cluster[101].overrides[login] = f'{PLAIN} username="{USER}" password="{PASSWORD}" user_{USER}="{PASSWORD}" user_broker="broker";'
     for node in cluster.brokers:
@@ -153,7 +154,7 @@ def test_least_privilege(ctx):
 def test_slow_catch_up(ctx):
     """A new broker needs longer for the metadata log than initial.broker.registration.timeout.ms."""
     settings = {"metadata.max.idle.interval.ms": 0, "broker.heartbeat.interval.ms": 3000, "broker.session.timeout.ms": 18000}
-    cluster = Cluster(ctx, 1, 0, settings, is_proxied=True)
+    cluster = ProductionCluster(ctx, 1, 0, settings, is_proxied=True)
     cluster.create("t", [1])
     for number in range(200):
         succeeded(set_config(cluster[1].call, "t", "retention.bytes", 1000000 + number, TOPIC_RESOURCE))
@@ -170,7 +171,7 @@ def test_slow_catch_up(ctx):
 @pytest.mark.slow
 def test_startup_limit(ctx):
     """A broker without a controller gives up after server.max.startup.time.ms."""
-    cluster = Cluster(ctx, 1, settings={"server.max.startup.time.ms": 3000, "initial.broker.registration.timeout.ms": 600000}, start=False)
+    cluster = ProductionCluster(ctx, 1, settings={"server.max.startup.time.ms": 3000, "initial.broker.registration.timeout.ms": 600000}, start=False)
     node = cluster[1].format().launch()
     eventually(lambda: not node.running(), "the broker exits", 20)
     assert node.process.returncode == 1, "exit code"
@@ -262,7 +263,7 @@ def test_sigquit(ctx):
 @pytest.mark.ci
 def test_thread_counts(ctx):
     """A cluster-wide thread count is compared with that of the broker, not of the controller."""
-    cluster = Cluster(ctx, 1, start=False)
+    cluster = ProductionCluster(ctx, 1, start=False)
     cluster[1].overrides["num.replica.fetchers"] = 4
     cluster.start()
     cluster.alter(None, num_replica_fetchers=8)
@@ -273,7 +274,7 @@ def test_thread_counts(ctx):
 @pytest.mark.slow
 def test_no_connections(ctx):
     """A broker ignores a max.connections of 0 that was sent to the controller directly."""
-    cluster = Cluster(ctx, 1)
+    cluster = ProductionCluster(ctx, 1)
     cluster.create("t", [1])
     cluster.write("t", "v")
     # The controller may refuse or store it.
@@ -285,7 +286,7 @@ def test_no_connections(ctx):
 @pytest.mark.ottla
 def test_invalid_default(ctx):
     """The controller does not replace a default of the cluster with an invalid value."""
-    cluster = Cluster(ctx, 1)
+    cluster = ProductionCluster(ctx, 1)
     for key, value in (("min.insync.replicas", 0), ("log.retention.ms", "7d")):
         assert set_config(cluster[101].call_controller, "", key, value)["ErrorCode"], f"the controller accepted {key}={value}"
 
@@ -293,7 +294,7 @@ def test_invalid_default(ctx):
 @pytest.mark.ci
 def test_cordoning_at_controller(ctx):
     """The controller uncordons directories of a stopped broker, but cordons none (KIP-1066)."""
-    cluster = Cluster(ctx, 1, log_dirs=3)
+    cluster = ProductionCluster(ctx, 1, log_dirs=3)
     first, second, third = cluster[1].log_dirs
     cluster.alter(1, cordoned_log_dirs=f"{first},{second}")
     cluster[1].stop()
@@ -307,7 +308,7 @@ def test_cordoning_at_controller(ctx):
 @pytest.mark.slow
 def test_dynamic_users(ctx):
     """A SASL listener keeps the users of the file if a dynamic login module is stored."""
-    cluster = Cluster(ctx, 1, 0, {"metadata.log.max.snapshot.interval.ms": 1000})
+    cluster = ProductionCluster(ctx, 1, 0, {"metadata.log.max.snapshot.interval.ms": 1000})
     node = cluster[1]
     succeeded(set_config(node.call, 1, "listener.name.apps.plain.sasl.jaas.config", f'{PLAIN} user_alice="alice" user_carol="carol";'))
 
@@ -326,7 +327,7 @@ def test_dynamic_users(ctx):
 @pytest.mark.slow
 def test_controller_election_settings(ctx):
     """Unclean elections can be enabled for the id of the controller, but min.insync.replicas cannot be set for it."""
-    cluster = Cluster(ctx, 2)
+    cluster = ProductionCluster(ctx, 2)
     assert set_config(cluster[101].call_controller, 101, "min.insync.replicas", 2)["ErrorCode"], "the controller accepted min.insync.replicas"
     succeeded(set_config(cluster[101].call_controller, 101, "unclean.leader.election.enable", "true"))
     cluster.create("t", [1, 2])

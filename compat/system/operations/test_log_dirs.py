@@ -7,7 +7,8 @@ import shutil
 import pytest
 
 from compat.lib import text_batches
-from compat.lib.cluster.requests import Cluster, TransactionalProducer, stays, succeeded
+from compat.lib.cluster.production import ProductionCluster
+from compat.lib.cluster.requests import TransactionalProducer, stays, succeeded
 from compat.lib.harness import eventually, expect
 from compat.lib.text_batches import numbered
 
@@ -18,7 +19,7 @@ PARTITIONS = range(4)
 
 def with_records(ctx, **options):
     """Returns a cluster whose broker 1 leads the partitions of `t`. Both of its log directories have some of them."""
-    cluster = Cluster(ctx, 3, log_dirs=2, **options)
+    cluster = ProductionCluster(ctx, 3, log_dirs=2, **options)
     cluster.create("t", *([1, 2] for _ in PARTITIONS))
     for partition in PARTITIONS:
         cluster.write("t", f"v{partition}", partition=partition)
@@ -134,7 +135,7 @@ def test_without_metadata_log(ctx):
 
 def test_restored(ctx):
     """A broker that is restored from an old backup does not replace newer records."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2], min_insync_replicas=2)
     cluster.write("t", "old")
     broker, backup = cluster[1], ctx.work_dir / "backup"
@@ -154,7 +155,7 @@ def test_restored(ctx):
 
 def test_empty_last_replica(ctx):
     """The last member of the ISR returns with an empty disk, and is not elected (KIP-966)."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2], min_insync_replicas=2)
     cluster.write("t", "v")
     cluster[2].stop()
@@ -167,7 +168,7 @@ def test_empty_last_replica(ctx):
 
 def test_crash_during_move(ctx):
     """A move between disks continues after a crash, with an open transaction."""
-    cluster = Cluster(ctx, 2, log_dirs=2, settings={"replica.fetch.max.bytes": 20000})
+    cluster = ProductionCluster(ctx, 2, log_dirs=2, settings={"replica.fetch.max.bytes": 20000})
     broker = cluster[1]
     cluster.create("t", [1])
     values = [value.ljust(10000) for value in numbered(150)]
@@ -190,7 +191,7 @@ def test_crash_during_move(ctx):
 @pytest.mark.ci
 def test_chosen_in_advance(ctx):
     """A reassignment puts a new replica on the disk that was chosen for it in advance."""
-    cluster = Cluster(ctx, 2, log_dirs=3)
+    cluster = ProductionCluster(ctx, 2, log_dirs=3)
     for index, log_dir in enumerate([cluster[2].log_dirs[2]] * 2):
         topic = f"t{index}"
         cluster.create(topic, [1])
@@ -201,7 +202,7 @@ def test_chosen_in_advance(ctx):
 
 def test_internal_topics_move(ctx):
     """Coordinators keep their state while their partitions move between disks."""
-    cluster = Cluster(ctx, 1, log_dirs=2)
+    cluster = ProductionCluster(ctx, 1, log_dirs=2)
     broker = cluster[1]
     cluster.create("t", [1])
     producer = TransactionalProducer(cluster)
@@ -221,7 +222,7 @@ def test_internal_topics_move(ctx):
 
 def test_destination_fails(ctx):
     """A move between disks is abandoned if its destination fails."""
-    cluster = Cluster(ctx, 1, log_dirs=3, settings={"replica.fetch.max.bytes": 20000, "replica.high.watermark.checkpoint.interval.ms": 500})
+    cluster = ProductionCluster(ctx, 1, log_dirs=3, settings={"replica.fetch.max.bytes": 20000, "replica.high.watermark.checkpoint.interval.ms": 500})
     broker = cluster[1]
     cluster.create("t", [1])
     values = [value.ljust(10000) for value in numbered(150)]
@@ -239,7 +240,7 @@ def test_destination_fails(ctx):
 
 def test_cordoned(ctx):
     """No new partition is placed on a cordoned directory or broker (KIP-1066)."""
-    cluster = Cluster(ctx, 3, log_dirs=2)
+    cluster = ProductionCluster(ctx, 3, log_dirs=2)
     cluster.alter(1, cordoned_log_dirs=cluster[1].log_dirs[0])
     cluster.alter(3, cordoned_log_dirs="*")
 

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from compat.lib.cluster.requests import Cluster, ottla
+from compat.lib.cluster.production import ProductionCluster
+from compat.lib.cluster.requests import ottla
 from compat.lib.harness import eventually, expect_eq
 from compat.lib.text_batches import numbered
 
@@ -29,7 +30,7 @@ def remove_segment(path):
 
 def accept_a_loss(ctx):
     """Returns a cluster whose only replica has dropped the damaged record v1, and the content of the intact segment."""
-    cluster = Cluster(ctx, 2)
+    cluster = ProductionCluster(ctx, 2)
     cluster.create("t", [1])
     cluster.write("t", *numbered(3))
     original = cluster[1].segments("t")[0].read_bytes()
@@ -78,7 +79,7 @@ def test_apache_kafka_starts_with_a_quarantine(ctx):
 @pytest.mark.ci
 def test_merged_segments_return(ctx):
     """Segments from before a compaction are copied into the directories of all replicas. No replica loses a key."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2], cleanup_policy="compact", segment_ms=1, min_cleanable_dirty_ratio=0, min_compaction_lag_ms=3_600_000)
     for value in numbered(6):
         count = len(cluster[1].segments("t"))
@@ -103,7 +104,7 @@ def test_merged_segments_return(ctx):
 @pytest.mark.parametrize("index", [0, 1, 3])
 def test_segment_is_removed(ctx, index, is_running):
     """The first, a middle or the active segment of the leader is removed with its indexes. All replicas end up with all records."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2], segment_bytes=1 << 20)
     cluster.write("t", *LARGE)
     if not is_running:
@@ -122,7 +123,7 @@ def test_segment_is_removed(ctx, index, is_running):
 @pytest.mark.ci
 def test_first_segment_is_removed_from_all_replicas(ctx):
     """The operator frees space on all stopped brokers. The log starts later, as in Apache Kafka."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2], segment_bytes=1 << 20)
     cluster.write("t", *LARGE)
     for node_id in (2, 1):

@@ -6,8 +6,10 @@ import time
 
 import pytest
 
-from compat.lib.cluster.node_requests import BROKER, COMBINED, CONTROLLER, new_id
-from compat.lib.cluster.requests import SESSION_TIMEOUT_S, Cluster, TransactionalProducer, stays, succeeded
+from compat.lib.cluster.base import BROKER, COMBINED, CONTROLLER
+from compat.lib.cluster.broker import new_id
+from compat.lib.cluster.production import SESSION_TIMEOUT_S, ProductionCluster
+from compat.lib.cluster.requests import TransactionalProducer, stays, succeeded
 from compat.lib.harness import eventually
 from compat.system.operations.quorum import METADATA, SHORT_METADATA_LOG, add_voter, expect_working, remove_voter
 
@@ -19,7 +21,7 @@ REGISTER_CONTROLLER_RECORD = "\x01\x1b"
 
 def test_registrations(ctx):
     """Each controller registers once."""
-    cluster = Cluster(ctx, 1, 3)
+    cluster = ProductionCluster(ctx, 1, 3)
 
     def count():
         return sum(value.startswith(REGISTER_CONTROLLER_RECORD) for value in cluster[101].stored(METADATA))
@@ -32,7 +34,7 @@ def test_registrations(ctx):
 @pytest.mark.ci
 def test_first_node_without_disk(ctx):
     """The first node of a grown cluster does not found another one when it starts without its disk."""
-    cluster = Cluster(ctx, 3, 0, is_dynamic=True, start=False)
+    cluster = ProductionCluster(ctx, 3, 0, is_dynamic=True, start=False)
     first = cluster[1]
     cluster.voters = [first]
     cluster.start()
@@ -48,7 +50,7 @@ def test_first_node_without_disk(ctx):
 @pytest.mark.ottla
 def test_replaced_controllers(ctx):
     """All controllers are replaced while the brokers only know the old ones."""
-    cluster = Cluster(ctx, 2, 1, is_dynamic=True)
+    cluster = ProductionCluster(ctx, 2, 1, is_dynamic=True)
     cluster.create("t", [1, 2])
     before = cluster.state("t")
     for old_id in (101, 102):
@@ -67,7 +69,7 @@ def test_replaced_controllers(ctx):
 @pytest.mark.ci
 def test_new_disk(ctx):
     """A controller gets a new disk and becomes a voter again."""
-    cluster = Cluster(ctx, 1, 3, is_dynamic=True)
+    cluster = ProductionCluster(ctx, 1, 3, is_dynamic=True)
     cluster.create("t", [1])
     node = cluster.active_controller()
     node.kill9()
@@ -81,7 +83,7 @@ def test_new_disk(ctx):
 
 def test_renamed_voter(ctx):
     """A dynamic voter returns with another host name."""
-    cluster = Cluster(ctx, 1, 3, is_dynamic=True)
+    cluster = ProductionCluster(ctx, 1, 3, is_dynamic=True)
     for node in cluster.voters:
         node.stop()
         node.name = "new-" + node.name
@@ -93,7 +95,7 @@ def test_renamed_voter(ctx):
 
 def test_outage(ctx):
     """Brokers serve records and transactions during an outage of all controllers, and keep their partitions afterwards."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
     producer, before = TransactionalProducer(cluster), cluster.state("t")
     cluster.commit("g", "t", 0)
@@ -110,7 +112,7 @@ def test_outage(ctx):
 
 def test_paused_controller(ctx):
     """A controller that was paused for longer than the session timeout elects no new leaders uncleanly."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2], min_insync_replicas=2)
     cluster.write("t", "before")
     cluster[101].pause()
@@ -125,7 +127,7 @@ def test_paused_controller(ctx):
 
 def test_snapshot(ctx):
     """A running broker that has missed part of the metadata log applies the deletions in the snapshot."""
-    cluster = Cluster(ctx, 2, is_proxied=True, settings={**SHORT_METADATA_LOG, "request.timeout.ms": 8000})
+    cluster = ProductionCluster(ctx, 2, is_proxied=True, settings={**SHORT_METADATA_LOG, "request.timeout.ms": 8000})
     broker = cluster[2]
     for topic in ("deleted", "recreated", "moved", "limited"):
         cluster.create(topic, [1, 2], max_message_bytes=200)
@@ -165,7 +167,7 @@ def test_snapshot(ctx):
 @pytest.mark.ottla
 def test_duplicate_id(ctx):
     """A second process with the id of a running broker does not disturb it."""
-    cluster = Cluster(ctx, 2)
+    cluster = ProductionCluster(ctx, 2)
     cluster.create("t", [1, 2])
     cluster.write("t", "before")
     before, original = cluster.state("t"), cluster[1]
@@ -181,7 +183,7 @@ def test_duplicate_id(ctx):
 
 def test_wrong_cluster_id(ctx):
     """A voter that was formatted for another cluster does not disturb the quorum."""
-    cluster = Cluster(ctx, 1, 3)
+    cluster = ProductionCluster(ctx, 1, 3)
     node = next(voter for voter in cluster.voters if voter is not cluster.active_controller())
     node.stop()
     epoch = cluster.quorum()["LeaderEpoch"]
@@ -198,7 +200,7 @@ def test_wrong_cluster_id(ctx):
 @pytest.mark.ci
 def test_unregistered(ctx):
     """A running broker that is unregistered by mistake returns with its records after a restart."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     for topic, replicas in (("t", [2, 1]), ("single", [2])):
         cluster.create(topic, replicas)
         cluster.write(topic, "v")
@@ -212,7 +214,7 @@ def test_unregistered(ctx):
 
 def test_separate_roles(ctx):
     """A combined node becomes a broker after the quorum has moved to a dedicated controller."""
-    cluster = Cluster(ctx, 1, 0, is_dynamic=True)
+    cluster = ProductionCluster(ctx, 1, 0, is_dynamic=True)
     cluster.create("t", [1])
     cluster.write("t", "v")
     controller = cluster.add(CONTROLLER, 101).format().start()
@@ -233,7 +235,7 @@ def test_separate_roles(ctx):
 
 def test_static_to_dynamic(ctx):
     """A static quorum becomes a dynamic one, and grows."""
-    cluster = Cluster(ctx, 1, 2)
+    cluster = ProductionCluster(ctx, 1, 2)
     update = [{"Feature": "kraft.version", "MaxVersionLevel": 1, "UpgradeType": 1}]
     eventually(lambda: succeeded(cluster.any.call("UpdateFeatures", FeatureUpdates=update)), "kraft.version is upgraded")
     cluster.is_dynamic = True
@@ -245,7 +247,7 @@ def test_static_to_dynamic(ctx):
 
 def test_metadata_upgrade(ctx):
     """The metadata version is upgraded from 3.6 while it runs, and a disk is added."""
-    cluster = Cluster(ctx, 3, start=False)
+    cluster = ProductionCluster(ctx, 3, start=False)
     cluster.start("--release-version", "3.6-IV2")
     cluster.create("t", [1, 2])
     producer = TransactionalProducer(cluster)
@@ -263,7 +265,7 @@ def test_metadata_upgrade(ctx):
 
 def test_cold_restart(ctx):
     """The whole cluster stops with the controllers first, and starts with the brokers first."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     topics = {"one": [3], "two": [1, 2], "three": [2, 3, 1]}
     for topic, replicas in topics.items():
         cluster.create(topic, replicas, min_insync_replicas=2)
@@ -283,7 +285,7 @@ def test_cold_restart(ctx):
 @pytest.mark.ci
 def test_producer_ids(ctx):
     """Producer ids are unique across restarts of brokers and failovers of the controller."""
-    cluster = Cluster(ctx, 2, 3)
+    cluster = ProductionCluster(ctx, 2, 3)
     ids = []
     for _ in range(2):
         for broker in cluster.brokers:

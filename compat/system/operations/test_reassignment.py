@@ -3,8 +3,9 @@
 import pytest
 
 from compat.lib import text_batches
-from compat.lib.cluster.node_requests import BROKER
-from compat.lib.cluster.requests import GROUP, TRANSACTION, Cluster, TransactionalProducer, stays, succeeded
+from compat.lib.cluster.base import BROKER
+from compat.lib.cluster.production import ProductionCluster
+from compat.lib.cluster.requests import GROUP, TRANSACTION, TransactionalProducer, stays, succeeded
 from compat.lib.harness import eventually
 from compat.lib.text_batches import numbered
 
@@ -28,7 +29,7 @@ def throttle(cluster, topic, bytes_per_s):
 
 def test_cancelled(ctx):
     """A cancelled reassignment removes the new replicas, and can be started again."""
-    cluster = Cluster(ctx, settings={"replica.fetch.max.bytes": 20000})
+    cluster = ProductionCluster(ctx, settings={"replica.fetch.max.bytes": 20000})
     cluster.create("t", [1, 2])
     values = [value.ljust(10000) for value in numbered(20)]
     cluster.write("t", *values)
@@ -47,7 +48,7 @@ def test_cancelled(ctx):
 @pytest.mark.ci
 def test_recreated(ctx):
     """A stopped broker serves no old records of a topic that was deleted and created again."""
-    cluster = Cluster(ctx, 3, log_dirs=2)
+    cluster = ProductionCluster(ctx, 3, log_dirs=2)
     cluster.create("t", [1, 2], [2, 1], [2, 3])
     for partition in range(3):
         cluster.write("t", *numbered(5, "old"), partition=partition)
@@ -66,7 +67,7 @@ def test_recreated(ctx):
 @pytest.mark.ci
 def test_offsets_of_deleted_topic(ctx):
     """The offsets of a topic are deleted with it, although the group coordinator was down."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [3])
     cluster.commit("g", "t", 5)
     cluster.move("__consumer_offsets", [1, 2])
@@ -82,7 +83,7 @@ def test_offsets_of_deleted_topic(ctx):
 
 def test_away_and_back(ctx):
     """A replica that was moved away and back while its broker was paused discards its uncommitted records."""
-    cluster = Cluster(ctx, 3, is_proxied=True)
+    cluster = ProductionCluster(ctx, 3, is_proxied=True)
     cluster.create("t", [1, 2])
     cluster.write("t", "committed")
     (replication,) = cluster.links(2, 1)
@@ -102,7 +103,7 @@ def test_away_and_back(ctx):
 
 def test_start_offset_in_batch(ctx):
     """A new replica keeps a log start offset in the middle of a batch."""
-    cluster = Cluster(ctx)
+    cluster = ProductionCluster(ctx)
     cluster.create("t", [1, 2])
     values = numbered(10)
     cluster.write("t", values[:3], values[3:])
@@ -117,7 +118,7 @@ def test_start_offset_in_batch(ctx):
 
 def test_expired(ctx):
     """A partition whose records have all expired keeps its end offset on new and on returning replicas."""
-    cluster = Cluster(ctx)
+    cluster = ProductionCluster(ctx)
     cluster.create("t", [1, 2])
     cluster.write("t", "first")
     cluster[2].stop()
@@ -134,7 +135,7 @@ def test_expired(ctx):
 
 def test_replace_all_brokers(ctx):
     """An open transaction and its offsets survive the replacement of all brokers."""
-    cluster = Cluster(ctx, 2)
+    cluster = ProductionCluster(ctx, 2)
     cluster.create("t", [1, 2])
     aborted, committed = TransactionalProducer(cluster, "aborted"), TransactionalProducer(cluster, "committed")
     cluster.commit("g", "t", 1)
@@ -158,7 +159,7 @@ def test_replace_all_brokers(ctx):
 @pytest.mark.ci
 def test_retry_after_compaction(ctx):
     """A new replica recognizes a retried batch, also after compaction has removed its records."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1], cleanup_policy="compact", segment_ms=100, min_cleanable_dirty_ratio=0)
     response = eventually(lambda: succeeded(cluster.any.call("InitProducerId", TransactionalId=None)), "a producer id")
     producer = response["ProducerId"], response["ProducerEpoch"]
@@ -174,7 +175,7 @@ def test_retry_after_compaction(ctx):
 @pytest.mark.ci
 def test_deleted_while_moving(ctx):
     """A topic is deleted during its reassignment."""
-    cluster = Cluster(ctx)
+    cluster = ProductionCluster(ctx)
     cluster.create("t", [1, 2])
     cluster.write("t", "old")
     cluster[4].stop()
@@ -192,7 +193,7 @@ def test_deleted_while_moving(ctx):
 @pytest.mark.ci
 def test_fewer_replicas(ctx):
     """Lowering the replication factor waits until the remaining replicas are in sync."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2, 3])
     cluster[3].stop()
     cluster.write("t", "v")
@@ -206,7 +207,7 @@ def test_fewer_replicas(ctx):
 @pytest.mark.ci
 def test_lowered_limits(ctx):
     """A follower copies batches that are larger than the current limits."""
-    cluster = Cluster(ctx, 3, settings={"replica.fetch.max.bytes": 1000, "replica.fetch.response.max.bytes": 1000})
+    cluster = ProductionCluster(ctx, 3, settings={"replica.fetch.max.bytes": 1000, "replica.fetch.response.max.bytes": 1000})
     cluster.create("t", [1], [1], max_message_bytes=3_000_000)
     for partition in range(2):
         cluster.write("t", "x" * 1_500_000, "small", partition=partition)
@@ -219,7 +220,7 @@ def test_lowered_limits(ctx):
 @pytest.mark.ci
 def test_delete_records_without_follower(ctx):
     """DeleteRecords succeeds while a follower is down, and the follower applies it when it returns."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
     cluster.write("t", *numbered(3))
     cluster[2].stop()
@@ -235,7 +236,7 @@ def test_delete_records_without_follower(ctx):
 @pytest.mark.ci
 def test_moving_coordinator(ctx):
     """A member of a group stays in it while its coordinator moves to other brokers."""
-    cluster = Cluster(ctx)
+    cluster = ProductionCluster(ctx)
     join = {"GroupId": "g", "GroupInstanceId": "static", "SessionTimeoutMs": 120000, "RebalanceTimeoutMs": 10000, "ProtocolType": "test",
             "Protocols": [{"Name": "p", "Metadata": b""}]}
     joined = succeeded(cluster.coordinate(GROUP, "g", "JoinGroup", **join))
@@ -266,7 +267,7 @@ def expect_next_transaction(cluster, producer):
 @pytest.mark.ci
 def test_markers_without_partition(ctx):
     """A transaction completes if one of its topics is deleted."""
-    cluster = Cluster(ctx, 2)
+    cluster = ProductionCluster(ctx, 2)
     producer = start_transaction(cluster, "deleted", [2])
     cluster.delete("deleted")
     producer.end(commit=True)
@@ -279,7 +280,7 @@ def test_markers_without_partition(ctx):
 @pytest.mark.ottla
 def test_markers_without_leader(ctx):
     """A transaction completes when one of its partitions has a leader again."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     producer = start_transaction(cluster, "offline", [3])
     cluster[3].stop()
     producer.end(commit=True)
@@ -295,7 +296,7 @@ def test_markers_without_leader(ctx):
 
 def test_timeout_after_move(ctx):
     """The new coordinator aborts a transaction that has timed out, on replicas that have moved since."""
-    cluster = Cluster(ctx, settings={"transaction.abort.timed.out.transaction.cleanup.interval.ms": 500})
+    cluster = ProductionCluster(ctx, settings={"transaction.abort.timed.out.transaction.cleanup.interval.ms": 500})
     cluster.create("t", [1, 2])
     producer = TransactionalProducer(cluster, timeout_s=10)
     producer.write("t", "aborted")

@@ -8,9 +8,10 @@ from contextlib import ExitStack, closing
 import pytest
 
 from compat.lib import text_batches
+from compat.lib.cluster.base import BROKER
 from compat.lib.cluster.inter_node import SCRAM
-from compat.lib.cluster.node_requests import BROKER
-from compat.lib.cluster.requests import NOT_ENOUGH_REPLICAS, TOPIC_RESOURCE, Cluster, TransactionalProducer, stays, succeeded
+from compat.lib.cluster.production import ProductionCluster
+from compat.lib.cluster.requests import NOT_ENOUGH_REPLICAS, TOPIC_RESOURCE, TransactionalProducer, stays, succeeded
 from compat.lib.harness import eventually, expect_eq
 from compat.lib.paths import KAFKA_HOME
 from compat.lib.ports import free_ports
@@ -42,7 +43,7 @@ def lagging_follower(cluster):
 @pytest.mark.ci
 def test_min_isr(ctx):
     """A new cluster-wide min.insync.replicas applies to existing topics."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
     cluster[2].stop()
     cluster.write("t", "before")
@@ -57,7 +58,7 @@ def test_min_isr(ctx):
 
 def test_unclean_default(ctx):
     """Enabling unclean elections for the whole cluster brings an offline partition back."""
-    cluster = Cluster(ctx, 3, settings={"unclean.leader.election.interval.ms": 1000})
+    cluster = ProductionCluster(ctx, 3, settings={"unclean.leader.election.interval.ms": 1000})
     lagging_follower(cluster)
     cluster.alter(None, unclean_leader_election_enable="true")
     cluster.write("t", "new")
@@ -68,7 +69,7 @@ def test_unclean_default(ctx):
 
 def test_unclean_below_start(ctx):
     """After an unclean election, the former leader truncates below its log start offset."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
     cluster.write("t", "kept")
     cluster[2].stop()
@@ -88,7 +89,7 @@ def test_unclean_below_start(ctx):
 @pytest.mark.ci
 def test_consumer_after_truncation(ctx):
     """A running console consumer skips no records after an unclean election (KIP-320)."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
     cluster.write("t", "kept")
     cluster[2].stop()
@@ -113,7 +114,7 @@ def test_consumer_after_truncation(ctx):
 
 def test_retention_at_start(ctx):
     """The retention of one broker overrides the cluster's, also during its start."""
-    cluster = Cluster(ctx, 2, settings={"log.retention.ms": 1000, "log.initial.task.delay.ms": 30000})
+    cluster = ProductionCluster(ctx, 2, settings={"log.retention.ms": 1000, "log.initial.task.delay.ms": 30000})
     cluster.alter(None, log_retention_ms=2000)
     cluster.alter(1, log_retention_ms=-1)
     cluster.create("t", [1], [2])
@@ -129,7 +130,7 @@ def test_retention_at_start(ctx):
 @pytest.mark.ci
 def test_connection_limit(ctx):
     """Clients that exhaust max.connections do not keep followers from connecting."""
-    cluster = Cluster(ctx, 3, settings={"max.connections": 20})
+    cluster = ProductionCluster(ctx, 3, settings={"max.connections": 20})
     cluster.create("t", [1, 2])
     cluster[2].stop()
     cluster.write("t", "v")
@@ -142,7 +143,7 @@ def test_connection_limit(ctx):
 
 def test_default_quotas(ctx):
     """Default quotas for clients do not throttle replication or transaction markers."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1])
     values = [value.ljust(100000) for value in numbered(30)]
     cluster.write("t", *values)
@@ -157,7 +158,7 @@ def test_default_quotas(ctx):
 
 def test_new_credentials(ctx):
     """The brokers switch to another user, and the old one is deleted."""
-    cluster = Cluster(ctx, 3, settings={"super.users": "User:node;User:next;User:ANONYMOUS"})
+    cluster = ProductionCluster(ctx, 3, settings={"super.users": "User:node;User:next;User:ANONYMOUS"})
     cluster.create("t", [1, 2], [2, 3], min_insync_replicas=2)
     user = ("kafka-configs", "--alter", "--entity-type", "users", "--entity-name")
     ctx.tool(*user, "next", "--add-config", "SCRAM-SHA-512=[password=next-secret]", broker=cluster.any)
@@ -170,7 +171,7 @@ def test_new_credentials(ctx):
 
 def test_other_listener(ctx):
     """Replication moves to another listener in a rolling restart."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2], [2, 3], min_insync_replicas=2)
     producer = TransactionalProducer(cluster)
     producer.write("t", "before")
@@ -185,7 +186,7 @@ def test_other_listener(ctx):
 def test_other_controller_listener(ctx):
     """The controllers move to another listener in rolling restarts."""
     protocols = "PLAINTEXT:PLAINTEXT,APPS:SASL_PLAINTEXT,INTERNAL:SASL_SSL,CONTROLLER:SASL_SSL,NEXT:SSL"
-    cluster = Cluster(ctx, 1, 3, is_dynamic=True, settings={"listener.security.protocol.map": protocols})
+    cluster = ProductionCluster(ctx, 1, 3, is_dynamic=True, settings={"listener.security.protocol.map": protocols})
     ports = dict(zip(cluster.voters, free_ports(3), strict=False))
     for names in ("CONTROLLER,NEXT", "NEXT,CONTROLLER"):
         if names.startswith("NEXT"):
@@ -202,7 +203,7 @@ def test_other_controller_listener(ctx):
 @pytest.mark.ci
 def test_enable_authorizer(ctx):
     """An authorizer is enabled in a rolling restart."""
-    cluster = Cluster(ctx, 3, settings={"authorizer.class.name": None})
+    cluster = ProductionCluster(ctx, 3, settings={"authorizer.class.name": None})
     cluster.create("t", [1, 2])
     authorizer = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
     cluster.roll([cluster[101], *cluster.brokers], authorizer)
@@ -214,7 +215,7 @@ def test_enable_authorizer(ctx):
 @pytest.mark.ci
 def test_forwarded(ctx):
     """The controller authorizes forwarded requests with the user and the address of the client."""
-    cluster = Cluster(ctx, 2)
+    cluster = ProductionCluster(ctx, 2)
     create_acl(cluster, "alice", "allowed", host="127.0.0.1")
     create_acl(cluster, "alice", "elsewhere", host="127.0.0.9")
     create_acl(cluster, "bob", "*")
@@ -227,7 +228,7 @@ def test_forwarded(ctx):
 @pytest.mark.ci
 def test_acls_at_start(ctx):
     """A restarted broker applies the ACLs before it accepts clients."""
-    cluster = Cluster(ctx, 2, settings={"allow.everyone.if.no.acl.found": "true"})
+    cluster = ProductionCluster(ctx, 2, settings={"allow.everyone.if.no.acl.found": "true"})
     cluster.create("t", [1])
     cluster[2].stop()
     create_acl(cluster, "alice", "t")
@@ -238,7 +239,7 @@ def test_acls_at_start(ctx):
 
 def test_nearest_replica(ctx):
     """A consumer is directed to the follower in its rack, but only while that is in sync (KIP-392)."""
-    cluster = Cluster(ctx, 3, is_proxied=True, start=False, settings={"replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector"})
+    cluster = ProductionCluster(ctx, 3, is_proxied=True, start=False, settings={"replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector"})
     for broker in cluster.brokers:
         broker.overrides["broker.rack"] = f"rack-{broker.id}"
     cluster.start()
@@ -258,7 +259,7 @@ def test_nearest_replica(ctx):
 @pytest.mark.ci
 def test_too_few_brokers(ctx):
     """The offsets topic is not created with fewer replicas than configured."""
-    cluster = Cluster(ctx, 3, settings={"offsets.topic.replication.factor": 4})
+    cluster = ProductionCluster(ctx, 3, settings={"offsets.topic.replication.factor": 4})
     stays(lambda: cluster.any.call("FindCoordinator", Key="g")["ErrorCode"], "there is no coordinator", 2)
     cluster.create("t", [1])
     cluster.add(BROKER, 4).format().start()
@@ -269,7 +270,7 @@ def test_too_few_brokers(ctx):
 @pytest.mark.ci
 def test_default_policy(ctx):
     """Compaction resumes when log.cleaner.threads and the default cleanup policy change."""
-    cluster = Cluster(ctx, 2)
+    cluster = ProductionCluster(ctx, 2)
     cluster.create("t", [1, 2], segment_ms=100, min_cleanable_dirty_ratio=0)
     cluster.write("t", ("key", "first"))
     cluster.alter(None, log_cleaner_threads=2, log_cleanup_policy="compact")
@@ -278,7 +279,7 @@ def test_default_policy(ctx):
 
 def test_preferred_leader(ctx):
     """Leadership returns to the preferred replica, but not before it is in sync."""
-    cluster = Cluster(ctx, 3, is_proxied=True, settings={"auto.leader.rebalance.enable": "true", "leader.imbalance.check.interval.seconds": 1})
+    cluster = ProductionCluster(ctx, 3, is_proxied=True, settings={"auto.leader.rebalance.enable": "true", "leader.imbalance.check.interval.seconds": 1})
     cluster.create("t", [1, 2])
     cluster[1].stop()
     cluster.write("t", "v")
@@ -294,7 +295,7 @@ def test_preferred_leader(ctx):
 @pytest.mark.ci
 def test_min_isr_of_the_controller_overrides_that_of_a_broker(ctx):
     """min.insync.replicas in the file of a broker has no effect under a dedicated controller. Ottla logs a warning."""
-    cluster = Cluster(ctx, 2, start=False)
+    cluster = ProductionCluster(ctx, 2, start=False)
     cluster[1].overrides["min.insync.replicas"] = "2"
     cluster.start()
     cluster.create("t", [1, 2])

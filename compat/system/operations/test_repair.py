@@ -4,7 +4,8 @@ import shutil
 
 import pytest
 
-from compat.lib.cluster.requests import Cluster, TransactionalProducer, ottla, stays, succeeded
+from compat.lib.cluster.production import ProductionCluster
+from compat.lib.cluster.requests import TransactionalProducer, ottla, stays, succeeded
 from compat.lib.harness import eventually, expect_eq
 from compat.lib.text_batches import decode, numbered
 
@@ -53,7 +54,7 @@ def expect_repaired_as_leader(cluster, values, original):
 @pytest.mark.ci
 def test_all_replicas_damaged(ctx):
     """Three replicas are damaged at different offsets, including transaction markers."""
-    cluster = Cluster(ctx, 4)
+    cluster = ProductionCluster(ctx, 4)
     cluster.create("t", [1, 2, 3], min_insync_replicas=2)
     producer = TransactionalProducer(cluster)
     for value, commit in (("aborted", False), ("committed", True)):
@@ -71,7 +72,7 @@ def test_all_replicas_damaged(ctx):
 @pytest.mark.ci
 def test_leader_without_its_segment_file(ctx):
     """The last leader loses a segment file while the cluster is stopped. Its follower keeps the records, and the leader fetches them."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
     cluster.write("t", *numbered(5))
     original = log_bytes(cluster[1])
@@ -84,7 +85,7 @@ def test_leader_without_its_segment_file(ctx):
 @pytest.mark.ci
 def test_segment_file_deleted_by_hand(ctx):
     """The only replica reports the records of a deleted `.log` file as lost. After the operator has accepted that, consumers continue."""
-    cluster = Cluster(ctx, 2)
+    cluster = ProductionCluster(ctx, 2)
     cluster.create("t", [1], segment_bytes=1 << 20)
     large = [letter * 600_000 for letter in "abc"]
     cluster.write("t", *large)
@@ -101,7 +102,7 @@ def test_segment_file_deleted_by_hand(ctx):
 def test_all_replicas_crash(ctx, damage):
     """The first broker that returns has lost synced records, and is elected. Its follower keeps these records."""
     intervals = {"log.flush.offset.checkpoint.interval.ms": 100, "replica.high.watermark.checkpoint.interval.ms": 100, "log.initial.task.delay.ms": 0}
-    cluster = Cluster(ctx, 3, settings={**intervals, RECOVERY_TIMEOUT: 0})
+    cluster = ProductionCluster(ctx, 3, settings={**intervals, RECOVERY_TIMEOUT: 0})
     cluster.create("t", [1, 2], flush_messages=1)
     cluster.write("t", *numbered(5))
     original, log_dir = log_bytes(cluster[1]), cluster[1].log_dirs[0]
@@ -119,7 +120,7 @@ def test_all_replicas_crash(ctx, damage):
 def test_lost_tail_with_a_new_epoch(ctx, checkpoint):
     """The last leader crashes and loses synced records, together with the unsynced ones of its last epoch. Its follower is outside the ISR. If
     the leader does not know that epoch, the follower keeps its copy."""
-    cluster = Cluster(ctx, 3, settings={"replica.high.watermark.checkpoint.interval.ms": 100, "log.initial.task.delay.ms": 0, RECOVERY_TIMEOUT: 0})
+    cluster = ProductionCluster(ctx, 3, settings={"replica.high.watermark.checkpoint.interval.ms": 100, "log.initial.task.delay.ms": 0, RECOVERY_TIMEOUT: 0})
     cluster.create("t", [1, 2])
     cluster.write("t", "synced", "synced")
     cluster[1].restart()
@@ -151,7 +152,7 @@ def test_lost_tail_with_a_new_epoch(ctx, checkpoint):
 @pytest.mark.ci
 def test_accepted_loss_across_epochs(ctx):
     """A follower replicates the replacement for lost records of two leader epochs, and joins the ISR."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
     cluster.write("t", "kept")
     cluster[2].stop()
@@ -172,7 +173,7 @@ def test_accepted_loss_across_epochs(ctx):
 
 def test_diverged_replica(ctx):
     """The leader has lost the first batch of its epoch and its epoch checkpoint. It does not take the batch of a replica that has diverged there."""
-    cluster = Cluster(ctx, 4)
+    cluster = ProductionCluster(ctx, 4)
     cluster.create("t", [1, 2, 3])
     cluster.write("t", "common")
     cluster[2].stop()
@@ -203,7 +204,7 @@ def test_diverged_replica(ctx):
 def test_lagging_follower_keeps_its_copy(ctx, header):
     """The leader has lost the last batch of an epoch and its epoch checkpoint, and the only other copy is on a follower without the next
     epoch. Without the header of that batch, the repair waits until the operator has restored the checkpoint."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
     cluster.write("t", "kept", "damaged")
     cluster[2].stop()
@@ -231,7 +232,7 @@ def test_lagging_follower_keeps_its_copy(ctx, header):
 
 def crash_and_truncate_the_last_leader(ctx, timeout_ms, controllers=1):
     """Returns a cluster whose replicas 1, 2 and 3 have crashed. Broker 1 was the last leader, and has lost two of five records."""
-    cluster = Cluster(ctx, 4, controllers, {RECOVERY_TIMEOUT: timeout_ms})
+    cluster = ProductionCluster(ctx, 4, controllers, {RECOVERY_TIMEOUT: timeout_ms})
     cluster.create("t", [1, 2, 3], min_insync_replicas=2)
     cluster.write("t", *numbered(5))
     for node_id in (3, 2, 1):
@@ -263,7 +264,7 @@ def test_last_leader_has_lost_its_tail(ctx):
 def test_killed_process_stays_eligible(ctx, controller):
     """A broker whose page cache has survived is elected at once, although the other broker is stopped and was the last leader. Requires ext4
     or XFS."""
-    cluster = Cluster(ctx, 2, settings={RECOVERY_TIMEOUT: 600_000}, start=False)
+    cluster = ProductionCluster(ctx, 2, settings={RECOVERY_TIMEOUT: 600_000}, start=False)
     cluster[101].kind = controller
     cluster.start()
     cluster.create("t", [1, 2], min_insync_replicas=2)
@@ -279,7 +280,7 @@ def test_killed_process_stays_eligible(ctx, controller):
 @pytest.mark.ci
 def test_permissions_are_set_after_a_kill(ctx):
     """The last leader is elected at once, although an init container has given its files new change times. Requires ext4 or XFS."""
-    cluster = Cluster(ctx, 2, settings={RECOVERY_TIMEOUT: 600_000})
+    cluster = ProductionCluster(ctx, 2, settings={RECOVERY_TIMEOUT: 600_000})
     cluster.create("t", [1, 2])
     cluster.write("t", *numbered(5))
     cluster[2].stop()
@@ -297,7 +298,7 @@ def test_permissions_are_set_after_a_kill(ctx):
 @pytest.mark.ci
 def test_log_is_shortened_after_a_kill(ctx):
     """The page cache has survived, but the log of the last leader is not the one that it has written. The other replica is elected."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
     cluster.write("t", *numbered(5))
     eventually(lambda: cluster[2].stored("t") == numbered(5), "the follower has the records")
@@ -348,7 +349,7 @@ def test_apache_kafka_does_not_report_its_log(ctx):
 @pytest.mark.ci
 def test_last_leader_without_its_directory(ctx):
     """The only eligible replica has lost its directory after a clean shutdown. The replica that has the records is elected."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
     cluster.write("t", *numbered(5))
     cluster[2].stop()
@@ -364,7 +365,7 @@ def test_last_leader_without_its_directory(ctx):
 @pytest.mark.parametrize("broker", ["returns", "is unregistered"])
 def test_reassignment_waits_for_the_repair(ctx, broker):
     """A reassignment does not remove the only intact copy, until the repair is done or its broker is unregistered."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
     cluster.write("t", *numbered(5))
     cluster[2].stop()
@@ -388,7 +389,7 @@ def test_reassignment_waits_for_the_repair(ctx, broker):
 @pytest.mark.ci
 def test_inherited_gap(ctx):
     """A replica lacks the batch of an aborted transaction, whose marker is in a later segment. The batch is still aborted after its repair."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2], segment_bytes=1 << 20)
     large, producer = [letter * 600_000 for letter in "ab"], TransactionalProducer(cluster)
     cluster.write("t", "first")
@@ -415,7 +416,7 @@ def test_inherited_gap(ctx):
 
 def test_apache_kafka_has_the_copy(ctx):
     """The intact copies are on a leader and a follower of Apache Kafka, which also serve damaged batches. It can load the repaired files."""
-    cluster = Cluster(ctx, 3, start=False)
+    cluster = ProductionCluster(ctx, 3, start=False)
     cluster[1].kind = cluster[2].kind = "kafka"
     cluster.start()
     cluster.create("t", [1, 2, 3])
@@ -433,7 +434,7 @@ def test_apache_kafka_has_the_copy(ctx):
 
 def test_consumers_wait_for_the_copy(ctx):
     """While the only intact copy is offline, consumers receive no error and no later records, and producers continue."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
     cluster.write("t", *numbered(5))
     cluster[2].stop()
@@ -449,7 +450,7 @@ def test_consumers_wait_for_the_copy(ctx):
 
 def test_no_copy(ctx):
     """Without an intact copy, consumers receive an error, and no replica drops the batch."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
     cluster.write("t", *numbered(5))
     for node_id in (1, 2):
@@ -464,7 +465,7 @@ def test_no_copy(ctx):
 @pytest.mark.ci
 def test_coordinator(ctx):
     """A coordinator loads its offsets after the repair of their partition."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
     cluster.commit("first", "t", 7)
     cluster.commit("second", "t", 9)
@@ -477,7 +478,7 @@ def test_coordinator(ctx):
 @pytest.mark.ci
 def test_move_to_another_disk(ctx):
     """A move to another log directory waits for the repair."""
-    cluster = Cluster(ctx, 2, log_dirs=2)
+    cluster = ProductionCluster(ctx, 2, log_dirs=2)
     cluster.create("t", [1, 2])
     cluster.write("t", *numbered(5))
     original, source = log_bytes(cluster[1]), cluster[1].replica_dir("t").parent
@@ -492,7 +493,7 @@ def test_move_to_another_disk(ctx):
 @pytest.mark.ci
 def test_permission(ctx):
     """The fetch of a repair requires the permission of a follower."""
-    cluster = Cluster(ctx, 2)
+    cluster = ProductionCluster(ctx, 2)
     cluster.create("t", [1, 2])
     cluster.write("t", "secret")
     acl = {"ResourceType": CLUSTER, "ResourceName": "kafka-cluster", "ResourcePatternType": LITERAL, "Principal": "User:alice", "Host": "*",

@@ -7,7 +7,8 @@ from contextlib import ExitStack, suppress
 import pytest
 
 from compat.lib import text_batches
-from compat.lib.cluster.requests import BROKER_RESOURCE, TOPIC_RESOURCE, Cluster, succeeded
+from compat.lib.cluster.production import ProductionCluster
+from compat.lib.cluster.requests import BROKER_RESOURCE, TOPIC_RESOURCE, succeeded
 from compat.lib.disks import Disk
 from compat.lib.harness import CheckFailed, eventually, expect_eq, expect_in
 from compat.system.operations.balancing import (
@@ -57,7 +58,7 @@ def request_lock(cluster, node_id):
 @pytest.mark.parametrize("fault", ["full", "hanging"])
 def test_impaired_disk(ctx, fault):
     """A replica that is still in the ISR, but whose disk accepts no writes, replaces no other. Its broker gets no new partitions. Requires root."""
-    cluster = Cluster(ctx, 3, settings={"replica.lag.time.max.ms": 600000}, start=False)
+    cluster = ProductionCluster(ctx, 3, settings={"replica.lag.time.max.ms": 600000}, start=False)
     broker = cluster[3]
     broker.overrides["metadata.log.dir"] = broker.work_dir / "metadata"
     with ExitStack() as stack:
@@ -149,7 +150,7 @@ def test_roll_during_a_decommission(ctx):
 
 def test_balancer_at_the_replica_limit(ctx):
     """The balancer fills a broker up to its limit, and refuses a decommission that would exceed it."""
-    cluster = Cluster(ctx, 2, start=False)
+    cluster = ProductionCluster(ctx, 2, start=False)
     cluster[2].overrides["ottla.broker.max.replicas"] = 2
     cluster.start()
     cluster.create("t", *[[1]] * 12)

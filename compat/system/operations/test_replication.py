@@ -9,16 +9,8 @@ from contextlib import closing, suppress
 import pytest
 
 from compat.lib import batches, text_batches
-from compat.lib.cluster.requests import (
-    NOT_LEADER_OR_FOLLOWER,
-    UNKNOWN_TOPIC_OR_PARTITION,
-    Cluster,
-    TransactionalProducer,
-    first_partition,
-    ottla,
-    stays,
-    succeeded,
-)
+from compat.lib.cluster.production import ProductionCluster
+from compat.lib.cluster.requests import NOT_LEADER_OR_FOLLOWER, UNKNOWN_TOPIC_OR_PARTITION, TransactionalProducer, first_partition, ottla, stays, succeeded
 from compat.lib.harness import eventually, expect
 from compat.lib.text_batches import numbered
 
@@ -114,7 +106,7 @@ def diverge(cluster, write_lost, write_new):
 
 def with_racks(ctx, **settings):
     """Returns a cluster that has not started yet. The rack of each broker is its id."""
-    cluster = Cluster(ctx, 2, start=False, settings={"replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector", **settings})
+    cluster = ProductionCluster(ctx, 2, start=False, settings={"replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector", **settings})
     for broker in cluster.brokers:
         broker.overrides["broker.rack"] = broker.id
     return cluster
@@ -139,7 +131,7 @@ def waiting_fetch(broker, offset, **fields):
 
 def test_settings_during_move(ctx):
     """A retention limit that is removed during a move between disks does not apply on the new disk."""
-    cluster = Cluster(ctx, 1, 0, log_dirs=2)
+    cluster = ProductionCluster(ctx, 1, 0, log_dirs=2)
     cluster.create("t", [1], segment_bytes=MIB, retention_bytes=6 * MIB)
     fill(cluster, 6)
     move = DiskMove(cluster[1])
@@ -151,7 +143,7 @@ def test_settings_during_move(ctx):
 
 def test_compaction_during_move(ctx):
     """A key that is deleted during a move between disks stays deleted."""
-    cluster = Cluster(ctx, 1, 0, log_dirs=2)
+    cluster = ProductionCluster(ctx, 1, 0, log_dirs=2)
     cluster.create("t", [1], segment_bytes=MIB, **COMPACTED)
     cluster.write("t", ("deleted", "deleted value"), *[(key, "x" * 900_000) for key in numbered(6)])
     move = DiskMove(cluster[1])
@@ -167,7 +159,7 @@ def test_compaction_during_move(ctx):
 @pytest.mark.slow
 def test_deletion_during_move(ctx):
     """A move between disks continues, and stays throttled when the start of the log is deleted."""
-    cluster = Cluster(ctx, 1, 0, log_dirs=2)
+    cluster = ProductionCluster(ctx, 1, 0, log_dirs=2)
     cluster.create("t", [1], segment_bytes=MIB)
     fill(cluster, 30)
     move = DiskMove(cluster[1], 500_000)
@@ -185,7 +177,7 @@ def test_deletion_during_move(ctx):
 @pytest.mark.slow
 def test_truncation_during_move(ctx):
     """A replica is truncated while it moves between disks."""
-    cluster = Cluster(ctx, 2, log_dirs=2)
+    cluster = ProductionCluster(ctx, 2, log_dirs=2)
     cluster.create("t", [1, 2])
     cluster.write("t", "kept")
     moves = []
@@ -236,7 +228,7 @@ def test_follower_with_shorter_retention(ctx):
 @pytest.mark.slow
 def test_waiting_on_follower(ctx):
     """A consumer that waits on a follower gets only committed transactions, also after an election (KIP-392)."""
-    cluster = Cluster(ctx, 2, settings=UNVERIFIED)
+    cluster = ProductionCluster(ctx, 2, settings=UNVERIFIED)
     cluster.create("t", [1, 2])
     write_in_transaction(cluster, 1, "aborted")
     write_in_transaction(cluster, 2, "committed")
@@ -254,7 +246,7 @@ def test_waiting_on_follower(ctx):
 @pytest.mark.ci
 def test_waiting_on_removed_replica(ctx):
     """A waiting consumer can tell a partition that has moved from one that was deleted."""
-    cluster = Cluster(ctx, 2)
+    cluster = ProductionCluster(ctx, 2)
     cluster.create("t", [1])
     waiting = waiting_fetch(cluster[1], 0)
     cluster.move("t", [2])
@@ -268,7 +260,7 @@ def test_waiting_on_removed_replica(ctx):
 @pytest.mark.slow
 def test_same_leader_in_next_epoch(ctx):
     """A waiting producer and its transaction complete when a hanging follower is removed from their partitions."""
-    cluster = Cluster(ctx, 2, settings=LONG_TIMEOUTS)
+    cluster = ProductionCluster(ctx, 2, settings=LONG_TIMEOUTS)
     cluster.create("t", [1, 2])
     producer = TransactionalProducer(cluster)
     cluster.move("__transaction_state", [1, 2])
@@ -290,7 +282,7 @@ def test_same_leader_in_next_epoch(ctx):
 @pytest.mark.slow
 def test_truncated_transactions(ctx):
     """A truncated replica forgets the markers, aborted transactions and sequences that it has lost."""
-    cluster = Cluster(ctx, 2, settings=UNVERIFIED)
+    cluster = ProductionCluster(ctx, 2, settings=UNVERIFIED)
     cluster.create("t", [1, 2], segment_ms=100)
     write_in_transaction(cluster, 1, "open")
 
@@ -314,7 +306,7 @@ def test_truncated_transactions(ctx):
 @pytest.mark.slow
 def test_truncated_timestamps(ctx):
     """A truncated replica finds and expires records by the timestamps that it still has."""
-    cluster = Cluster(ctx, 2)
+    cluster = ProductionCluster(ctx, 2)
     cluster.create("t", [1, 2], index_interval_bytes=1)
     now_ms = int(time.time() * 1000)
 
@@ -335,7 +327,7 @@ def test_truncated_timestamps(ctx):
 @pytest.mark.slow
 def test_transactions_before_log_start(ctx):
     """A follower that restarts at the log start offset drops its finished transactions, and tracks the later ones."""
-    cluster = Cluster(ctx, 2, settings=UNVERIFIED)
+    cluster = ProductionCluster(ctx, 2, settings=UNVERIFIED)
     cluster.create("t", [1, 2], segment_ms=100)
     write_in_transaction(cluster, 1, "deleted")
     write_in_transaction(cluster, 2, "deleted")
@@ -359,7 +351,7 @@ def test_transactions_before_log_start(ctx):
 @pytest.mark.slow
 def test_epochs_on_new_replica(ctx):
     """A new replica knows the leader epochs from its log start offset on (KIP-320)."""
-    cluster = Cluster(ctx, 2)
+    cluster = ProductionCluster(ctx, 2)
     cluster.create("t", [1, 2])
     epochs = []
     for replicas, values in (([1, 2], ["a"]), ([2, 1], ["b", "c"]), ([1], ["d"])):
@@ -384,7 +376,7 @@ def test_epochs_on_new_replica(ctx):
 @pytest.mark.slow
 def test_offsets_after_election(ctx):
     """A new leader lists no end offset until its high watermark has caught up (KIP-207)."""
-    cluster = Cluster(ctx, 3, settings=LONG_TIMEOUTS)
+    cluster = ProductionCluster(ctx, 3, settings=LONG_TIMEOUTS)
     cluster.create("t", [1, 2, 3])
     cluster.append("t", batches.batch([b"committed"], timestamp=(now_ms := int(time.time() * 1000)) - 1))
     cluster[3].pause()
@@ -400,7 +392,7 @@ def test_offsets_after_election(ctx):
 @pytest.mark.slow
 def test_formerly_compacted(ctx):
     """A new replica of a topic that is no longer compacted keeps its records across a crash."""
-    cluster = Cluster(ctx, 2)
+    cluster = ProductionCluster(ctx, 2)
     cluster.create("t", [1], **COMPACTED)
     for key in numbered(4):
         cluster.write("t", ("overwritten", "outdated"), (key, key))
@@ -420,7 +412,7 @@ def test_formerly_compacted(ctx):
 @pytest.mark.slow
 def test_session_of_recreated_topic(ctx):
     """A fetch session does not continue in a topic that was deleted and created again (KIP-516)."""
-    cluster = Cluster(ctx, 2)
+    cluster = ProductionCluster(ctx, 2)
 
     def create(*values):
         cluster.create("t", [1, 2])
@@ -449,7 +441,7 @@ def test_session_of_recreated_topic(ctx):
 
 def test_deletion_after_the_death_of_a_follower(ctx):
     """DeleteRecords completes when a follower that has already left the ISR is fenced."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
     cluster.create("single", [2])
     cluster.write("t", "a", "b")
@@ -463,7 +455,7 @@ def test_deletion_after_the_death_of_a_follower(ctx):
 @pytest.mark.slow
 def test_two_deaths_with_unclean_elections(ctx):
     """No write is acknowledged without a dead follower before it is fenced, because an unclean election can choose that follower."""
-    cluster = Cluster(ctx, 3, settings={"broker.session.timeout.ms": 60000, "replica.lag.time.max.ms": 60000})
+    cluster = ProductionCluster(ctx, 3, settings={"broker.session.timeout.ms": 60000, "replica.lag.time.max.ms": 60000})
     cluster.create("t", [1, 2], unclean_leader_election_enable="true")
     cluster.create("clean", [1, 2])
     cluster[2].kill9()
@@ -476,7 +468,7 @@ def test_two_deaths_with_unclean_elections(ctx):
 @pytest.mark.parametrize("min_isr", [2, pytest.param(1, marks=pytest.mark.slow)])
 def test_minimum_isr_is_set_during_an_outage(ctx, min_isr):
     """An offline partition returns with its last leader. An unchanged value, which the Helm chart sets, keeps all ELRs."""
-    cluster = Cluster(ctx, 4, settings={"min.insync.replicas": 2})
+    cluster = ProductionCluster(ctx, 4, settings={"min.insync.replicas": 2})
     cluster.create("offline", [1, 2, 3])
     cluster.create("online", [4, 3])
     cluster.write("offline", "v")

@@ -13,7 +13,8 @@ from contextlib import closing, contextmanager
 import pytest
 
 from compat.lib import text_batches
-from compat.lib.cluster.requests import BROKER_RESOURCE, NOT_LEADER_OR_FOLLOWER, UNKNOWN_TOPIC_OR_PARTITION, Cluster, ottla, stays
+from compat.lib.cluster.production import ProductionCluster
+from compat.lib.cluster.requests import BROKER_RESOURCE, NOT_LEADER_OR_FOLLOWER, UNKNOWN_TOPIC_OR_PARTITION, ottla, stays
 from compat.lib.harness import eventually, expect_eq
 
 pytestmark = [pytest.mark.slow, pytest.mark.ottla, pytest.mark.timeout(1500)]
@@ -24,7 +25,7 @@ PATIENT = {"broker.session.timeout.ms": 30000, "replica.lag.time.max.ms": 30000}
 
 
 def start(ctx, kind, brokers, controllers):
-    cluster = Cluster(ctx, brokers, controllers, PATIENT, start=False)
+    cluster = ProductionCluster(ctx, brokers, controllers, PATIENT, start=False)
     for node in cluster.nodes.values():
         node.hand_over(kind)
     cluster.start()

@@ -6,8 +6,9 @@ from contextlib import suppress
 
 import pytest
 
-from compat.lib.cluster.node_requests import BROKER
-from compat.lib.cluster.requests import Cluster, succeeded
+from compat.lib.cluster.base import BROKER
+from compat.lib.cluster.production import ProductionCluster
+from compat.lib.cluster.requests import succeeded
 from compat.lib.harness import CheckFailed, eventually
 from compat.lib.text_batches import numbered
 
@@ -35,7 +36,7 @@ def acl_names(node):
 
 def test_leader_after_snapshot(ctx):
     """A new broker joins under a controller that has just installed a snapshot (KIP-630)."""
-    cluster = Cluster(ctx, 1, 3, settings=SHORT_LOG)
+    cluster = ProductionCluster(ctx, 1, 3, settings=SHORT_LOG)
     cluster.create("t", [1])
     lagging = next(node for node in cluster.voters if node is not cluster.active_controller())
     eventually(lambda: cluster.wait_for_metadata() or snapshots(lagging), "the voter has a snapshot of its own")
@@ -59,7 +60,7 @@ def test_leader_after_snapshot(ctx):
 
 def test_crash_after_download(ctx):
     """A voter that crashes after the download of a snapshot discards its longer, uncommitted log (KIP-630)."""
-    cluster = Cluster(ctx, 3, 0, settings={"metadata.log.max.snapshot.interval.ms": 1000, "controller.quorum.fetch.timeout.ms": 8000})
+    cluster = ProductionCluster(ctx, 3, 0, settings={"metadata.log.max.snapshot.interval.ms": 1000, "controller.quorum.fetch.timeout.ms": 8000})
     cluster.create("t", [1, 2, 3])
     former, epoch = cluster.active_controller(), cluster.quorum()["LeaderEpoch"]
     others = [node for node in cluster.voters if node is not former]

@@ -8,8 +8,9 @@ import shutil
 import pytest
 
 from compat.lib import text_batches
-from compat.lib.cluster.node_requests import BROKER
-from compat.lib.cluster.requests import Cluster, stays, succeeded
+from compat.lib.cluster.base import BROKER
+from compat.lib.cluster.production import ProductionCluster
+from compat.lib.cluster.requests import stays, succeeded
 from compat.lib.harness import eventually
 
 METADATA_LOG = "__cluster_metadata-0"
@@ -17,7 +18,7 @@ METADATA_LOG = "__cluster_metadata-0"
 
 def test_missing_topic_id(ctx):
     """A broker without the partition.metadata of a replica starts before the other eligible replica."""
-    cluster = Cluster(ctx, 2)
+    cluster = ProductionCluster(ctx, 2)
     cluster.create("t", [1, 2], min_insync_replicas=2)
     cluster.create("other", [1])
     for topic in ("t", "other"):
@@ -39,7 +40,7 @@ def test_missing_topic_id(ctx):
 @pytest.mark.ottla
 def test_missing_topic_id_of_last_leader(ctx):
     """The last leader keeps a log without partition.metadata after a crash of all replicas."""
-    cluster = Cluster(ctx, 3)
+    cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2], min_insync_replicas=2)
     cluster.write("t", "v")
     cluster[2].stop()
@@ -61,7 +62,7 @@ def test_missing_topic_id_of_last_leader(ctx):
 @pytest.mark.slow
 def test_disks_without_directory_ids(ctx):
     """Before metadata.version 3.7-IV2, a broker with a failed second disk continues to serve the first one."""
-    cluster = Cluster(ctx, 1, settings={"log.dir.failure.timeout.ms": 2000}, start=False)
+    cluster = ProductionCluster(ctx, 1, settings={"log.dir.failure.timeout.ms": 2000}, start=False)
     cluster.start("--release-version", "3.6-IV2")
     node = cluster.add(BROKER, 2, log_dirs=2).format("--release-version", "3.6-IV2").start()
     cluster.wait_for_brokers([1, 2])
@@ -82,7 +83,7 @@ def test_disks_without_directory_ids(ctx):
 @pytest.mark.slow
 def test_deleted_segments(ctx):
     """A broker and a controller recover after their metadata segments and quorum-state were deleted."""
-    cluster = Cluster(ctx, 1, 3, settings={"metadata.log.max.record.bytes.between.snapshots": 2000})
+    cluster = ProductionCluster(ctx, 1, 3, settings={"metadata.log.max.record.bytes.between.snapshots": 2000})
     cluster.create("t", [1])
     cluster.write("t", "v")
     for node in (cluster[1], cluster.active_controller()):
@@ -102,7 +103,7 @@ def test_deleted_segments(ctx):
 @pytest.mark.slow
 def test_cloned_volume(ctx):
     """The id of a removed broker is used again in another rack, with a clone of another volume and its leftovers."""
-    cluster = Cluster(ctx, 2, settings={"broker.rack": "a"})
+    cluster = ProductionCluster(ctx, 2, settings={"broker.rack": "a"})
     cluster.create("t", [1, 2])
     cluster.create("not-copied", [1])
     cluster.write("t", "before")
@@ -130,7 +131,7 @@ def test_cloned_volume(ctx):
 @pytest.mark.slow
 def test_lost_metadata_volume(ctx):
     """A combined node loses its separate metadata volume, keeps its partitions and joins the quorum automatically."""
-    cluster = Cluster(ctx, 3, 0, settings={"controller.quorum.auto.join.enable": "true"}, is_dynamic=True, start=False)
+    cluster = ProductionCluster(ctx, 3, 0, settings={"controller.quorum.auto.join.enable": "true"}, is_dynamic=True, start=False)
     for node in cluster.brokers:
         node.overrides["metadata.log.dir"] = node.work_dir / "metadata"
     cluster.start()

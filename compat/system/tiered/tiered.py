@@ -3,7 +3,8 @@
 import urllib.request
 
 from compat.lib import text_batches
-from compat.lib.cluster.requests import Cluster, ottla, succeeded
+from compat.lib.cluster.production import ProductionCluster
+from compat.lib.cluster.requests import ottla, succeeded
 from compat.lib.harness import eventually, expect, expect_eq
 from compat.lib.ports import free_ports
 from compat.system.tiered import stores
@@ -20,7 +21,7 @@ def tiered_cluster(ctx, brokers=1, store=None, start=True, **options):
     """Returns a single combined node, or brokers with a dedicated controller. `store` has settings; by default, the store is a directory."""
     root = ctx.work_dir / "store"
     settings = {**SETTINGS, "ottla.tiered.url": f"file://{root}", **(store or {})}
-    cluster = Cluster(ctx, brokers, controllers=int(brokers > 1), settings=settings, start=False, **options)
+    cluster = ProductionCluster(ctx, brokers, controllers=int(brokers > 1), settings=settings, start=False, **options)
     cluster.root = root
     for node in cluster.brokers:
         (node.metrics_port,) = free_ports(1)
