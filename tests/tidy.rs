@@ -1,6 +1,7 @@
 //! Tests for the rules of the source tree: the size of files and lines, documentation at the start
 //! of every file, the order of the crates, and the texts that
-//! `compat/protocol/test_deliberate_bugs.py` replaces. Clippy limits the length of functions.
+//! `compat/comparisons/protocol/test_deliberate_bugs.py` replaces. Clippy limits the length of
+//! functions.
 //!
 //! A violation prints the rule, the file and the line. The `Cargo.toml` of each crate lists the
 //! crates that it may use.
